@@ -20,15 +20,15 @@ func TestVoteOfAnEarlierCampaign(t *testing.T) {
 	s.do([]string{"cluster", "3"})
 	s.connect([]string{"cut", "n1"})
 	n := s.node("n1")
-	stand := func() *campaign {
+	startCampaign := func() *campaign {
 		s.now = s.now.Add(5 * time.Second)
 		s.timeout(n)
 		s.run(nil)
 		return n.raft.campaign
 	}
-	first := stand()
+	first := startCampaign()
 	term := n.raft.hard.term
-	if second := stand(); second == first || n.raft.hard.term != term+1 {
+	if second := startCampaign(); second == first || n.raft.hard.term != term+1 {
 		t.Fatalf("the same campaign, or in term %d after %d", n.raft.hard.term, term)
 	}
 	n.step(voteAnsweredEvent{first, "n2", &RequestVoteResponse{Term: term, Granted: true}, nil})
@@ -331,7 +331,7 @@ func TestLoyalVoterIsAskedOnce(t *testing.T) {
 	s.refuses = func(to ServerID, cmd interface{}) bool { // n3 answers by hand
 		if to == "n3" {
 			asked++
-			s.node("n2").step(preVoteAnsweredEvent{s.node("n2").raft.election.suspicion.poll, "n3", 3, &RequestPreVoteResponse{Term: 2}, nil})
+			s.node("n2").step(preVoteAnsweredEvent{s.node("n2").raft.election.failureDetector.poll, "n3", 3, &RequestPreVoteResponse{Term: 2}, nil})
 		}
 		return to == "n3"
 	}
@@ -356,7 +356,7 @@ func TestMovedLeaderIsNotGone(t *testing.T) {
 	n2.raft.out = deserted{n2.raft.out.(simOutbound), addrOf("n1")}
 	s.do([]string{"lost", "n2", "n1"})
 	s.do([]string{"run"})
-	if e := n2.raft.election; n2.raft.leader.id != "n1" || e.suspicion != nil || e.trustedUntil.IsZero() {
+	if e := n2.raft.election; n2.raft.leader.id != "n1" || e.failureDetector != nil || e.trustedUntil.IsZero() {
 		t.Errorf("n2 has not asked n1 where it is:\n%s", s.log.String())
 	}
 }
@@ -400,15 +400,15 @@ func TestLoyalVoterMayStand(t *testing.T) {
 	}
 	s.run(nil)
 	n2 := s.node("n2").raft
-	suspicion := n2.election.suspicion
-	if suspicion == nil || !suspicion.gone {
+	failureDetector := n2.election.failureDetector
+	if failureDetector == nil || !failureDetector.gone {
 		t.Fatal("n2 does not know that the leader is gone")
 	}
-	clear(suspicion.poll.granted)
-	suspicion.backedUntil = time.Time{}
-	suspicion.loyal["n3"] = true
+	clear(failureDetector.poll.granted)
+	failureDetector.backedUntil = time.Time{}
+	failureDetector.loyal["n3"] = true
 	q := voteQuestion{from: serverRef{"n3", addrOf("n3")}, last: n2.log.last}
-	if objection := suspicion.objection(q, n2.log.last); objection != "" {
+	if objection := failureDetector.objection(q, n2.log.last); objection != "" {
 		t.Errorf("n3 is refused: %s", objection)
 	}
 }

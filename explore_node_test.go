@@ -125,7 +125,7 @@ func (x *explorer) enter(n *exploredNode, parent int32, via move) int32 {
 	}
 	at = int32(len(t.states))
 	t.numbers[key] = at
-	s := &nodeState{parent: parent, via: via, summary: x.summarize(n), isWriting: n.raft.writer.flying != nil, steps: map[move]*nodeStep{}}
+	s := &nodeState{parent: parent, via: via, summary: x.summarize(n), isWriting: n.raft.writer.inFlightBatch != nil, steps: map[move]*nodeStep{}}
 	for _, e := range n.expected {
 		_, isPreVote := e.(preVoteAnsweredEvent)
 		s.isAsking = s.isAsking || isPreVote
@@ -232,7 +232,7 @@ type exploredNode struct {
 	i     int
 	check *checker
 	book  *book
-	sends []*lane
+	sends []*replicator
 
 	expected map[int32]interface{} // the events that answers become, by request
 	calls    []*logFuture          // of clients, without a result
@@ -339,7 +339,7 @@ func (n *exploredNode) do(m move) {
 		}
 		return done
 	})
-	for _, b := range []*batch{n.raft.writer.flying, n.raft.writer.pending} {
+	for _, b := range []*batch{n.raft.writer.inFlightBatch, n.raft.writer.pending} {
 		for b != nil && len(n.replies[b]) < len(b.replies) {
 			n.replies[b] = append(n.replies[b], n.move)
 		}
@@ -388,7 +388,7 @@ func (n *exploredNode) vote(to Server, req *RequestVoteRequest, c *campaign) {
 	n.request(to.ID, req, voteAnsweredEvent{campaign: c, from: to.ID})
 }
 
-func (n *exploredNode) openLane(ln *lane)                     { n.sends = append(n.sends, ln) }
+func (n *exploredNode) openReplicator(ln *replicator)         { n.sends = append(n.sends, ln) }
 func (n *exploredNode) heartbeats(*heartbeatMailbox)          {}
 func (n *exploredNode) sendSnapshot(*outgoingSnapshot)        { breakf("%s sends a snapshot", n.id) }
 func (n *exploredNode) timeoutNow(Server, *TimeoutNowRequest) { breakf("%s hands over", n.id) }
@@ -421,7 +421,7 @@ func (n *exploredNode) request(to ServerID, cmd, event interface{}) {
 
 // sendEntries sends what waits in lanes, and reports whether there was anything.
 func (n *exploredNode) sendEntries() (any bool) {
-	n.sends = slices.DeleteFunc(n.sends, func(ln *lane) bool { return closed(ln.done) })
+	n.sends = slices.DeleteFunc(n.sends, func(ln *replicator) bool { return closed(ln.done) })
 	for _, ln := range n.sends {
 		for ; len(ln.reqs) > 0; any = true {
 			q := <-ln.reqs
@@ -431,7 +431,7 @@ func (n *exploredNode) sendEntries() (any bool) {
 				n.step(entriesReadEvent{ln, q, err})
 			}
 			ln.introduce(q)
-			n.request(ln.to.ID, q.req, appendAnsweredEvent{lane: ln, req: q, piped: true})
+			n.request(ln.to.ID, q.req, appendAnsweredEvent{replicator: ln, req: q, piped: true})
 		}
 	}
 	return any
@@ -484,8 +484,8 @@ var immaterial = func() map[reflect.Type]bool {
 	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true}
 	for _, v := range []interface{}{
 		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmWatch{},
-		&notes{}, &notifier{}, &peerMetrics{}, peerTroubles{}, &Config{}, &status{}, &encoder{}, entryWires{}, &entryWire{},
-		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, peerBoard{}, forwarding{}, goneBytes(0),
+		&notes{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{}, &encoder{}, entryWires{}, &entryWire{},
+		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, publishedPeers{}, forwarding{}, goneBytes(0),
 	} {
 		all[reflect.TypeOf(v)] = true
 	}

@@ -506,7 +506,7 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 			s.do([]string{"crash", "n1"})
 			must(t, n3.start())
 			r := n3.raft
-			if !r.storeDoubtful() || r.mayStand() || r.status().sick == nil {
+			if !r.storeUnhealthy() || r.mayCampaign() || r.status().storeErr == nil {
 				t.Fatalf("n3 has lost %v, and does not know it", r.work.lost)
 			}
 			s.do([]string{"timeout", "n2"})
@@ -519,7 +519,7 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 			s.do([]string{"wait", "1s", "n1"})
 			s.write("f")
 			s.same(fsm)
-			if r.storeDoubtful() || r.status().sick != nil || len(fsm.restored) > 0 && by != "a newer snapshot" {
+			if r.storeUnhealthy() || r.status().storeErr != nil || len(fsm.restored) > 0 && by != "a newer snapshot" {
 				t.Errorf("lost %v, restored %v", r.work.lost, fsm.restored)
 			}
 			if !r.hard.vote.is(r.leader) {

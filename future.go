@@ -87,8 +87,8 @@ type logFuture struct {
 	log      *Log // index and term are set by the leader; it outlives the future and the response
 	response interface{}
 
-	claim atomic.Uint32  // whose a command of Propose is, see propose.go; 0 for all others
-	guest *receivedBatch // the batch of another server to which the command belongs, nil: it is of a caller here
+	claim       atomic.Uint32  // whose a command of Propose is, see propose.go; 0 for all others
+	forwardedIn *receivedBatch // the batch of another server to which the command belongs, nil: it is of a caller here
 }
 
 func newLogFuture(l Log) *logFuture {
@@ -116,8 +116,8 @@ func (f *logFuture) applied(resp interface{}, err error) {
 	if f.set.CompareAndSwap(false, true) {
 		f.response, f.err = resp, err
 		f.pending.Done()
-		if f.guest != nil {
-			f.guest.settled()
+		if f.forwardedIn != nil {
+			f.forwardedIn.settled()
 		}
 	}
 }

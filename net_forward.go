@@ -90,7 +90,7 @@ func (n *NetworkTransport) forwardCause(ctx context.Context, err error) error {
 // forwardConn returns a connection to a server, an idle one if there is one that lives.
 func (n *NetworkTransport) forwardConn(ctx context.Context, id ServerID, addr ServerAddress) (*forwardConn, error) {
 	for c := n.forwards.take(addr); c != nil; c = n.forwards.take(addr) {
-		if !c.isDead() && c.era == n.pool.current() && (c.peer == nil || id == "" || c.peer.Includes([]byte(id))) {
+		if !c.isDead() && c.generation == n.pool.current() && (c.peer == nil || id == "" || c.peer.Includes([]byte(id))) {
 			return c, nil
 		}
 		n.pool.discard(c.peerConn)
@@ -246,7 +246,7 @@ func (n *NetworkTransport) closeForwards() {
 func (n *NetworkTransport) SetForwardHandler(cb func(rpc RPC)) { n.forwarded.set(cb) }
 
 // forwardHandler is a transport's place for the function of WithForwarding.SetForwardHandler.
-type forwardHandler struct{ handlerPlace }
+type forwardHandler struct{ atomicHandler }
 
 // of returns the function if there is one and req is for it, else nil.
 func (h *forwardHandler) of(req interface{}) func(RPC) {

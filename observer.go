@@ -88,8 +88,8 @@ func (or *Observer) GetNumDropped() uint64 { return or.dropped.Load() }
 // maxObservations is how many observations wait for one observer.
 const maxObservations = 4096
 
-// notifierPatience is how long a shutdown waits for an observer's filter to return.
-const notifierPatience = time.Second
+// notifierTimeout is how long a shutdown waits for an observer's filter to return.
+const notifierTimeout = time.Second
 
 // notifier tells listeners what happened. Its methods do not block, stop excepted,
 // and may be called from several goroutines at once, leadership excepted.
@@ -125,8 +125,8 @@ func (n *notifier) leadership(leads bool) {
 	n.notify.put(leads)
 }
 
-// filterPatience is how long the node waits, when it changes its role, for filters to see that.
-const filterPatience = 5 * time.Millisecond
+// filterTimeout is how long the node waits, when it changes its role, for filters to see that.
+const filterTimeout = 5 * time.Millisecond
 
 // awaitFilters lets the filters of observers run that have something to look at: they ask the node
 // how things stand, and are to find what they are told of. It does not wait for long.
@@ -142,7 +142,7 @@ func (n *notifier) awaitFilters() {
 	if len(running) == 0 {
 		return
 	}
-	patience := time.NewTimer(filterPatience)
+	patience := time.NewTimer(filterTimeout)
 	defer patience.Stop()
 	for _, idle := range running {
 		select {
@@ -213,7 +213,7 @@ func (n *notifier) stop() {
 		idle = append(idle, box.close())
 	}
 	patience := make(chan struct{})
-	defer time.AfterFunc(notifierPatience, func() { close(patience) }).Stop()
+	defer time.AfterFunc(notifierTimeout, func() { close(patience) }).Stop()
 	for _, ch := range idle {
 		select {
 		case <-ch:

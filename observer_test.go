@@ -311,7 +311,7 @@ func TestNotifierStopWithStuckFilter(t *testing.T) {
 		n.observe(number(1))
 		start := time.Now()
 		n.stop()
-		if d := time.Since(start); d != notifierPatience {
+		if d := time.Since(start); d != notifierTimeout {
 			t.Errorf("stop took %v", d)
 		}
 		close(ch)

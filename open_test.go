@@ -139,7 +139,7 @@ func TestPartsThatReturnNothing(t *testing.T) {
 	accepts := make(chan struct{})
 	n := NewNetworkTransportWithConfig(&NetworkTransportConfig{
 		Stream: absentNetwork{listener, accepts}, Logger: hclog.New(&hclog.LoggerOptions{Output: &log}),
-		ServerAddressProvider: addressBook{"b": ""},
+		ServerAddressProvider: fixedAddresses{"b": ""},
 	})
 	defer n.Close()
 	defer close(accepts)

@@ -91,7 +91,7 @@ func TestWhoseCommandsALeaderTakes(t *testing.T) {
 		{"n2", l.term - 1, ErrNotLeader},
 		{"stranger", l.term, errNotMember},
 	} {
-		if got := l.checkGuest(&receivedBatch{from: tt.from, term: tt.term}); got != tt.want {
+		if got := l.checkForwarder(&receivedBatch{from: tt.from, term: tt.term}); got != tt.want {
 			t.Errorf("a command of %s in term %d: %v, want %v", tt.from, tt.term, got, tt.want)
 		}
 	}

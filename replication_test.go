@@ -31,7 +31,7 @@ func TestBacklogShrinks(t *testing.T) {
 // A request names a commit index beyond what it vouches for only to a follower that checks that for itself (R3).
 func TestRequestVouchesForItsCommitIndex(t *testing.T) {
 	for checks, want := range map[bool]uint64{false: 5, true: 9} {
-		q := &laneRequest{req: &AppendEntriesRequest{PrevLogEntry: 3}, commit: 9, checksCommit: checks}
+		q := &replicatorRequest{req: &AppendEntriesRequest{PrevLogEntry: 3}, commit: 9, checksCommit: checks}
 		q.carry([]*Log{{Index: 4}, {Index: 5}})
 		if got := q.req.LeaderCommitIndex; got != want {
 			t.Errorf("checked by the follower: %t: got %d, want %d", checks, got, want)
@@ -226,7 +226,7 @@ func (p closingPipeline) Close() error {
 func TestPipelineIsClosedLast(t *testing.T) {
 	r := &shared{events: make(chan interface{}), ended: make(chan struct{}), stopping: make(chan struct{})}
 	for range 1000 {
-		ln := &lane{peer: &peer{metrics: new(notes).peerMetrics("p")}, reqs: make(chan *laneRequest, 1), done: make(chan struct{})}
+		ln := &replicator{peer: &peer{metrics: new(notes).peerMetrics("p")}, reqs: make(chan *replicatorRequest, 1), done: make(chan struct{})}
 		r.workers.Go(func() { r.runPipeline(ln, closingPipeline{make(chan AppendFuture)}) })
 		close(ln.done)
 		r.workers.Wait()
@@ -248,8 +248,8 @@ func TestRetriesAreNeverRare(t *testing.T) {
 		p.silent, p.failures = tt.silent, 0
 		var waits []time.Duration
 		for range 20 {
-			p.lane = newLane(p, l.tenure)
-			l.laneBroken(p, io.ErrUnexpectedEOF)
+			p.replicator = newReplicator(p, l.leaderTerm)
+			l.replicatorBroken(p, io.ErrUnexpectedEOF)
 			waits = append(waits, p.retryAt.Sub(l.now))
 		}
 		if slices.Max(waits) != tt.longest || waits[0] >= tt.longest {
@@ -302,7 +302,7 @@ func TestAnswerHeartbeat(t *testing.T) {
 		{"with entries", "n2", func(_ *stage, _ *node, req *AppendEntriesRequest) { req.Entries = []*Log{{}} }, false},
 		{"when the term is not on disk", "n2", func(_ *stage, r *node, _ *AppendEntriesRequest) { r.writer.setHard(r.hard) }, false},
 		{"of a leader that is doubted", "n2", func(_ *stage, r *node, _ *AppendEntriesRequest) {
-			r.election.suspicion = new(suspicion)
+			r.election.failureDetector = new(failureDetector)
 		}, false},
 		{"when no leader is known", "n2", func(s *stage, r *node, _ *AppendEntriesRequest) {
 			r.beginStep(s.now)
@@ -464,7 +464,7 @@ func TestHeartbeatWhileObserversEnd(t *testing.T) {
 		r, _ := newWatchedNode(t, func() {}, func(*node) {})
 		seen := false
 		r.api.RegisterObserver(NewObserver(make(chan Observation, 10), false, func(*Observation) bool {
-			time.Sleep(notifierPatience / 2) // time passes when main waits, too
+			time.Sleep(notifierTimeout / 2) // time passes when main waits, too
 			seen = true
 			if !r.mu.TryLock() {
 				t.Error("a heartbeat would wait for this observer")
@@ -538,9 +538,9 @@ func (a *oneAnswer) Response() *AppendEntriesResponse { return a.resp }
 func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	for _, order := range [][]int{{0, 1}, {1, 0}} {
 		r := &shared{events: make(chan interface{}, 3), ended: make(chan struct{}), stopping: make(chan struct{})}
-		ln := &lane{peer: &peer{metrics: new(notes).peerMetrics("p")}, done: make(chan struct{})}
-		answers, sent := make(chan AppendFuture, 2), make(chan *laneRequest, 2)
-		requests := []*laneRequest{
+		ln := &replicator{peer: &peer{metrics: new(notes).peerMetrics("p")}, done: make(chan struct{})}
+		answers, sent := make(chan AppendFuture, 2), make(chan *replicatorRequest, 2)
+		requests := []*replicatorRequest{
 			{req: &AppendEntriesRequest{PrevLogEntry: 10, Entries: make([]*Log, 2)}, entries: 2},
 			{req: &AppendEntriesRequest{PrevLogEntry: 12, Entries: make([]*Log, 1)}, entries: 1},
 		}
@@ -560,15 +560,15 @@ func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	}
 }
 
-// silentLanes is an outbound whose first sessions lead nowhere, in silence.
-type silentLanes struct {
+// silentReplicators is an outbound whose first sessions lead nowhere, in silence.
+type silentReplicators struct {
 	simOutbound
 	dead, opened *int
 }
 
-func (o silentLanes) openLane(ln *lane) {
+func (o silentReplicators) openReplicator(ln *replicator) {
 	if *o.opened++; *o.opened > *o.dead {
-		o.simOutbound.openLane(ln)
+		o.simOutbound.openReplicator(ln)
 	}
 }
 
@@ -595,9 +595,9 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 			d.pass(time.Second)
 			l := d.nodes[d.led]
 			opened := 0
-			l.raft.out = silentLanes{l.raft.out.(simOutbound), &tt.dead, &opened}
+			l.raft.out = silentReplicators{l.raft.out.(simOutbound), &tt.dead, &opened}
 			if tt.dead >= 0 {
-				l.lanes = nil // what they are given from now on never arrives
+				l.replicators = nil // what they are given from now on never arrives
 			}
 			for _, id := range d.ids {
 				if id != d.led {
@@ -623,13 +623,13 @@ func TestVainSnapshotsBecomeRare(t *testing.T) {
 	l := staged(t, "cluster 3").node("n1").raft.leading
 	p := l.peers[0]
 	for _, least := range []time.Duration{0, time.Minute} {
-		p.sending = &outgoingSnapshot{peer: p, tenure: l.tenure, to: p.server, sent: l.now.Add(-time.Minute)}
+		p.sending = &outgoingSnapshot{peer: p, leaderTerm: l.leaderTerm, to: p.server, sent: l.now.Add(-time.Minute)}
 		l.handleSnapshotSent(snapshotSentEvent{outgoing: p.sending, err: io.ErrUnexpectedEOF})
 		if wait := p.retryAt.Sub(l.now); wait < least || wait > least+l.conf().HeartbeatTimeout {
 			t.Errorf("it waits for %v, want %v", wait, least)
 		}
 	}
-	p.silent, p.heartbeats = true, &heartbeatMailbox{peer: p, tenure: l.tenure}
+	p.silent, p.heartbeats = true, &heartbeatMailbox{peer: p, leaderTerm: l.leaderTerm}
 	l.handleHeartbeatAnswered(heartbeatAnsweredEvent{mailbox: p.heartbeats, heartbeat: &heartbeat{sent: l.now},
 		resp: &AppendEntriesResponse{Term: l.term, Success: true, LastLog: l.log.last.index}})
 	if p.retryAt.After(l.now) {

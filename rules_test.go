@@ -603,7 +603,7 @@ func TestCredit(t *testing.T) {
 		{"the last number", math.MaxUint64, math.MaxUint64, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			var c credit
+			var c growthLimit
 			refused := 0
 			for refused < 99 && !c.allows(tt.known, tt.claimed, step) {
 				refused++
@@ -617,7 +617,7 @@ func TestCredit(t *testing.T) {
 
 // Whoever can be reached by one request must be able to count on from there for all others.
 func TestLeapsLeaveRoom(t *testing.T) {
-	var c credit
+	var c growthLimit
 	if !c.allows(maxPlausible, maxPlausible+termStep, termStep) || !isStep(maxAnswered, maxPlausible+termStep+1, termStep) {
 		t.Error("a server that went as far as it may is not believed any more")
 	}

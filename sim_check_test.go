@@ -89,7 +89,7 @@ func (d diskBook) setNumber(key string, v uint64) {
 	d.term = v
 }
 
-// closedSnapshot holds a snapshot to what a start relies on: its term is on disk before it, see provenPast.
+// closedSnapshot holds a snapshot to what a start relies on: its term is on disk before it, see historyFromSnapshots.
 func (d diskBook) closedSnapshot(id entryID) {
 	if id.term > d.term {
 		breakf("snapshot %v was closed in term %d", id, d.term)

@@ -210,15 +210,15 @@ func (p *legacyPeer) armHeartbeat() {
 			p.armHeartbeat()
 			return
 		}
-		p.stand()
+		p.startCampaign()
 	})
 }
 
-func (p *legacyPeer) stand() {
+func (p *legacyPeer) startCampaign() {
 	p.setState(Candidate)
 	p.timer(p.random(p.conf.ElectionTimeout), func() {
 		p.asked = false
-		p.stand()
+		p.startCampaign()
 	})
 	if p.conf.PreVoteDisabled || p.asked {
 		p.elect()
@@ -254,7 +254,7 @@ func (p *legacyPeer) elect() {
 	p.round++ // pre-votes are over
 	p.timer(p.random(p.conf.ElectionTimeout), func() {
 		p.asked = false
-		p.stand()
+		p.startCampaign()
 	})
 	round, votes := p.round, 0
 	grant := func() {
@@ -326,7 +326,7 @@ func (p *legacyPeer) receive(cmd interface{}, payload []byte, reply func(interfa
 			p.setState(Candidate)
 			p.asked = true
 			answer(&TimeoutNowResponse{RPCHeader: p.header()}, nil)
-			p.stand()
+			p.startCampaign()
 		}
 	}
 	if m, ok := cmd.(*AppendEntriesRequest); ok && isHeartbeat(m) && p.busy && !p.asleep {

@@ -187,9 +187,9 @@ type simServer struct {
 	slow    time.Duration // each write takes so much longer
 
 	// What it was before the step.
-	last uint64
-	led  bool
-	sick bool
+	last     uint64
+	led      bool
+	inOutage bool
 
 	leaderGone bool
 	left       int       // how many servers it has asked to stand because its disk stalls
@@ -205,17 +205,17 @@ type simCall struct {
 
 // simPlan is what a seed is about.
 type simPlan struct {
-	size      int
-	mixed     bool          // some servers are legacyPeers
-	pace      time.Duration // between the actions of clients
-	trouble   time.Duration // between faults
-	odd       bool          // servers have different timeouts
-	leases    bool          // leaders read by promises, and clocks differ
-	avoid     int           // how many of four servers avoid leadership
-	duplicate float64
-	latency   time.Duration
-	sync      time.Duration // of a disk
-	apply     time.Duration
+	size       int
+	mixed      bool          // some servers are legacyPeers
+	pace       time.Duration // between the actions of clients
+	failureLog time.Duration // between faults
+	odd        bool          // servers have different timeouts
+	leases     bool          // leaders read by promises, and clocks differ
+	avoid      int           // how many of four servers avoid leadership
+	duplicate  float64
+	latency    time.Duration
+	sync       time.Duration // of a disk
+	apply      time.Duration
 }
 
 func newSim(t testing.TB, seed uint64, steps int) *sim {
@@ -256,7 +256,7 @@ func (s *sim) drawPlan() {
 	p.leases = r.IntN(2) == 0
 	p.avoid = []int{0, 0, 1, 2, 4}[r.IntN(5)]
 	p.pace = time.Duration(2+r.IntN(20)) * time.Millisecond
-	p.trouble = time.Duration(20+r.IntN(200)) * time.Millisecond
+	p.failureLog = time.Duration(20+r.IntN(200)) * time.Millisecond
 	p.latency = []time.Duration{200 * time.Microsecond, time.Millisecond, 4 * time.Millisecond}[r.IntN(3)]
 	p.sync = []time.Duration{100 * time.Microsecond, 2 * time.Millisecond, 10 * time.Millisecond}[r.IntN(3)]
 	p.apply = []time.Duration{0, time.Millisecond, 10 * time.Millisecond}[r.IntN(3)]
@@ -386,7 +386,7 @@ func (s *sim) play() (err error) {
 	s.tracef("# %+v\n", s.plan)
 	s.boot()
 	s.in(s.plan.pace, s.act)
-	s.in(s.plan.trouble, s.disturb)
+	s.in(s.plan.failureLog, s.disturb)
 	for s.steps < s.limit && s.elapsed() < time.Minute && s.tick() {
 	}
 	s.heal()
@@ -523,7 +523,7 @@ func (s *sim) forget(sv *simServer) {
 func (s *sim) beforeStep(n *simNode) {
 	s.steps++
 	if r := n.raft; r.state == Follower && !r.log.last.atLeast(s.server(n.id).forgets.last) {
-		r.election.at, r.election.suspicion = n.clock().Add(r.election.patience), nil
+		r.election.at, r.election.failureDetector = n.clock().Add(r.election.patience), nil
 	}
 }
 
@@ -542,10 +542,10 @@ func (s *sim) afterStep(n *simNode) {
 		s.count("truncation")
 	}
 	sv.last = r.log.last.index
-	if sv.sick && r.sickness == nil {
+	if sv.inOutage && r.storeOutage == nil {
 		s.count("probe")
 	}
-	sv.sick = r.sickness != nil
+	sv.inOutage = r.storeOutage != nil
 	s.checkLeases(leads, r.hard.term)
 	if leads && !r.configs.latest().config.isVoter(n.id) {
 		s.count("leader without vote")
@@ -558,7 +558,7 @@ func (s *sim) checkSuspicion(sv *simServer, r *node) {
 	if sv.leaderGone && r.state == Candidate {
 		s.count("fast failover")
 	}
-	d := r.election.suspicion
+	d := r.election.failureDetector
 	if d != nil && d.gone && !sv.leaderGone {
 		leader := s.server(r.leader.id) // nil: it has been silent for so long that nobody is known to lead
 		if leader != nil && s.up(leader) {
@@ -1487,7 +1487,7 @@ func (s *sim) disturb() {
 	if s.healed {
 		return
 	}
-	s.in(s.around(s.plan.trouble), s.disturb)
+	s.in(s.around(s.plan.failureLog), s.disturb)
 	sv := s.servers[s.rng.IntN(len(s.servers))]
 	if s.rng.IntN(3) == 0 {
 		sv = s.anyLeader()

@@ -53,14 +53,14 @@ func TestSickNodeIsNotElected(t *testing.T) {
 		return nil
 	}
 	do("release", "n2") // the batch in flight fails
-	if n2.raft.sickness == nil {
+	if n2.raft.storeOutage == nil {
 		t.Fatal("the store did not fail")
 	}
 	for range 20 {
 		s.now = s.now.Add(time.Millisecond)
 		s.run(nil)
 	}
-	if n2.raft.state == Leader && n2.raft.sickness != nil {
+	if n2.raft.state == Leader && n2.raft.storeOutage != nil {
 		t.Errorf("a node whose store fails is %v of term %d", n2.raft.state, n2.raft.hard.term)
 	}
 	if n2.raft.state != Leader {
@@ -188,7 +188,7 @@ func TestSnapshotOvertakesProbe(t *testing.T) {
 		do("wait 1s")
 		do("tick n3")
 	}
-	if n3.raft.sickness != nil {
+	if n3.raft.storeOutage != nil {
 		t.Error("the store works, and n3 is sick for ever")
 	}
 }
@@ -239,17 +239,17 @@ func TestStoreThatComesAndGoes(t *testing.T) {
 	var waits []time.Duration
 	for _, later := range []time.Duration{0, time.Second, time.Second, time.Minute} {
 		n.now = n.now.Add(later)
-		n.fallSick(&batch{err: &StoreError{"store", 1, syscall.ENOSPC}})
-		waits = append(waits, n.sickness.retryAt.Sub(n.now))
+		n.beginOutage(&batch{err: &StoreError{"store", 1, syscall.ENOSPC}})
+		waits = append(waits, n.storeOutage.retryAt.Sub(n.now))
 		n.recovered()
 	}
 	if want := []time.Duration{firstProbe, 2 * firstProbe, 4 * firstProbe, firstProbe}; !slices.Equal(waits, want) {
 		t.Errorf("tried after %v, want %v", waits, want)
 	}
 	for range 20 {
-		n.fallSick(&batch{err: &StoreError{"store", 1, syscall.ENOSPC}})
+		n.beginOutage(&batch{err: &StoreError{"store", 1, syscall.ENOSPC}})
 	}
-	if wait := n.sickness.retryAt.Sub(n.now); wait != lastProbe {
+	if wait := n.storeOutage.retryAt.Sub(n.now); wait != lastProbe {
 		t.Errorf("a disk that has been full for long is tried after %v, want %v", wait, lastProbe)
 	}
 }
@@ -278,7 +278,7 @@ func TestFullDiskIsMadeRoomOn(t *testing.T) {
 			n1.apply("x")
 			s.run(nil)
 		}
-		if n1.raft.sickness == nil {
+		if n1.raft.storeOutage == nil {
 			t.Fatal("the disk is not full")
 		}
 		s.do([]string{"wait", "10m", "n1"})

@@ -159,7 +159,7 @@ func (r *writerRig) do(t *testing.T, event string) string {
 		r.w.flush(time.Time{}, 0)
 	case "write":
 		r.w.flush(time.Time{}, 0)
-		if r.w.flying == nil {
+		if r.w.inFlightBatch == nil {
 			return "nothing to write"
 		}
 		r.written()
@@ -870,8 +870,8 @@ func (c *crashRun) step() {
 		c.compact()
 	default:
 		c.w.flush(time.Time{}, 0)
-		if c.w.flying != nil && c.rng.IntN(2) == 0 {
-			c.trace = append(c.trace, "write "+c.w.flying.String())
+		if c.w.inFlightBatch != nil && c.rng.IntN(2) == 0 {
+			c.trace = append(c.trace, "write "+c.w.inFlightBatch.String())
 			c.written()
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // This file is the transfers that a leader begins by itself (R25): away from a disk that stalls, and from a
 // server that avoids leadership.
 
-// ownTransfer finds out whether another server would lead better.
+// autoTransfer finds out whether another server would lead better.
 //
 // A write that takes long proves nothing: the others may share the disk, or have slow ones, too. So the leader
 // asks them to store one more entry, which is empty. If a majority of the voters does that without the leader, in
@@ -19,7 +19,7 @@ import (
 //
 // Most disks stand still now and then, and go on by themselves. A new leader costs services more than such a write: so a
 // server whose disk went on soon after it had handed over waits for longer the next time.
-type ownTransfer struct {
+type autoTransfer struct {
 	*leadership
 
 	asked    time.Time  // when the others were asked last
@@ -50,7 +50,7 @@ const (
 )
 
 // deadline is when checkDisk is due, zero if it is not.
-func (o *ownTransfer) deadline() time.Time {
+func (o *autoTransfer) deadline() time.Time {
 	switch at, since := o.writer.stallsAt(o.conf()), o.writer.since; {
 	case at.IsZero() || o.transfer != nil:
 		return time.Time{}
@@ -66,7 +66,7 @@ func worthMoving(c *Config) time.Duration { return min(2*c.HeartbeatTimeout, min
 
 // checkDisk asks the others to store an entry if the leader's own write has stalled. With too few of them nobody
 // could be elected: this server's vote would wait behind that write.
-func (o *ownTransfer) checkDisk() {
+func (o *autoTransfer) checkDisk() {
 	if due := o.deadline(); due.IsZero() || o.now.Before(due) {
 		return
 	}
@@ -82,7 +82,7 @@ func (o *ownTransfer) checkDisk() {
 }
 
 // others returns the other voters for which a condition holds.
-func (o *ownTransfer) others(is func(*peer) bool) (found []*peer) {
+func (o *autoTransfer) others(is func(*peer) bool) (found []*peer) {
 	for _, p := range o.peers {
 		if p.server.Suffrage == Voter && !p.removed() && is(p) {
 			found = append(found, p)
@@ -92,7 +92,7 @@ func (o *ownTransfer) others(is func(*peer) bool) (found []*peer) {
 }
 
 // advance begins a transfer if there is a reason for one.
-func (o *ownTransfer) advance() {
+func (o *autoTransfer) advance() {
 	switch {
 	case o.transfer != nil || o.restore != nil:
 	case o.question > 0:
@@ -104,9 +104,9 @@ func (o *ownTransfer) advance() {
 
 // leaveDisk hands over to a server that has stored what it was asked to, if enough have. If that one does not
 // stand the next one is asked.
-func (o *ownTransfer) leaveDisk() {
+func (o *autoTransfer) leaveDisk() {
 	age, took := o.asked.Sub(o.writer.since), o.now.Sub(o.asked)
-	if o.writer.flying == nil || age <= 0 || took > age/2 {
+	if o.writer.inFlightBatch == nil || age <= 0 || took > age/2 {
 		o.question = 0 // the write has ended, or the others do no better
 		return
 	}
@@ -127,7 +127,7 @@ func (o *ownTransfer) leaveDisk() {
 }
 
 // yield hands over to a server that is better by what it says of itself, and has kept up with the log for a while.
-func (o *ownTransfer) yield() {
+func (o *autoTransfer) yield() {
 	own, patience := o.writer.drawbacks(o.conf(), o.now), o.conf().HeartbeatTimeout
 	better := o.others(func(p *peer) bool {
 		p.trial.look(o.now, patience, p.progress.Match, o.log.last.index, p.isLive(o.now, patience))
@@ -194,7 +194,7 @@ func leastStall(c *Config) time.Duration {
 
 // stallsAt is when the write under way counts as stalled, zero if there is none.
 func (w *writer) stallsAt(c *Config) time.Time {
-	if w.flying == nil {
+	if w.inFlightBatch == nil {
 		return time.Time{}
 	}
 	return w.since.Add(w.times.limit(c))

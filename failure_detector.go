@@ -21,7 +21,7 @@ type connectionsLostEvent struct{ from ServerID }
 
 // suspicion is the doubt of a follower whether its leader still leads. Without an answer it ends when
 // the leader has been silent for so long that the election timer takes over.
-type suspicion struct {
+type failureDetector struct {
 	*environment
 	candidacy
 	election *electionTimer // that ends the suspicion
@@ -61,7 +61,7 @@ type suspicion struct {
 
 // candidacy is what a suspicion may ask of its node. To stand is up to the campaign.
 type candidacy interface {
-	mayStand() bool
+	mayCampaign() bool
 	otherVoters() []Server
 	newCampaign(pre bool) *campaign
 	question(term uint64) *RequestPreVoteRequest
@@ -79,17 +79,17 @@ const (
 func (n *node) suspectLeader(from ServerID) {
 	c, e := n.conf(), &n.election
 	if c.FastFailoverDisabled || c.PreVoteDisabled || n.preVoter == nil || !n.isVoter() ||
-		from != n.leader.id || from == "" || e.suspicion != nil || n.now.Before(e.trustedUntil) {
+		from != n.leader.id || from == "" || e.failureDetector != nil || n.now.Before(e.trustedUntil) {
 		return
 	}
 	n.logger.Debug("no connection from the leader is left, asking whether it still leads", "leader", n.leader.id)
-	e.suspicion = &suspicion{
+	e.failureDetector = &failureDetector{
 		environment: &n.environment, candidacy: n, election: e,
 		leader: n.leader, term: n.hard.term, since: n.now, bound: n.promised.until,
 		addresses: addressesOf(n.leader, n.configs.latest().config, n.localAddr), poll: n.newCampaign(true), wait: firstQuestionWait,
 		loyal: map[ServerID]bool{}, hasDrawbacks: n.writer.drawbacks(c, n.now) != 0,
 	}
-	e.suspicion.ask()
+	e.failureDetector.ask()
 }
 
 // addressesOf returns where a leader may be reached: at its address in the configuration, if it is still
@@ -108,13 +108,13 @@ func addressesOf(leader serverRef, c Configuration, own ServerAddress) []ServerA
 // trustLeader ends a suspicion because the leader lives. The next one does not begin before until: where each
 // request has a connection of its own, the last one ends all the time.
 func (t *electionTimer) trustLeader(until time.Time) {
-	if t.suspicion != nil {
-		t.suspicion, t.trustedUntil = nil, until
+	if t.failureDetector != nil {
+		t.failureDetector, t.trustedUntil = nil, until
 	}
 }
 
 // check asks again when that is due.
-func (s *suspicion) check() {
+func (s *failureDetector) check() {
 	if s != nil && !s.now.Before(s.askAt) {
 		s.ask()
 	}
@@ -122,9 +122,9 @@ func (s *suspicion) check() {
 
 // ask asks the leader whether it leads, and once it does not, the voters whether they would vote for this
 // node.
-func (s *suspicion) ask() {
+func (s *failureDetector) ask() {
 	if s.now.Sub(s.since) > s.conf().HeartbeatTimeout {
-		s.election.suspicion = nil
+		s.election.failureDetector = nil
 		return
 	}
 	if s.now.Before(s.bound) {
@@ -140,7 +140,7 @@ func (s *suspicion) ask() {
 		s.out.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)
 		return
 	}
-	if !s.mayStand() || s.standIfBacked() { // who may not stand may still vote
+	if !s.mayCampaign() || s.campaignIfBacked() { // who may not stand may still vote
 		return
 	}
 	s.unanswered = 0
@@ -156,7 +156,7 @@ func (s *suspicion) ask() {
 
 // hear counts an answer, or the lack of one. Only a vote that was promised in so many words counts:
 // whatever accepts connections in a dead server's place says nothing.
-func (s *suspicion) hear(e preVoteAnsweredEvent) {
+func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 	if s == nil || e.campaign != s.poll {
 		return
 	}
@@ -191,13 +191,13 @@ func (s *suspicion) hear(e preVoteAnsweredEvent) {
 	if e.err == nil && !granted && !e.resp.NotLeading {
 		s.loyal[e.from] = true
 	}
-	if s.gone && s.mayStand() {
-		s.standIfBacked()
+	if s.gone && s.mayCampaign() {
+		s.campaignIfBacked()
 	}
 }
 
 // turn is how long this node leaves the election to the voters before it, which have lower IDs.
-func (s *suspicion) turn() time.Duration {
+func (s *failureDetector) turn() time.Duration {
 	var wait time.Duration
 	for _, o := range s.otherVoters() {
 		if o.ID < s.localID && o.ID != s.leader.id {
@@ -207,9 +207,9 @@ func (s *suspicion) turn() time.Duration {
 	return wait
 }
 
-// standIfBacked stands for election if a majority of the voters would vote for this node, itself among
+// campaignIfBacked stands for election if a majority of the voters would vote for this node, itself among
 // them, and reports whether it does.
-func (s *suspicion) standIfBacked() bool {
+func (s *failureDetector) campaignIfBacked() bool {
 	if s.now.Before(s.backedUntil) || len(s.poll.granted)+1 < s.poll.needed {
 		return false
 	}
@@ -219,7 +219,7 @@ func (s *suspicion) standIfBacked() bool {
 
 // objection says why this voter, which would vote for a candidate, does not tell it so: it backs another
 // one, or stands itself. It is empty if the candidate is backed. last is the last entry here.
-func (s *suspicion) objection(q voteQuestion, last entryID) string {
+func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 	switch {
 	case s == nil || !s.gone:
 		return ""
@@ -227,7 +227,7 @@ func (s *suspicion) objection(q voteQuestion, last entryID) string {
 		if !s.backed.from.is(q.from) && s.backed.last.atLeast(q.last) {
 			return "we back another candidate"
 		}
-	case q.last == last && !s.loyal[q.from.id] && (s.localID < q.from.id || s.unanswered > 0) && !s.now.Before(s.yieldsUntil) && s.mayStand():
+	case q.last == last && !s.loyal[q.from.id] && (s.localID < q.from.id || s.unanswered > 0) && !s.now.Before(s.yieldsUntil) && s.mayCampaign():
 		return "we stand ourselves"
 	}
 	s.backed, s.backedUntil = q, s.now.Add(backedFor)
