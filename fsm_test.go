@@ -27,9 +27,9 @@ func TestReadFailuresDoNotAddUp(t *testing.T) {
 		r.handleApplied(nil)
 	}
 	r.handleApplied(fail)
-	r.beginStep(r.now.Add(applyPatience))
+	r.beginStep(r.now.Add(applyTimeout))
 	if r.handleApplied(fail); r.state != Shutdown {
-		t.Errorf("%v after %v without a success", r.state, applyPatience)
+		t.Errorf("%v after %v without a success", r.state, applyTimeout)
 	}
 }
 
