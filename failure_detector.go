@@ -7,59 +7,67 @@ import (
 	"github.com/hashicorp/raft/internal/dial"
 )
 
-// This file is what a follower does when the last connection from its leader has ended, as those of a
-// process do that has died: it asks at once whether the leader still leads, instead of waiting until
-// that has been silent for too long (R21).
+// This file implements fast failover. When a process dies its connections close, so followers can detect a dead
+// leader long before the heartbeat timeout.
 //
-// A broken connection proves nothing, so the follower stays one that knows its leader until the leader's
-// address refuses connections, or the server there says that it does not lead. Only then does it vote and
-// stand as if there were no leader. All followers notice in the same instant. So that they do not split the
-// votes they ask for them in turn, by their IDs, and each backs one candidate at a time.
+// R21: When the other side closes a follower's last connection from its leader, the follower at once asks the
+// leader whether it still leads, and changes nothing else. Silence and closed connections prove nothing. The
+// leader is gone only if its addresses (the configured one and the one that it advertises) refuse connections,
+// or if the server there responds that it does not lead. Only then does the follower act as if it had no
+// leader: it grants votes, and campaigns if a quorum grants it a pre-vote. Lease promises (R20) hold whatever
+// happens to connections.
+//
+// All followers notice at the same moment. To avoid a split vote:
+//   - voters request pre-votes in the order of their IDs, 10 ms apart;
+//   - among voters with equal logs, the one with the lowest ID campaigns;
+//   - a voter that has granted a pre-vote grants no other for 100 ms, except to a candidate with a newer log.
+//
+// A candidate that a majority has rejected retries before its ElectionTimeout, with a growing delay.
 
-// connectionsLostEvent is the event of a server whose last connection to this one has ended.
+// connectionsLostEvent reports that the last connection from another server to this one has closed.
 type connectionsLostEvent struct{ from ServerID }
 
-// suspicion is the doubt of a follower whether its leader still leads. Without an answer it ends when
-// the leader has been silent for so long that the election timer takes over.
+// failureDetector probes whether a follower's leader is still alive, and runs a pre-vote if it is not. It gives
+// up after a HeartbeatTimeout, when the normal election timer takes over.
 type failureDetector struct {
 	*environment
 	candidacy
-	election *electionTimer // that ends the suspicion
+	election *electionTimer // the owner of this detector, which is cleared there when it ends
 
-	leader serverRef // that is doubted
-	term   uint64    // in which it has led: whatever changes the term ends the suspicion
+	leader serverRef // the leader being probed
+	term   uint64    // the leader's term; any term change ends the detector
 	since  time.Time
-	bound  time.Time // by a promise, until then this node can neither stand nor vote (R20)
+	bound  time.Time // a lease promise forbids campaigning and voting until this time (R20)
 
-	// addresses are those of the leader that have not refused connections. There are two if it has moved since
-	// the configuration was written, or if one is a name.
+	// addresses lists the leader's addresses that have not yet refused a connection. There are two if the
+	// leader advertises another address than the configured one, because it has moved or one is a host name.
 	addresses []ServerAddress
 
-	// poll is the pre-vote that the leader is asked for first, and then the other voters. It is
-	// repeated, after longer and longer waits.
+	// poll is the pre-vote that is sent first to the leader, as a probe, and then to the other voters. It is
+	// repeated with exponential backoff.
 	poll  *campaign
 	askAt time.Time
 	wait  time.Duration
 
-	// unanswered are the first questions to the voters that have not been answered. Until they are, or it is time to
-	// ask again, this node may be about to stand.
+	// unanswered counts the first-round pre-vote requests that are still in flight. While it is positive this
+	// node may be about to campaign. The next round resets it.
 	unanswered int
 
-	gone         bool      // the leader does not lead any more
-	hasDrawbacks bool      // this node lets others stand first
-	yieldsUntil  time.Time // until then it backs anybody with its log
+	gone         bool      // the leader is confirmed dead or deposed
+	hasDrawbacks bool      // this node would make a poor leader, and lets others campaign first
+	yieldsUntil  time.Time // until this time, this node supports any candidate with an equal log
 
-	// loyal are voters of hashicorp/raft that still follow the leader. They do so until their own timers fire,
-	// and log a warning each time that they are asked.
+	// loyal is the set of hashicorp/raft voters that still follow the old leader. They are not asked again:
+	// they reject every request, with a warning in their log, until their own timers fire.
 	loyal map[ServerID]bool
 
-	// The question of another voter that this one would vote for. Until backedUntil nobody else is backed
-	// whose log is no better: that voter may have counted this one already.
+	// backed is the pre-vote request that this node granted last. Until backedUntil, another candidate needs a
+	// newer log to be granted one, because the first may already have counted this node.
 	backed      voteQuestion
 	backedUntil time.Time
 }
 
-// candidacy is what a suspicion may ask of its node. To stand is up to the campaign.
+// candidacy is the subset of the node's methods that the failure detector needs to run a pre-vote.
 type candidacy interface {
 	mayCampaign() bool
 	otherVoters() []Server
@@ -71,11 +79,13 @@ const (
 	firstQuestionWait = 10 * time.Millisecond
 	lastQuestionWait  = 100 * time.Millisecond
 
-	// backedFor is how long a voter is backed. It stands within that time, if the others back it, too.
+	// backedFor is how long a granted pre-vote excludes other candidates. A candidate with a quorum starts its
+	// election within that time.
 	backedFor = 100 * time.Millisecond
 )
 
-// suspectLeader begins to doubt a leader that has no connection to this follower any more.
+// suspectLeader starts the failure detector if the server whose connections have closed is this follower's
+// leader.
 func (n *node) suspectLeader(from ServerID) {
 	c, e := n.conf(), &n.election
 	if c.FastFailoverDisabled || c.PreVoteDisabled || n.preVoter == nil || !n.isVoter() ||
@@ -92,8 +102,9 @@ func (n *node) suspectLeader(from ServerID) {
 	e.failureDetector.ask()
 }
 
-// addressesOf returns where a leader may be reached: at its address in the configuration, if it is still
-// there, and at the one that it names itself. That is everybody's own where all bind to the same one, like ":7000".
+// addressesOf returns the addresses at which to probe a leader: the configured one, if the leader is still a
+// member, and the one that it advertises. The latter is skipped if it equals this node's own, as happens when
+// all servers bind to an address like ":7000".
 func addressesOf(leader serverRef, c Configuration, own ServerAddress) []ServerAddress {
 	s, ok := c.find(leader.id)
 	if !ok || s.Address == leader.addr {
@@ -105,23 +116,23 @@ func addressesOf(leader serverRef, c Configuration, own ServerAddress) []ServerA
 	return []ServerAddress{s.Address, leader.addr}
 }
 
-// trustLeader ends a suspicion because the leader lives. The next one does not begin before until: where each
-// request has a connection of its own, the last one ends all the time.
+// trustLeader stops the failure detector because the leader is alive, and suppresses it until the given time.
+// Otherwise a transport that opens a connection per request would trigger the detector constantly.
 func (t *electionTimer) trustLeader(until time.Time) {
 	if t.failureDetector != nil {
 		t.failureDetector, t.trustedUntil = nil, until
 	}
 }
 
-// check asks again when that is due.
+// check sends the failure detector's next requests if they are due.
 func (s *failureDetector) check() {
 	if s != nil && !s.now.Before(s.askAt) {
 		s.ask()
 	}
 }
 
-// ask asks the leader whether it leads, and once it does not, the voters whether they would vote for this
-// node.
+// ask probes whether the leader still leads or, once the leader is gone, requests pre-votes from the other
+// voters.
 func (s *failureDetector) ask() {
 	if s.now.Sub(s.since) > s.conf().HeartbeatTimeout {
 		s.election.failureDetector = nil
@@ -140,7 +151,7 @@ func (s *failureDetector) ask() {
 		s.out.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)
 		return
 	}
-	if !s.mayCampaign() || s.campaignIfBacked() { // who may not stand may still vote
+	if !s.mayCampaign() || s.campaignIfBacked() { // an ineligible node keeps the detector, so that it can vote
 		return
 	}
 	s.unanswered = 0
@@ -154,8 +165,8 @@ func (s *failureDetector) ask() {
 	}
 }
 
-// hear counts an answer, or the lack of one. Only a vote that was promised in so many words counts:
-// whatever accepts connections in a dead server's place says nothing.
+// hear handles the response to a probe or pre-vote request, or its failure. Only an explicit grant counts,
+// since a closed connection may come from a proxy in front of a dead server.
 func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 	if s == nil || e.campaign != s.poll {
 		return
@@ -169,7 +180,7 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 		switch {
 		case refused && len(s.addresses) > 1:
 			s.addresses = s.addresses[1:]
-			s.poll = s.newCampaign(true) // a second refusal by the same address says nothing of the next
+			s.poll = s.newCampaign(true) // ignore further results from the address just dropped
 			s.ask()
 		case granted || e.err == nil && e.resp.NotLeading || refused:
 			s.logger.Info("the leader is gone", "leader", s.leader.id)
@@ -183,7 +194,7 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 		case e.err == nil:
 			s.election.trustLeader(s.now.Add(s.conf().HeartbeatTimeout))
 		case s.wait == 2*firstQuestionWait:
-			s.ask() // the first question may have gone over a connection that had ended, too
+			s.ask() // retry at once: the first probe may have used a pooled connection that was closed
 		}
 		return
 	}
@@ -196,7 +207,7 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 	}
 }
 
-// turn is how long this node leaves the election to the voters before it, which have lower IDs.
+// turn returns how long this node delays its pre-vote so that voters with lower IDs go first.
 func (s *failureDetector) turn() time.Duration {
 	var wait time.Duration
 	for _, o := range s.otherVoters() {
@@ -207,8 +218,8 @@ func (s *failureDetector) turn() time.Duration {
 	return wait
 }
 
-// campaignIfBacked stands for election if a majority of the voters would vote for this node, itself among
-// them, and reports whether it does.
+// campaignIfBacked starts an election if a quorum, including this node, has granted the pre-vote. It reports
+// whether it did.
 func (s *failureDetector) campaignIfBacked() bool {
 	if s.now.Before(s.backedUntil) || len(s.poll.granted)+1 < s.poll.needed {
 		return false
@@ -217,8 +228,9 @@ func (s *failureDetector) campaignIfBacked() bool {
 	return true
 }
 
-// objection says why this voter, which would vote for a candidate, does not tell it so: it backs another
-// one, or stands itself. It is empty if the candidate is backed. last is the last entry here.
+// objection returns the reason to reject an otherwise acceptable pre-vote: this node supports another
+// candidate, or is about to campaign itself. If there is no reason, it records its support for the candidate
+// and returns "". last is this node's last log entry.
 func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 	switch {
 	case s == nil || !s.gone:
@@ -237,9 +249,9 @@ func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 	return ""
 }
 
-// answerLost makes a leader that was restarted, or has stepped down, stand soon if a server which has lost it
-// asks for its vote with a shorter log: that one can't have it, and the others are ready to vote. Nobody else
-// hurries: whom it has voted for may be about to lead.
+// answerLost makes a former leader (restarted or stepped down) campaign early when a follower that has lost it
+// requests a pre-vote with an older log. That follower cannot get this node's vote, and the others are ready to
+// vote. Other nodes keep their timers, since the candidate that they voted for may be about to win.
 func (n *node) answerLost(q voteQuestion) {
 	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hard.vote.is(serverRef{n.localID, n.localAddr})
 	soon := n.now.Add(firstQuestionWait)
