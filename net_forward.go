@@ -8,25 +8,26 @@ import (
 	"time"
 )
 
-// This file is how a NetworkTransport carries what servers pass on to each other: by connections of its
-// own, so that a version that does not know such requests hangs up on nothing else, and a leader that
-// takes no more commands delays nothing else. Nothing is sent twice: whether a request that got no answer
-// has arrived only its sender can find out.
+// This file carries ForwardRequests over a NetworkTransport. They use separate connections, so Raft's own
+// RPCs are unaffected when an older server closes the connection on the unknown request type, or when a
+// saturated leader stops taking commands. The transport never resends such a request: only the sending node
+// can find out whether an unanswered request arrived.
 
-// maxForwardIdle is how many connections to a server wait for the next request.
+// maxForwardIdle is how many idle forwarding connections are kept for each address.
 const maxForwardIdle = 2
 
-// forwardPool has the connections that are idle.
+// forwardPool holds the idle forwarding connections.
 type forwardPool struct {
 	mu   sync.Mutex
 	idle map[ServerAddress][]*forwardConn
 }
 
-// forwardConn is a connection on which one request at a time is answered. Its read loop sees it end
-// while it is idle: a request on it would be lost, and nobody could say so.
+// forwardConn is a connection that carries one ForwardRequest at a time. Its read loop also runs while the
+// connection is idle, to detect a close early: a request sent on a dead connection would have an unknown
+// outcome.
 type forwardConn struct {
 	*peerConn
-	answers chan forwardAnswer // has room for the one that is waited for
+	answers chan forwardAnswer // buffers the one outstanding response
 	dead    chan struct{}      // closed when nothing more can be read
 }
 
@@ -44,7 +45,7 @@ func (n *NetworkTransport) Forward(ctx context.Context, id ServerID, target Serv
 	}
 	err := n.forwardOnce(ctx, id, addr, args, resp)
 	if n.tls.learn(addr, err) {
-		err = n.forwardOnce(ctx, id, addr, args, resp) // all that the other end has read is that there was no TLS
+		err = n.forwardOnce(ctx, id, addr, args, resp) // safe to resend: the peer refused the plaintext request unread
 	}
 	return err
 }
@@ -61,11 +62,11 @@ func (n *NetworkTransport) forwardOnce(ctx context.Context, id ServerID, addr Se
 		n.pool.discard(c.peerConn)
 		return n.forwardCause(ctx, err)
 	}
-	_ = c.conn.SetWriteDeadline(time.Time{}) // with some StreamLayers it is that of the answer, too
+	_ = c.conn.SetWriteDeadline(time.Time{}) // some StreamLayers apply the write deadline to reads too
 	a := <-c.answers
 	if a.err != nil {
 		n.pool.discard(c.peerConn)
-		if ctx.Err() != nil { // the connection may have died in silence, and the others with it
+		if ctx.Err() != nil { // the connection may have died without an error, and the idle ones too
 			for c := n.forwards.take(addr); c != nil; c = n.forwards.take(addr) {
 				n.pool.discard(c.peerConn)
 			}
@@ -73,8 +74,8 @@ func (n *NetworkTransport) forwardOnce(ctx context.Context, id ServerID, addr Se
 		return n.forwardCause(ctx, a.err)
 	}
 	if stop() {
-		isElsewhere := id == "" && string(a.resp.Addr) != string(addr) // the name may lead to the right server next time
-		n.keepForward(c, isElsewhere || isOfAnother(id, a.resp) || a.refusal == errTLSOnly.Error())
+		isElsewhere := id == "" && string(a.resp.Addr) != string(addr) // the host name may resolve to the right server next time
+		n.keepForward(c, isElsewhere || isFromOtherServer(id, a.resp) || a.refusal == errTLSOnly.Error())
 	}
 	*resp = *a.resp
 	return refused(a.refusal)
@@ -87,7 +88,7 @@ func (n *NetworkTransport) forwardCause(ctx context.Context, err error) error {
 	return n.cause(err)
 }
 
-// forwardConn returns a connection to a server, an idle one if there is one that lives.
+// forwardConn returns a live idle connection to a server, or dials a new one.
 func (n *NetworkTransport) forwardConn(ctx context.Context, id ServerID, addr ServerAddress) (*forwardConn, error) {
 	for c := n.forwards.take(addr); c != nil; c = n.forwards.take(addr) {
 		if !c.isDead() && c.generation == n.pool.current() && (c.peer == nil || id == "" || c.peer.Includes([]byte(id))) {
@@ -123,7 +124,8 @@ func (n *NetworkTransport) forwardConn(ctx context.Context, id ServerID, addr Se
 	}
 }
 
-// keepLate keeps a connection that was there too late for its request: the next one would not wait longer.
+// keepLate pools a connection whose dial finished after the caller gave up. Otherwise every later request
+// could time out on the same slow dial.
 func (n *NetworkTransport) keepLate(p *peerConn) {
 	if c, err := n.startForward(p); err == nil {
 		n.keepForward(c, false)
@@ -139,7 +141,8 @@ func (n *NetworkTransport) startForward(p *peerConn) (*forwardConn, error) {
 	return c, nil
 }
 
-// keepForward keeps a connection for the next request, unless that would need another one.
+// keepForward pools c, or closes it if isUseless is set or the pool is full. It also closes dead idle
+// connections.
 func (n *NetworkTransport) keepForward(c *forwardConn, isUseless bool) {
 	if isUseless || !n.forwards.put(c) {
 		n.pool.discard(c.peerConn)
@@ -156,11 +159,11 @@ func (c *forwardConn) readLoop() {
 		a.refusal, a.err = c.receive(a.resp)
 		if a.err != nil {
 			close(c.dead)
-			c.conn.Close() // perhaps nobody calls this address any more
+			c.conn.Close() // close now: there may never be another request to this address
 		}
 		select {
 		case c.answers <- a:
-		default: // nobody has asked for so much
+		default: // the peer sent more responses than there were requests
 			a.err = errUnasked
 			c.conn.Close()
 		}
@@ -193,7 +196,7 @@ func (p *forwardPool) take(addr ServerAddress) *forwardConn {
 	return c
 }
 
-// put keeps a connection for the next request, unless there are enough.
+// put adds an idle connection to the pool. It returns false if the pool is full for that address.
 func (p *forwardPool) put(c *forwardConn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -207,7 +210,8 @@ func (p *forwardPool) put(c *forwardConn) bool {
 	return true
 }
 
-// removeDead returns the idle connections that have ended, at any address: servers move.
+// removeDead removes and returns the dead idle connections of all addresses, since a server that has moved is
+// never dialed at its old address again.
 func (p *forwardPool) removeDead() (dead []*forwardConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -228,7 +232,7 @@ func (p *forwardPool) removeDead() (dead []*forwardConn) {
 	return dead
 }
 
-// closeForwards closes the idle connections.
+// closeForwards closes the idle forwarding connections.
 func (n *NetworkTransport) closeForwards() {
 	n.forwards.mu.Lock()
 	idle := n.forwards.idle
@@ -245,10 +249,10 @@ func (n *NetworkTransport) closeForwards() {
 // connection.
 func (n *NetworkTransport) SetForwardHandler(cb func(rpc RPC)) { n.forwarded.set(cb) }
 
-// forwardHandler is a transport's place for the function of WithForwarding.SetForwardHandler.
+// forwardHandler holds the callback set by WithForwarding.SetForwardHandler.
 type forwardHandler struct{ atomicHandler }
 
-// of returns the function if there is one and req is for it, else nil.
+// of returns the callback if one is set and req is a ForwardRequest, otherwise nil.
 func (h *forwardHandler) of(req interface{}) func(RPC) {
 	if _, ok := req.(*ForwardRequest); !ok {
 		return nil

@@ -15,8 +15,8 @@ import (
 // snapshotChunk is how much of a snapshot is sent under one deadline.
 const snapshotChunk = 64 << 10
 
-// sendSnapshot copies what data has to w. How much that is is not this transport's affair:
-// one that wraps it may pack the snapshot. What comes with an error is not sent.
+// sendSnapshot copies data to w until EOF. It does not check the length, because a wrapping transport may
+// compress the snapshot. A chunk whose read failed is not sent.
 func sendSnapshot(w io.Writer, data io.Reader) error {
 	buf := make([]byte, snapshotChunk)
 	for {
@@ -45,14 +45,14 @@ func fillChunk(r io.Reader, buf []byte) (n int, err error) {
 	return n, err
 }
 
-// snapshotReader is the Reader of an InstallSnapshot. Once the RPC has been answered it is
-// revoked, so whoever still holds it cannot take what follows on a connection.
+// snapshotReader is the RPC.Reader of an InstallSnapshot. It is revoked once the RPC is answered, so that a
+// late Read cannot consume the next request on the connection.
 type snapshotReader struct {
-	// turn is held while the other fields are used. It is a channel because a
-	// goroutine that waits for it may have to wait for the network.
+	// turn is a lock for the other fields. It is a channel rather than a mutex because its holder may block
+	// on the network.
 	turn chan struct{}
 	src  io.Reader
-	err  error // sticks
+	err  error // once set, returned by every read
 }
 
 func newSnapshotReader(src io.Reader) *snapshotReader {
@@ -78,15 +78,15 @@ func (s *snapshotReader) read(p []byte) (int, error) {
 	return n, err
 }
 
-// revoke ends the reader, after a Read under way.
+// revoke waits for a Read in progress and makes all later ones fail.
 func (s *snapshotReader) revoke() {
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
 	s.end()
 }
 
-// drain reads what its holder has left of the snapshot and ends the reader. It
-// returns the error that makes what follows unreadable.
+// drain discards the unread rest of the snapshot and revokes the reader. After an error no further request
+// can be read from the connection.
 func (s *snapshotReader) drain() error {
 	s.turn <- struct{}{}
 	defer func() { <-s.turn }()
@@ -107,8 +107,8 @@ func (s *snapshotReader) end() {
 	}
 }
 
-// announcedReader reads the bytes of a snapshot from a stream that goes on behind them. If
-// the stream ends before, that is an error: the sender has hung up.
+// announcedReader reads exactly the announced number of snapshot bytes from a longer stream. If the sender
+// closes the stream early, Read returns io.ErrUnexpectedEOF.
 type announcedReader struct {
 	stream io.Reader
 	left   int64
