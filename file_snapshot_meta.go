@@ -11,11 +11,11 @@ import (
 	"unicode/utf8"
 )
 
-// This file is the format of meta.json. It owns no state.
+// This file encodes and decodes meta.json.
 //
-// The file is that of hashicorp/raft with one field more at its end, which hashicorp/raft skips: the
-// checksum of all before it. Without it a flipped bit could give the cluster another member, or a
-// snapshot another term, and nobody would notice.
+// The format is that of hashicorp/raft plus a final field, which hashicorp/raft ignores: a checksum of all
+// preceding bytes. Without it a flipped bit could silently change the cluster's membership or the snapshot's
+// term.
 
 // fileSnapshotMeta is the content of meta.json. The order of the fields is that of
 // the file.
@@ -23,11 +23,12 @@ type fileSnapshotMeta struct {
 	SnapshotMeta
 	CRC []byte // of the state
 
-	// Members is the configuration as it stands in a log, if JSON would change it: an ID may be any bytes.
+	// Members is the configuration in its log encoding. It is set only if an ID or address is not valid UTF-8,
+	// which JSON would alter.
 	Members []byte `json:",omitempty"`
 }
 
-// metaSum is how the last field begins.
+// metaSum is the prefix of the final field, the checksum.
 const metaSum = `,"MetaCRC":`
 
 var metaTable = crc32.MakeTable(crc32.Castagnoli)
@@ -49,8 +50,8 @@ func encodeMeta(meta *fileSnapshotMeta) ([]byte, error) {
 
 var errMetaDamaged = errors.New(metaName + " is damaged")
 
-// decodeMeta reads the metadata of the snapshot in a directory. What the directory's name denies is
-// refused: one snapshot must not be taken for another, nor for one of a later term.
+// decodeMeta decodes the metadata of the snapshot in the directory name. It rejects metadata that contradicts
+// the name, so that a snapshot is never mistaken for another or for one of a later term.
 func decodeMeta(b []byte, name string) (*fileSnapshotMeta, error) {
 	var m struct {
 		fileSnapshotMeta
@@ -86,9 +87,9 @@ func decodeMeta(b []byte, name string) (*fileSnapshotMeta, error) {
 	return &m.fileSnapshotMeta, nil
 }
 
-// hasAllFields reports whether metadata without a checksum has every field that is written for what
-// was read of it: a field whose name is damaged reads as one that is missing. Version 0 is what the
-// first versions of hashicorp/raft wrote, which had fewer.
+// hasAllFields reports whether b, metadata without a checksum, contains every field that encoding m would
+// produce. This detects damaged field names, which decode as missing fields. Version 0, written by early
+// releases of hashicorp/raft, has fewer fields.
 func hasAllFields(b []byte, m *fileSnapshotMeta) bool {
 	if m.Version == 0 {
 		return len(m.Configuration.Servers) == 0
@@ -99,7 +100,7 @@ func hasAllFields(b []byte, m *fileSnapshotMeta) bool {
 	return err == nil && json.Unmarshal(written, &want) == nil && covers(got, want)
 }
 
-// covers reports whether decoded JSON has all names that another one has.
+// covers reports whether the decoded JSON value got has every key that want has, recursively.
 func covers(got, want any) bool {
 	switch want := want.(type) {
 	case map[string]any:

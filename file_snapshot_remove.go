@@ -10,15 +10,14 @@ import (
 	"syscall"
 )
 
-// This file removes snapshots, and what is left of those that were not finished.
+// This file removes old snapshots and the leftovers of unfinished ones.
 
-// ReapSnapshots removes all snapshots but the newest that the store keeps, and what
-// crashes left behind. The store does it itself when a snapshot is finished.
+// ReapSnapshots removes the snapshots beyond the retention count, and any leftovers of crashes. The store does
+// this automatically whenever a snapshot is finished.
 func (s *FileSnapshotStore) ReapSnapshots() error { return s.reap("") }
 
-// reap is ReapSnapshots, but spares the snapshot named keep: the one that was just
-// finished is about to be opened, even if it sorts below others, as it does where
-// those are of a history that was given up.
+// reap is like ReapSnapshots, but spares the snapshot named keep. A snapshot that was just finished is about to
+// be opened, and may sort below snapshots of an abandoned history.
 func (s *FileSnapshotStore) reap(keep string) error {
 	all, err := s.List()
 	if err != nil {
@@ -43,7 +42,7 @@ func (s *FileSnapshotStore) remove(id string) error {
 	return errors.Join(s.hide(id), s.removeLeftovers(nil))
 }
 
-// hide makes a snapshot a leftover. s.mu is held.
+// hide renames a snapshot so that it is no longer listed, and queues it for deletion. The caller holds s.mu.
 func (s *FileSnapshotStore) hide(id string) error {
 	path := filepath.Join(s.dir, id)
 	left := path + tmpSuffix
@@ -53,7 +52,7 @@ func (s *FileSnapshotStore) hide(id string) error {
 		left = path
 		err = s.rename(filepath.Join(path, metaName), filepath.Join(path, metaName+tmpSuffix))
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // which another call removed
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a concurrent call may have removed the snapshot
 		s.logger.Error("failed to reap snapshot", "path", path, "error", err)
 		return err
 	}
@@ -62,7 +61,8 @@ func (s *FileSnapshotStore) hide(id string) error {
 	return nil
 }
 
-// isHalfRemoved reports whether a directory with the name of a snapshot is what removeAll leaves if it is interrupted.
+// isHalfRemoved reports whether a directory with a final snapshot name is the remainder of an interrupted
+// removeAll.
 func (s *FileSnapshotStore) isHalfRemoved(name string) bool {
 	inside, err := s.fs.ReadDir(filepath.Join(s.dir, name))
 	has := func(name string) bool {
@@ -71,7 +71,8 @@ func (s *FileSnapshotStore) isHalfRemoved(name string) bool {
 	return err == nil && (len(inside) == 0 || has(metaName+tmpSuffix) && !has(metaName))
 }
 
-// removeAll removes what was a snapshot. If it still has the name of one, what says that it is none goes last.
+// removeAll deletes a hidden snapshot. If the directory still has its final name, the meta.json.tmp that marks
+// it as hidden is deleted last.
 func (s *FileSnapshotStore) removeAll(path string) error {
 	if !strings.HasSuffix(path, tmpSuffix) {
 		if err := s.fs.SyncDir(path); err != nil {
@@ -87,9 +88,9 @@ func (s *FileSnapshotStore) removeAll(path string) error {
 	return s.fs.RemoveAll(path)
 }
 
-// syncNames makes the names of snapshots durable. Once that has failed nobody knows which of them the disk has, and a later
-// success proves nothing: ext4 reports one after its journal has failed. So nothing more is begun or removed until the
-// store is opened anew.
+// syncNames syncs the store's directory, making renames durable. After a failure the names on disk are unknown,
+// and a later success proves nothing: ext4 reports success after its journal has failed. So the error is
+// permanent, and no snapshot is created or removed until the store is reopened.
 func (s *FileSnapshotStore) syncNames() error {
 	if err := s.unsynced.Load(); err != nil {
 		return *err
@@ -109,13 +110,13 @@ func (s *FileSnapshotStore) rename(from, to string) error {
 	return s.fs.Rename(from, to)
 }
 
-// removeLeftovers spares those that are in use under their former name as well, if that is in names. It keeps what it fails
-// to remove for the next time. s.mu is held.
+// removeLeftovers deletes the queued leftovers, except those still being written and those whose final name is
+// in names. Leftovers that cannot be deleted stay queued. The caller holds s.mu.
 func (s *FileSnapshotStore) removeLeftovers(names map[string]bool) error {
 	if len(s.leftovers) == 0 {
 		return nil
 	}
-	if err := s.syncNames(); err != nil { // before what the renames hide goes
+	if err := s.syncNames(); err != nil { // the renames must be durable before any contents are deleted
 		s.logger.Error("failed to sync snapshot directory", "error", err)
 		return err
 	}

@@ -9,20 +9,19 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file writes a snapshot: it becomes visible when all of it is on the disk.
+// This file writes a snapshot, which becomes visible only once all of it is durable.
 
-// FileSnapshotSink writes one snapshot of a [FileSnapshotStore]. It is for one
-// goroutine.
+// FileSnapshotSink writes one snapshot of a [FileSnapshotStore]. It is not safe for concurrent use.
 type FileSnapshotSink struct {
 	store *FileSnapshotStore
 	meta  fileSnapshotMeta
 	tmp   string // the directory until it is renamed
 
 	state vfs.File
-	w     *stateWriter // of state
+	w     *stateWriter // writes to state
 	end   sinkEnd
 
-	encodePeers func() error // for another configuration than that of the beginning; nil: there is none
+	encodePeers func() error // set by reconfigure to update meta.Peers; otherwise nil
 }
 
 func (s *FileSnapshotSink) setLive(live bool) {
@@ -38,7 +37,8 @@ func (s *FileSnapshotSink) setLive(live bool) {
 // ID returns the snapshot's name.
 func (s *FileSnapshotSink) ID() string { return s.meta.ID }
 
-// endWith makes writes fail with ErrRaftShutdown once a channel is closed. The snapshot can't be finished then.
+// endWith makes writes fail with ErrRaftShutdown once stopping is closed. The snapshot cannot be completed
+// then.
 func (s *FileSnapshotSink) endWith(stopping <-chan struct{}) { s.w.stopping = stopping }
 
 // Write appends to the state. After an error the snapshot can't be finished.
@@ -51,8 +51,9 @@ func (s *FileSnapshotSink) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// copyState is io.Copy into a snapshot. A FileSnapshotSink reads into its buffers, which saves a copy. It is no
-// io.ReaderFrom: types that embed one, to compress what is written for example, would be read past their own Write.
+// copyState is io.Copy into a sink. A FileSnapshotSink reads directly into its buffers, which saves a copy. It
+// deliberately does not implement io.ReaderFrom: io.Copy would then bypass the Write method of a type that
+// embeds the sink, for example to compress the data.
 func copyState(sink SnapshotSink, r io.Reader) (int64, error) {
 	if s, ok := sink.(*FileSnapshotSink); ok {
 		return s.readFrom(r)
@@ -60,8 +61,7 @@ func copyState(sink SnapshotSink, r io.Reader) (int64, error) {
 	return io.Copy(sink, r)
 }
 
-// readFrom appends what a reader has until its end. After an error other than the
-// reader's the snapshot can't be finished.
+// readFrom appends the contents of r up to EOF. After a write error the snapshot cannot be completed.
 func (s *FileSnapshotSink) readFrom(r io.Reader) (int64, error) {
 	if s.end.done {
 		return 0, errSinkEnded
@@ -86,7 +86,7 @@ func (s *FileSnapshotSink) Close() error {
 	return nil
 }
 
-// closeOnTrial is Close, but removes nothing.
+// closeOnTrial is like Close, but keeps all older snapshots.
 func (s *FileSnapshotSink) closeOnTrial() error {
 	return s.end.close(func() error {
 		defer s.setLive(false)
@@ -101,15 +101,15 @@ func (s *FileSnapshotSink) closeOnTrial() error {
 	})
 }
 
-// endTrial removes what the store does not keep beside this snapshot, or the snapshot itself if it is
-// not good.
+// endTrial removes the snapshots beyond the retention count if this snapshot is good, and otherwise removes
+// this snapshot.
 func (s *FileSnapshotSink) endTrial(good bool) {
 	if good {
 		_ = s.store.reap(s.meta.ID) // logs its failures; this snapshot is safe whatever becomes of the others
 	} else {
 		_ = s.store.remove(s.meta.ID) // likewise
 	}
-	s.store.keepRoom()
+	s.store.refillReserve()
 }
 
 func (s *FileSnapshotSink) reconfigure(config configEntry, trans Transport) {
@@ -131,8 +131,7 @@ func (s *FileSnapshotSink) Cancel() error {
 	})
 }
 
-// finish makes the snapshot durable and visible: all it consists of first, then its
-// name.
+// finish makes the snapshot durable and visible: it syncs the contents first, then renames the directory.
 func (s *FileSnapshotSink) finish() error {
 	if err := s.finishState(); err != nil {
 		return err
@@ -153,7 +152,8 @@ func (s *FileSnapshotSink) finish() error {
 		return err
 	}
 	if err := s.store.syncNames(); err != nil {
-		// Nobody may rely on it, so it must not be listed. After a crash it may be there, and is whole: see discard.
+		// The snapshot may not be durable, so it must not be listed. If it reappears after a crash it is
+		// complete: see discard.
 		return errors.Join(err, s.store.rename(path, s.tmp))
 	}
 	return nil
@@ -186,8 +186,8 @@ func (s *FileSnapshotSink) writeMeta() error {
 	return errors.Join(err, f.Close())
 }
 
-// discard closes and removes what there is. What can't be removed is tried again
-// when the next snapshot is finished.
+// discard closes and deletes the unfinished snapshot. A failed deletion is retried when the next snapshot is
+// finished.
 func (s *FileSnapshotSink) discard() error {
 	s.setLive(false)
 	var closeErr error
@@ -197,9 +197,9 @@ func (s *FileSnapshotSink) discard() error {
 		s.state = nil
 	}
 	if s.store.unsynced.Load() != nil {
-		return closeErr // it may have the name of a snapshot on the disk, which promises that it is whole
+		return closeErr // on disk the directory may have its final name, so it must stay complete
 	}
-	defer s.store.keepRoom()
+	defer s.store.refillReserve()
 	err := s.store.fs.RemoveAll(s.tmp)
 	if err != nil {
 		s.store.mu.Lock()

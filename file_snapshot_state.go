@@ -13,41 +13,39 @@ import (
 
 // This file writes and reads the state in a snapshot.
 //
-// It is written beside whoever makes it: checksum, file and disk take as long as receiving
-// a snapshot or encoding an FSM's state, and need not wait for each other.
+// Writing happens in the background. Checksumming and disk I/O take about as long as receiving a snapshot or
+// encoding an FSM's state, so they run concurrently with the producer.
 
 const (
 	// stateBuffer is the size of a buffer of a stateWriter.
 	stateBuffer = 128 << 10
 
-	// stateBuffers is how many there are: one is filled, one written, and the others
-	// keep either side going while the other is late.
+	// stateBuffers is the number of buffers: one being filled, one being written, and spares that absorb delays
+	// on either side.
 	stateBuffers = 4
 
-	// stateFlush is how much is written before it is synced, beside what follows: the
-	// end of a snapshot need not wait for the disk to take all of it.
+	// stateFlush is the number of bytes between background syncs, which keep the final sync short.
 	stateFlush = 32 << 20
 )
 
-// stateWriter writes a file through buffers, and its checksum. Its methods are for one
-// goroutine. It has two of its own from the first full buffer on, until it is ended:
-// one writes and one syncs.
+// stateWriter writes a file through buffers and computes its checksum. It is not safe for concurrent use. From
+// the first full buffer until end it runs two goroutines, one that writes and one that syncs.
 type stateWriter struct {
 	f      vfs.File
-	buffer int   // size of one
+	buffer int   // size of each buffer
 	flush  int64 // bytes between syncs
 
-	stopping <-chan struct{} // what is written once it is closed fails, and the snapshot with it; nil: never
+	stopping <-chan struct{} // once closed, writes fail and so does the snapshot; may be nil
 
 	buf    []byte // being filled
 	full   chan []byte
 	free   chan []byte
 	failed atomic.Pointer[error] // the first failure in the background
 
-	// Owned by the goroutine that writes while there is one.
+	// Owned by the writing goroutine while it runs.
 	crc   crc64.Digest
 	dirty int64         // written since the last sync was begun
-	sync  chan struct{} // has room for one: a sync that is to be begun
+	sync  chan struct{} // requests a sync; capacity 1
 	ended chan struct{} // closed after both goroutines' last access to f
 }
 
@@ -55,11 +53,11 @@ func newStateWriter(f vfs.File, buffer int, flush int64) *stateWriter {
 	return &stateWriter{f: f, buffer: buffer, flush: flush}
 }
 
-// Write may return the error of an earlier one.
+// Write buffers p. It may return the error of an earlier background write.
 func (w *stateWriter) Write(p []byte) (int, error) {
 	n := 0
 	for n < len(p) {
-		if err := w.makeRoom(); err != nil {
+		if err := w.ensureBuffer(); err != nil {
 			return n, err
 		}
 		free := w.buf[len(w.buf):cap(w.buf)]
@@ -70,11 +68,10 @@ func (w *stateWriter) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// ReadFrom writes what a reader has until its end. It is read into the buffers, which
-// saves a copy.
+// ReadFrom writes the contents of r up to EOF. It reads directly into the buffers, which saves a copy.
 func (w *stateWriter) ReadFrom(r io.Reader) (n int64, err error) {
 	for err == nil {
-		if err = w.makeRoom(); err != nil {
+		if err = w.ensureBuffer(); err != nil {
 			break
 		}
 		var m int
@@ -88,8 +85,8 @@ func (w *stateWriter) ReadFrom(r io.Reader) (n int64, err error) {
 	return n, err
 }
 
-// makeRoom hands over a buffer that is full.
-func (w *stateWriter) makeRoom() error {
+// ensureBuffer ensures that w.buf has free capacity, passing a full buffer to the writing goroutine.
+func (w *stateWriter) ensureBuffer() error {
 	w.fail(pause(0, nil, w.stopping))
 	if err := w.err(); err != nil {
 		return err
@@ -103,7 +100,7 @@ func (w *stateWriter) makeRoom() error {
 	case w.full == nil:
 		w.start()
 	}
-	w.full <- w.buf // has room for all
+	w.full <- w.buf // never blocks: the channel can hold every buffer
 	w.buf = <-w.free
 	return nil
 }
@@ -127,24 +124,24 @@ func (w *stateWriter) start() {
 	}()
 }
 
-// run writes what is handed over. After a failure it drops it.
+// run writes the full buffers to the file. After a failure it discards them.
 func (w *stateWriter) run() {
 	for b := range w.full {
 		if w.err() == nil {
 			w.fail(w.put(b))
 			w.wantSync(len(b))
 		}
-		w.free <- b[:0] // has room for all
+		w.free <- b[:0] // never blocks: the channel can hold every buffer
 	}
 }
 
 func (w *stateWriter) put(b []byte) error {
-	_, _ = w.crc.Write(b) // a hash takes everything
+	_, _ = w.crc.Write(b) // a hash never fails
 	_, err := w.f.Write(b)
 	return err
 }
 
-// wantSync has what is written synced, if it is much.
+// wantSync counts n written bytes, and requests a background sync once w.flush bytes have accumulated.
 func (w *stateWriter) wantSync(n int) {
 	if w.dirty += int64(n); w.dirty < w.flush {
 		return
@@ -162,8 +159,8 @@ func (w *stateWriter) runSync() {
 	}
 }
 
-// fail keeps the first failure: a later sync may well succeed without what the one that
-// failed has lost.
+// fail records the first error permanently, because a later sync can succeed even though a failed one lost
+// data.
 func (w *stateWriter) fail(err error) {
 	if err != nil {
 		w.failed.CompareAndSwap(nil, &err)
@@ -189,7 +186,7 @@ func (w *stateWriter) finish() ([]byte, error) {
 	return w.crc.Sum(), w.f.Sync()
 }
 
-// cancel gives up what is not written yet.
+// cancel discards the unwritten buffers and stops the goroutines.
 func (w *stateWriter) cancel() {
 	w.fail(errSinkCancelled)
 	w.end()
@@ -205,18 +202,17 @@ func (w *stateWriter) end() {
 	w.full = nil
 }
 
-// A state is read once, where Open reads it twice, to send it to a follower, and
-// to restore what was received a moment ago. It is verified on the way.
+// Open reads a state twice, first to verify it. To send a snapshot to a follower, or to restore one that was
+// just received, the library instead reads it once and verifies it while streaming.
 
-// streamHold is how much of a state's end is held back, at least, until the checksum of
-// everything is known.
+// streamHold is the minimum number of final bytes that a stream withholds until the checksum is verified.
 const streamHold = 64 << 10
 
-// openStream opens a snapshot that the library reads at once. That of a
-// FileSnapshotStore is verified while it is read: whoever reads a damaged one gets an error
-// instead of its end, and the next call verifies first, as Open does.
+// openStream opens a snapshot for the library to read immediately. A FileSnapshotStore's snapshot is verified
+// while it is read: if it is damaged, the reader gets an error in place of the final bytes, and the next
+// openStream verifies it up front, as Open does.
 //
-// Only that very type: one that embeds it may have an Open of its own.
+// This applies to that exact type only, because a type that embeds it may override Open.
 func openStream(snaps SnapshotStore, id string) (*SnapshotMeta, io.ReadCloser, error) {
 	s, ok := snaps.(*FileSnapshotStore)
 	if !ok || s.isSuspect(id) {
@@ -230,15 +226,14 @@ func openStream(snaps SnapshotStore, id string) (*SnapshotMeta, io.ReadCloser, e
 	return &meta.SnapshotMeta, stream, nil
 }
 
-// verifyStream verifies what openStream has opened, if the one who read it did not come
-// to its end.
+// verifyStream verifies a snapshot opened by openStream whose reader stopped before the end.
 func verifyStream(snaps SnapshotStore, id string, stream io.Reader) error {
 	s, ok := stream.(*stateStream)
 	if !ok || s.whole {
 		return nil
 	}
 	if s.err != nil && !errors.Is(s.err, fs.ErrClosed) {
-		return s.err // whoever read it has taken that for the end
+		return s.err // the reader mistook this error for the end of the state
 	}
 	_, rc, err := openSnapshot(snaps, id)
 	if err != nil {
@@ -247,41 +242,42 @@ func verifyStream(snaps SnapshotStore, id string, stream io.Reader) error {
 	return rc.Close()
 }
 
-// foundDamaged reports whether what openStream has opened proved not to be readable. No
-// snapshot does so twice: it is verified before it is opened again.
+// foundDamaged reports whether a stream from openStream turned out to be unreadable. This happens at most once
+// for a snapshot, which is verified up front from then on.
 func foundDamaged(stream io.Reader) bool {
 	s, ok := stream.(*stateStream)
 	return ok && s.store.isSuspect(s.meta.ID)
 }
 
-// endWith makes what openStream has opened fail with ErrRaftShutdown once a channel is closed.
+// endWith makes a stream from openStream fail with ErrRaftShutdown once stopping is closed.
 func endWith(stream io.Reader, stopping <-chan struct{}) {
 	if s, ok := stream.(*stateStream); ok {
 		s.stopping = stopping
 	}
 }
 
-// wasEnded reports whether that has happened. Whoever read the stream may have taken it for the end of the state.
+// wasEnded reports whether shutdown interrupted the stream. Its reader may have mistaken the error for the end
+// of the state.
 func wasEnded(stream io.Reader) bool {
 	s, ok := stream.(*stateStream)
 	return ok && s.err == ErrRaftShutdown
 }
 
-// stateStream reads a state and verifies it on the way.
+// stateStream reads a snapshot's state and verifies it while reading.
 type stateStream struct {
 	store *FileSnapshotStore
 	meta  *fileSnapshotMeta
 	f     vfs.File
 	crc   crc64.Digest
-	left  int64       // to be read of f, by the metadata
-	marks []stateMark // places to go back to, in order
+	left  int64       // bytes of f still to be read, according to the metadata
+	marks []stateMark // checkpoints for goBack, in ascending order
 
 	stopping <-chan struct{} // see endWith
 
 	buf   []byte
-	ready []byte // of buf, to be handed out
-	whole bool   // all has been read and is good
-	err   error  // follows what is ready, and sticks
+	ready []byte // the part of buf not yet returned by Read
+	whole bool   // the entire state has been read and verified
+	err   error  // sticky; returned once ready is drained
 }
 
 func (s *stateStream) Read(p []byte) (int, error) {
@@ -302,8 +298,8 @@ func (s *stateStream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// fill reads a piece for those who read little at a time. The last one, not smaller than
-// streamHold unless the state is, comes with io.EOF and only if all was good.
+// fill reads the next chunk into s.buf, to serve small reads. The last chunk is at least streamHold bytes, or
+// the entire state, and is returned with io.EOF only if verification succeeds.
 func (s *stateStream) fill() ([]byte, error) {
 	if s.buf == nil {
 		s.buf = make([]byte, max(0, min(s.left, 2*streamHold)))
@@ -323,14 +319,14 @@ func (s *stateStream) fill() ([]byte, error) {
 	return s.buf[:n], io.EOF
 }
 
-// take reads the next bytes.
+// take fills p from the file and updates the checksum.
 func (s *stateStream) take(p []byte) (int, error) {
 	if _, err := io.ReadFull(s.f, p); err == io.EOF || err == io.ErrUnexpectedEOF {
 		return 0, s.fail(fmt.Errorf("%w: the state is shorter than its metadata says", errCRCMismatch))
 	} else if err != nil {
 		return 0, s.fail(err)
 	}
-	_, _ = s.crc.Write(p) // a hash takes everything
+	_, _ = s.crc.Write(p) // a hash never fails
 	s.left -= int64(len(p))
 	if at := s.meta.Size - s.left; at-s.lastMark().at >= markInterval {
 		s.marks = append(s.marks, stateMark{at, s.crc})
@@ -338,13 +334,13 @@ func (s *stateStream) take(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// stateMark is a place in a state, with the checksum of all before it.
+// stateMark is an offset in a state, with the checksum of all preceding bytes.
 type stateMark struct {
 	at  int64
 	crc crc64.Digest
 }
 
-// markInterval is how much is read again at most to go back to a place.
+// markInterval is the distance between marks, which bounds how much goBack must reread.
 const markInterval = 4 << 20
 
 // lastMark returns the last mark, or the beginning.
@@ -355,7 +351,8 @@ func (s *stateStream) lastMark() stateMark {
 	return s.marks[len(s.marks)-1]
 }
 
-// goBack makes the stream go on from a place that has been read. The checksum at its end is still that of everything.
+// goBack rewinds the stream to an offset that it has already read. The final checksum still covers the entire
+// state.
 func (s *stateStream) goBack(to int64) error {
 	if s.err != nil && s.err != io.EOF {
 		return s.err
@@ -376,7 +373,7 @@ func (s *stateStream) goBack(to int64) error {
 	return err
 }
 
-// finish verifies what has been read, and that it was all.
+// finish verifies the checksum, and that the file has no trailing bytes.
 func (s *stateStream) finish() error {
 	rest, err := io.Copy(&s.crc, s.f)
 	if err == nil {
@@ -391,7 +388,7 @@ func (s *stateStream) finish() error {
 // fail remembers that the snapshot is to be verified before it is read again.
 func (s *stateStream) fail(err error) error {
 	s.err = err
-	if !errors.Is(err, fs.ErrClosed) { // which says nothing of the snapshot
+	if !errors.Is(err, fs.ErrClosed) { // a closed file does not indicate damage
 		s.store.logger.Error("failed to read state of snapshot", "id", s.meta.ID, "error", err)
 		s.store.suspect(s.meta.ID)
 	}

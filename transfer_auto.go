@@ -7,24 +7,39 @@ import (
 	"github.com/hashicorp/raft/internal/again"
 )
 
-// This file is the transfers that a leader begins by itself (R25): away from a disk that stalls, and from a
-// server that avoids leadership.
+// This file implements the leadership transfers that a leader starts on its own.
+//
+// R25: a leader transfers leadership unasked only on evidence that another server would do better.
+//
+// Stalled disk. A write has stalled when it has run for ten times the usual duration and for 300 ms (or three
+// tenths of a HeartbeatTimeout below one second). The leader transfers if a majority without itself proves
+// faster (see autoTransfer); its own vote would wait behind the write. If the first target does not campaign,
+// the next is tried. Without evidence the leader stays for five election timeouts. If the write completes
+// within two HeartbeatTimeout (two seconds at most), the transfer was wasted, and this server's threshold
+// doubles, up to that limit. The threshold is reset by a worthwhile transfer, or a day after the last stall.
+// Calls for entries that a former leader cannot write fail with ErrLeadershipLost.
+//
+// Config.AvoidLeadership. The leader transfers to a voter that has kept up for a while and reports smaller
+// drawbacks in its heartbeat responses. A disk that is slow, or has stalled in the last minute (up to an hour
+// after repeated long stalls), ranks worse than avoiding leadership. The order is strict, so transfers cannot
+// cycle. A server with drawbacks delays its campaign by a HeartbeatTimeout, but only once, because its log may
+// be the only one that can win.
 
-// autoTransfer finds out whether another server would lead better.
+// autoTransfer decides whether another server would be a better leader, and starts the transfer.
 //
-// A write that takes long proves nothing: the others may share the disk, or have slow ones, too. So the leader
-// asks them to store one more entry, which is empty. If a majority of the voters does that without the leader, in
-// less than half the time for which its own write has been waiting, they can elect one of them, and it will do
-// better. Else the question is put again when the write is twice as old.
+// A slow write alone proves nothing: the followers may share the disk or have equally slow ones. So the leader
+// tests them by appending a no-op entry. If a majority of the voters, not counting the leader, stores it in
+// less than half the age of the leader's write, they can elect a faster leader. Otherwise the test is repeated
+// when the write is twice as old.
 //
-// Most disks stand still now and then, and go on by themselves. A new leader costs services more than such a write: so a
-// server whose disk went on soon after it had handed over waits for longer the next time.
+// Most disks pause occasionally and recover. A leader change costs a service more than such a pause, so a
+// server whose disk recovered soon after a transfer waits longer the next time.
 type autoTransfer struct {
 	*leadership
 
-	asked    time.Time  // when the others were asked last
-	question uint64     // the entry that they were asked to store, 0: nothing is open
-	tried    []ServerID // who has been asked to stand during this write
+	asked    time.Time  // when the followers were last tested
+	question uint64     // index of the no-op entry of the running test, 0 if there is none
+	tried    []ServerID // transfer targets already tried during the current write
 }
 
 const (
@@ -32,24 +47,26 @@ const (
 	minStall = 10 * time.Millisecond
 	maxStall = 300 * time.Millisecond
 
-	// stallFactor is how many times longer than usual a write takes that has stalled.
+	// stallFactor is the multiple of the usual write time at which a write counts as stalled.
 	stallFactor = 10
 
-	// stallMemory is how long a server is taken for one that may stall again. It doubles each time that it would have been
-	// worth moving, so that two servers with bad disks don't go on handing over to each other when there is a good one.
+	// stallMemory is how long a server reports DiskStalls after a stall. It doubles with each stall that
+	// justified a transfer, so that two servers with bad disks do not keep alternating as leader while a good
+	// one is available.
 	stallMemory    = time.Minute
 	maxStallMemory = time.Hour
 
-	// cautionLasts is how long after the last fault a server reacts as if it had never seen one.
+	// cautionLasts is how long after the last fault a server resets its backoff.
 	cautionLasts = 24 * time.Hour
 
-	// firstYieldPause is how long a server that avoids leadership and has handed it over leads at least if it is
-	// elected again. It doubles each time: whoever is better may be so only by its own word.
+	// firstYieldPause is the minimum time between two transfers by a server with AvoidLeadership that is
+	// re-elected. It doubles each time, because the only evidence for the successor is the successor's own
+	// report.
 	firstYieldPause = time.Minute
 	maxYieldPause   = 1 << 10 * firstYieldPause
 )
 
-// deadline is when checkDisk is due, zero if it is not.
+// deadline returns when checkDisk must next run, or the zero time if there is nothing to check.
 func (o *autoTransfer) deadline() time.Time {
 	switch at, since := o.writer.stallsAt(o.conf()), o.writer.since; {
 	case at.IsZero() || o.transfer != nil:
@@ -61,11 +78,11 @@ func (o *autoTransfer) deadline() time.Time {
 	}
 }
 
-// worthMoving is how long a write has to hang if another leader is to be worth its price.
+// worthMoving returns how long a write must hang to justify the cost of a leader change.
 func worthMoving(c *Config) time.Duration { return min(2*c.HeartbeatTimeout, minHung) }
 
-// checkDisk asks the others to store an entry if the leader's own write has stalled. With too few of them nobody
-// could be elected: this server's vote would wait behind that write.
+// checkDisk tests the followers with a no-op entry if the leader's own write has stalled. It skips the test
+// unless the live followers form a majority by themselves, since the leader's vote would wait behind the write.
 func (o *autoTransfer) checkDisk() {
 	if due := o.deadline(); due.IsZero() || o.now.Before(due) {
 		return
@@ -102,12 +119,12 @@ func (o *autoTransfer) advance() {
 	}
 }
 
-// leaveDisk hands over to a server that has stored what it was asked to, if enough have. If that one does not
-// stand the next one is asked.
+// leaveDisk transfers leadership to a follower that has stored the test entry, once a majority has. If the
+// target does not campaign, the next call picks another.
 func (o *autoTransfer) leaveDisk() {
 	age, took := o.asked.Sub(o.writer.since), o.now.Sub(o.asked)
 	if o.writer.inFlightBatch == nil || age <= 0 || took > age/2 {
-		o.question = 0 // the write has ended, or the others do no better
+		o.question = 0 // the write has completed, or the followers are no faster
 		return
 	}
 	ready := o.others(func(p *peer) bool { return p.progress.Match >= o.question })
@@ -126,20 +143,21 @@ func (o *autoTransfer) leaveDisk() {
 	o.beginTransfer(&transfer{target: best.server, future: newFuture(), own: true}, age)
 }
 
-// yield hands over to a server that is better by what it says of itself, and has kept up with the log for a while.
+// yield transfers leadership to a voter that reports smaller drawbacks than the leader's and has kept up with
+// the log for a while.
 func (o *autoTransfer) yield() {
-	own, patience := o.writer.drawbacks(o.conf(), o.now), o.conf().HeartbeatTimeout
+	own, timeout := o.writer.drawbacks(o.conf(), o.now), o.conf().HeartbeatTimeout
 	better := o.others(func(p *peer) bool {
-		p.trial.look(o.now, patience, p.progress.Match, o.log.last.index, p.isLive(o.now, patience))
-		return p.heartbeatRound > 0 && p.drawbacks < own && p.trial.passed(o.now, patience)
+		p.trial.look(o.now, timeout, p.progress.Match, o.log.last.index, p.isLive(o.now, timeout))
+		return p.heartbeatRound > 0 && p.drawbacks < own && p.trial.passed(o.now, timeout)
 	})
-	best := bestSuccessor(better, o.now, patience)
+	best := bestSuccessor(better, o.now, timeout)
 	if best == nil {
 		return
 	}
 	e := &o.election
 	if o.now.Sub(e.yieldAt) >= e.yields.Needs(firstYieldPause, maxYieldPause) {
-		e.yields.Helped() // the last successor has lasted
+		e.yields.Helped() // the previous successor stayed leader long enough
 	} else {
 		e.yields.InVain()
 	}
@@ -148,20 +166,21 @@ func (o *autoTransfer) yield() {
 	o.beginTransfer(&transfer{target: best.server, future: newFuture(), own: true}, o.conf().ElectionTimeout)
 }
 
-// writeTimes are how long the writes to a server's disk take, and what it has learned from those that took too long or failed.
+// writeTimes tracks the latency of a server's disk writes, and the backoff that results from stalls and
+// failures.
 type writeTimes struct {
-	usual   time.Duration // goes after them, to half or double with each at most
-	stalled time.Time     // when the last one ended that had stalled; zero: none has
-	stalls  again.Caution // grows with each that was worth moving
+	usual   time.Duration // smoothed write time; one write at most halves or doubles it
+	stalled time.Time     // when the last stalled write completed; zero if none has stalled
+	stalls  again.Caution // grows with each stall long enough to justify a transfer
 
-	left  bool          // this server hands over, or has, because of the write under way
-	moves again.Caution // grows when such a write ended soon
+	left  bool          // the current write has triggered a leadership transfer
+	moves again.Caution // grows when a write completes soon after triggering a transfer
 
 	refusedAt time.Time     // when a write last failed
-	refusals  again.Caution // grows with each that fails soon after another
+	refusals  again.Caution // grows with each write that fails soon after the previous failure
 }
 
-// add takes note of a write that has ended.
+// add records a completed write.
 func (t *writeTimes) add(c *Config, now time.Time, took time.Duration) {
 	isFirst, isLong := now.Sub(t.stalled) >= cautionLasts, took >= worthMoving(c)
 	if isFirst {
@@ -187,12 +206,13 @@ func (t *writeTimes) limit(c *Config) time.Duration {
 	return min(max(leastStall(c), stallFactor*t.usual), minHung)
 }
 
-// leastStall is less than the others need to notice that a leader is silent.
+// leastStall returns the minimum duration of a stall. It is shorter than the time that followers need to detect
+// a silent leader.
 func leastStall(c *Config) time.Duration {
 	return min(max(3*c.HeartbeatTimeout/10, minStall), maxStall)
 }
 
-// stallsAt is when the write under way counts as stalled, zero if there is none.
+// stallsAt returns when the write in flight will count as stalled, or the zero time if there is none.
 func (w *writer) stallsAt(c *Config) time.Time {
 	if w.inFlightBatch == nil {
 		return time.Time{}
@@ -200,7 +220,7 @@ func (w *writer) stallsAt(c *Config) time.Time {
 	return w.since.Add(w.times.limit(c))
 }
 
-// drawbacks says why the server should lead only if no better one can.
+// drawbacks returns the reasons why this server should lead only if no better server can.
 func (w *writer) drawbacks(conf *Config, now time.Time) (c Capabilities) {
 	if conf.AvoidLeadership {
 		c |= AvoidsLeadership

@@ -1,0 +1,75 @@
+package raft
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file frees disk space for a snapshot that is being written to a full disk.
+
+// standOn tells the store which snapshot is the base of the log. Older snapshots may be deleted to free space.
+func (s *FileSnapshotStore) standOn(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.base = id
+}
+
+// freeSpace tries to free n bytes, from the reserve or else by deleting the oldest snapshot if that is older
+// than the log's base. It reports whether it freed anything. The caller holds s.mu.
+func (s *FileSnapshotStore) freeSpace(n int) bool {
+	if s.reserve != nil && s.reserve.GiveSome(int64(max(n, minFreed))) {
+		return true
+	}
+	all, err := s.List()
+	at := slices.IndexFunc(all, func(meta *SnapshotMeta) bool { return meta.ID == s.base })
+	if err != nil || at < 0 || at == len(all)-1 {
+		return false
+	}
+	return errors.Join(s.hide(all[len(all)-1].ID), s.removeLeftovers(nil)) == nil
+}
+
+// refillReserve refills the reserve, if the disk has space for it.
+func (s *FileSnapshotStore) refillReserve() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.reserve != nil {
+		_ = s.reserve.Keep() // on failure, the next snapshot tries again
+	}
+}
+
+// create creates a file of a snapshot, freeing disk space if necessary.
+func (s *FileSnapshotStore) create(name string) (vfs.File, error) {
+	f, err := s.fs.Create(name)
+	for vfs.IsFull(err) && s.lockAndFreeSpace(minFreed) {
+		f, err = s.fs.Create(name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return spaceFreeingFile{f, s}, nil
+}
+
+func (s *FileSnapshotStore) lockAndFreeSpace(n int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.freeSpace(n)
+}
+
+// spaceFreeingFile is a snapshot file whose Write frees space and retries when the disk is full. Sync is never
+// retried, because a failed sync has lost the written data.
+type spaceFreeingFile struct {
+	vfs.File
+	store *FileSnapshotStore
+}
+
+func (f spaceFreeingFile) Write(p []byte) (n int, err error) {
+	for {
+		written, err := f.File.Write(p[n:])
+		n += written
+		if !vfs.IsFull(err) || !f.store.lockAndFreeSpace(len(p)-n) {
+			return n, err
+		}
+	}
+}
