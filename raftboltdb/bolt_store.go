@@ -15,32 +15,30 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// ErrKeyNotFound is what [BoltStore.Get] and [BoltStore.GetUint64] return for a
-// key that the store does not have. Its text is known to every version of raft.
+// ErrKeyNotFound is returned by [BoltStore.Get] and [BoltStore.GetUint64] for a missing key. Every version of
+// raft recognizes it by its text.
 var ErrKeyNotFound = errors.New("not found")
 
 var (
 	bucketLogs = []byte("logs")
 	bucketConf = []byte("conf")
-	bucketMeta = []byte("meta") // made when there is something to put in it
+	bucketMeta = []byte("meta") // created on first use
 	keyCommit  = []byte("commit")
 )
 
 // Options says how New opens a store.
 type Options struct {
-	// Path is the file. It is created, with mode 0600, if it does not exist; its
-	// directory must exist. Until it is whole its name ends in ".new".
+	// Path is the database file. If it does not exist it is created with mode 0600, under the suffix ".new"
+	// until it is complete. Its directory must exist.
 	Path string
 
-	// BoltOptions are bbolt's. Nil stands for settings that suit a log: the free
-	// list is kept in memory only and as a map. If it is not nil, what it leaves
-	// at zero has bbolt's meaning, except for an empty FreelistType, which is
-	// the map. It is not modified. NoSync in it has no effect.
+	// BoltOptions are passed to bbolt, and are not modified. Nil selects settings that suit a log: the free list
+	// is a map and is kept in memory only. Otherwise zero fields have bbolt's defaults, except that an empty
+	// FreelistType selects the map. BoltOptions.NoSync has no effect.
 	BoltOptions *bbolt.Options
 
-	// NoSync leaves out the fsync of each transaction. A crash of the machine may
-	// then make the node forget votes and entries that others count on: it is for
-	// tests, and for callers of Sync who know why.
+	// NoSync skips the fsync of each transaction. A crash of the machine may then make the node forget votes and
+	// entries that other servers rely on. Use it in tests, or call [BoltStore.Sync] yourself.
 	NoSync bool
 
 	// MsgpackUseNewTimeFormat writes [raft.Log.AppendedAt] in the newer of two
@@ -48,28 +46,27 @@ type Options struct {
 	MsgpackUseNewTimeFormat bool
 }
 
-// BoltStore is a [raft.LogStore] and a [raft.StableStore] in a bbolt file. It is
-// also a [raft.RangeLogStore], a [raft.CommitTrackingLogStore] and a
-// [raft.BatchStableStore]. It is safe for concurrent use. After Close every call fails, and so it does
-// once the disk has failed a write: what it holds then is known when the file is opened again.
+// BoltStore is a [raft.LogStore] and a [raft.StableStore] in a bbolt file. It is also a [raft.RangeLogStore], a
+// [raft.CommitTrackingLogStore] and a [raft.BatchStableStore]. It is safe for concurrent use. Every call fails
+// after Close, and after a disk error: only reopening the file shows what the disk holds then.
 type BoltStore struct {
 	// Immutable.
 	db      *bbolt.DB
 	path    string
 	newTime bool
 
-	// writing is held during a transaction that writes. It protects reserve.
+	// writing is held during a write transaction. It protects reserve.
 	writing sync.Mutex
-	reserve *reserve.File // room for what must work when the disk is full
+	reserve *reserve.File // disk space for calls that must work on a full disk
 
-	// failure is why the file is of no use any more, nil if it is.
+	// failure is the error that made the store unusable, or nil.
 	failure atomic.Pointer[error]
 
 	// staged is the commit index for the next StoreLogs, 0 if there is none.
 	staged atomic.Uint64
 
-	// batch is room for the encoding of the entries of a transaction. Owned by
-	// the write transaction, of which bbolt has one at a time.
+	// batch is the buffer for the encoded entries of a transaction. It belongs to the write transaction, of
+	// which bbolt runs one at a time.
 	batch []byte
 }
 
@@ -86,10 +83,10 @@ func NewBoltStore(path string) (*BoltStore, error) {
 	return New(Options{Path: path})
 }
 
-// New opens a store. While the file is open elsewhere, in another process or in this
-// one, New waits for as long as BoltOptions.Timeout says, and then fails with bbolt's
-// ErrTimeout. If that is 0 it waits ten seconds, and the error, which wraps ErrTimeout,
-// names the file. A damaged file is an error that says what to do. Other errors of bbolt are returned as they stand.
+// New opens a store. If the file is open elsewhere, in this process or another, New waits for
+// BoltOptions.Timeout and then fails with bbolt's ErrTimeout. With a Timeout of 0 it waits ten seconds, and the
+// error wraps ErrTimeout and names the file. The error for a damaged file says what to do. Other errors of bbolt
+// are returned unchanged.
 func New(options Options) (*BoltStore, error) {
 	bolt := boltOptions(options.BoltOptions)
 	bolt.NoSync = options.NoSync
@@ -111,14 +108,14 @@ func New(options Options) (*BoltStore, error) {
 	return s, nil
 }
 
-// emptyFile is the number of the newest transaction that a file says to have when bbolt has just made it.
+// emptyFile is the transaction ID of a file that bbolt has just initialized.
 const emptyFile = 1
 
-// reserved is the end of the name of the file that keeps room on the disk.
+// reserved is the suffix of the file that reserves disk space.
 const reserved = ".reserve"
 
-// prepare makes sure that both buckets exist, and that the file does after a
-// crash. A file that has them is not written to: there may be no room.
+// prepare creates both buckets in a new file, refuses a used file that lacks one, and makes the file's name
+// durable. It does not write to a file that has both buckets, because the disk may be full.
 func (s *BoltStore) prepare() error {
 	var missing []string
 	transactions := 0
@@ -152,21 +149,20 @@ func (s *BoltStore) prepare() error {
 	return syncDir(filepath.Dir(s.path))
 }
 
-// syncDir makes the name of a new file durable: bbolt syncs only what is in it. It is a
-// variable for a test that looks whether it is called.
+// syncDir makes the name of a new file durable; bbolt syncs only the content. It is a variable so that a test
+// can observe the call.
 var syncDir = vfs.OS{}.SyncDir
 
-// Close closes the file, once every transaction has ended. Damage is found at the next opening that would
-// not be after a crash, see the package documentation.
+// Close waits for all transactions and closes the file. It writes a checksum with which the next New detects
+// damage that is undetectable after a crash; see the package documentation.
 func (s *BoltStore) Close() error {
 	if !s.db.IsReadOnly() {
-		_ = s.seal() // all that was stored is there without it
+		_ = s.seal() // the stored data is complete without a seal
 	}
 	return s.db.Close()
 }
 
-// Sync makes everything written so far durable. It is of use with
-// [Options.NoSync] only.
+// Sync makes everything written so far durable. It is only needed with [Options.NoSync].
 func (s *BoltStore) Sync() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()

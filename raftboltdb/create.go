@@ -7,19 +7,18 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// unfinished is the end of the name of a file that is being made. A crash may leave
-// such a file behind; the next attempt removes it.
+// unfinished is the suffix of a file that is being created. A crash may leave such a file behind; the next
+// attempt removes it.
 const unfinished = ".new"
 
-// create makes an empty database at path, whole or not at all, unless something is
-// there already. bbolt makes its file in place, and a crash meanwhile leaves one that
-// it can't open any more: for most of what the disk may hold then, it panics.
+// create atomically creates an empty database at path, unless the path exists. bbolt initializes its file in
+// place, and a crash during that leaves a file on which bbolt fails or, more often, panics.
 //
-// The name is given by a link, which never replaces the file of another process that
-// was faster. Where the file system has no links, bbolt makes the file in place.
+// The file gets its name by a hard link, which never replaces the file of a faster process. On a file system
+// without links, bbolt creates the file in place.
 func create(path string, o *bbolt.Options) error {
 	if o.ReadOnly || o.OpenFile != nil {
-		return nil // nothing is to be made, or not by us
+		return nil // no file is to be created, or the caller's OpenFile creates it
 	}
 	if _, err := os.Lstat(path); err == nil {
 		return nil
@@ -35,7 +34,7 @@ func create(path string, o *bbolt.Options) error {
 	if err := db.Close(); err != nil {
 		return err
 	}
-	_ = os.Link(tmp, path) // on failure it is bbolt's to make the file, or to say why it can't
+	_ = os.Link(tmp, path) // on failure bbolt creates the file, or reports why it can't
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

@@ -10,11 +10,11 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// lockRetry is how often a lock is asked for.
+// lockRetry is the interval between attempts to lock a file.
 const lockRetry = 50 * time.Millisecond
 
-// lock locks a file as bbolt does, which then finds that it has the lock already. So unlock does nothing: whoever closes the file
-// gives up the lock.
+// lock takes the same flock that bbolt takes later on the same descriptor. The returned unlock does nothing:
+// closing the file releases the lock.
 func lock(f *os.File, o *bbolt.Options) (unlock func() error, err error) {
 	how := syscall.LOCK_EX
 	if o.ReadOnly {

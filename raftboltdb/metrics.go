@@ -55,8 +55,7 @@ func (s *BoltStore) RunMetrics(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// A statsReport turns statistics that bbolt counts from the opening of the file
-// into metrics of what happened between two reports.
+// A statsReport turns bbolt's cumulative statistics into metrics for the interval between two reports.
 type statsReport struct{ last bbolt.Stats }
 
 func (r *statsReport) emit(now bbolt.Stats) {

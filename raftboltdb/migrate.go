@@ -8,12 +8,10 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// MigrateToV2 copies a file of the older library github.com/boltdb/bolt into a new
-// one and returns that, open, with defaults. The source is opened read-only and
-// must not be in use for writing, which is an error after ten seconds; the destination
-// must not exist. If MigrateToV2
-// fails, or the machine does, there is no destination: until the copy is whole its
-// name ends in ".new".
+// MigrateToV2 copies a file of the older library github.com/boltdb/bolt into a new file and returns the new
+// store, opened with defaults. The source is opened read-only; if a writer holds it for ten seconds, MigrateToV2
+// fails. The destination must not exist. An error or a crash leaves no destination: the copy has the suffix
+// ".new" until it is complete.
 //
 // The two libraries have the same file format, so a file need not be migrated to
 // be opened. A copy has no free pages, though, and leaves the source as it is.
@@ -46,7 +44,7 @@ func MigrateToV2(source, destination string) (*BoltStore, error) {
 	return dst, nil
 }
 
-// copyTo writes a new file, durably, or none.
+// copyTo copies a database into a new, durable file. It removes the file if the copy fails.
 func copyTo(path string, from *bbolt.Tx) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("failed creating destination database: %w", err)
@@ -61,7 +59,7 @@ func copyTo(path string, from *bbolt.Tx) error {
 	return nil
 }
 
-// copyFrom fills s, in one transaction.
+// copyFrom copies the log and the stable values into s, in one transaction.
 func (s *BoltStore) copyFrom(from *bbolt.Tx) error {
 	copied := false
 	err := s.update(func(to *bbolt.Tx) error {

@@ -8,17 +8,17 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// This file is the seal that Close puts on the file: a checksum of what has none, which are term and vote,
-// the commit index, and which entries there are. It holds until the next transaction, whoever makes
-// it, so hashicorp/raft need not know of it.
+// The seal is a checksum that Close writes over the data that has no checksum of its own: term and vote, the
+// commit index, and the indexes of the entries. The next transaction of any program voids the seal, so
+// hashicorp/raft need not know about it.
 
 var (
 	keySeal  = []byte("seal")
 	sumTable = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// seal writes the checksum and the number of its own transaction. As that changes nothing else, either of
-// the two pages that describe the file leads to all that was stored.
+// seal writes the checksum and the ID of its own transaction. That transaction changes nothing else, so
+// afterwards either meta page leads to all stored data.
 func (s *BoltStore) seal() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -33,7 +33,7 @@ func (s *BoltStore) seal() error {
 	})
 }
 
-// checkSeal returns an error if the file is not what was sealed.
+// checkSeal returns an error if the file has a current seal that does not match its content.
 func checkSeal(tx *bbolt.Tx) error {
 	meta := tx.Bucket(bucketMeta)
 	if meta == nil || tx.Bucket(bucketConf) == nil || tx.Bucket(bucketLogs) == nil {
@@ -46,7 +46,7 @@ func checkSeal(tx *bbolt.Tx) error {
 	return errors.New("term, vote or log are not what they were when it was closed")
 }
 
-// sumOf is the checksum.
+// sumOf computes the checksum of the seal.
 func sumOf(tx *bbolt.Tx) (sum uint32) {
 	add := func(b []byte) {
 		var size [4]byte

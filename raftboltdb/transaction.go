@@ -14,17 +14,17 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// This file has the transactions, and decides what the store may do after one has failed.
+// This file runs transactions and decides what the store may do after one has failed (R16).
 //
-// A full disk passes: bbolt has written to pages that nothing refers to. After any other failure nobody knows what
-// the disk holds. The kernel shows what it has not written until it forgets it, so the store is of no use until it is
-// opened anew, and writes nothing any more.
+// A write that fails on a full disk is harmless: bbolt has only written to unreferenced pages. After any other
+// failure the content of the disk is unknown, and the page cache may show data that was never stored. The store
+// then fails every call and writes nothing until it is reopened.
 
-// reserveSize is how much room is kept on the disk for calls that must work when it is full.
+// reserveSize is the disk space held back for calls that must work on a full disk.
 const reserveSize = 1 << 20
 
-// update calls do in a transaction that is durable if update returns nil, and leaves nothing otherwise. do may be
-// called again. On a full disk it gets the room that is kept for such calls: all but those that store entries.
+// update calls do in a transaction that is durable if update returns nil, and is rolled back otherwise. On a
+// full disk update releases the reserve and calls do again. It serves all writes except new entries.
 func (s *BoltStore) update(do func(*bbolt.Tx) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -35,7 +35,7 @@ func (s *BoltStore) update(do func(*bbolt.Tx) error) error {
 	return err
 }
 
-// updateLog is update for entries, which must leave room for others.
+// updateLog is like update for a transaction that stores logs, but never uses the reserve.
 func (s *BoltStore) updateLog(do func(*bbolt.Tx) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -57,7 +57,7 @@ func (s *BoltStore) keepRoom() error {
 	return fmt.Errorf("raftboltdb: no entries are stored while there is no room to spare for term and vote: %w", err)
 }
 
-// transact runs a transaction that writes. The caller holds writing.
+// transact runs a write transaction. The caller holds s.writing.
 func (s *BoltStore) transact(do func(*bbolt.Tx) error) error {
 	if failure := s.failure.Load(); failure != nil {
 		return *failure
@@ -74,7 +74,7 @@ func (s *BoltStore) transact(do func(*bbolt.Tx) error) error {
 	return s.judge(err)
 }
 
-// view calls do in a transaction that reads.
+// view calls do in a read transaction.
 func (s *BoltStore) view(do func(*bbolt.Tx) error) error {
 	if failure := s.failure.Load(); failure != nil {
 		return *failure
@@ -82,15 +82,15 @@ func (s *BoltStore) view(do func(*bbolt.Tx) error) error {
 	return usable(s.db.View(func(tx *bbolt.Tx) error { return s.guard(tx, do) }))
 }
 
-// fail ends the use of the file and returns the error that every call gets from now on.
+// fail marks the store as unusable and returns the error that every call gets from now on.
 func (s *BoltStore) fail(err error) error {
 	err = fmt.Errorf("raftboltdb: %s is of no use until it is opened again, which shows what the disk holds: %w", s.path, vfs.Broken(err))
 	s.failure.CompareAndSwap(nil, &err)
 	return *s.failure.Load()
 }
 
-// judge decides what an error means with which a transaction could not be committed. It has left the file as it was if the disk was
-// full as it wrote, so that the next may succeed. All else ends the use of the file. bbolt hides some errors in a text.
+// judge classifies the error of a failed commit. A write to a full disk leaves the file intact, so the next
+// transaction may succeed; other failures make the store unusable. bbolt reports some causes only as text.
 func (s *BoltStore) judge(err error) error {
 	var file *fs.PathError
 	text := err.Error()
@@ -109,13 +109,13 @@ func (s *BoltStore) judge(err error) error {
 	return s.fail(err)
 }
 
-// isFull reports whether a write has failed because the disk is full, or this user's part of it, or because the file may not be larger.
+// isFull reports whether a write failed because of a full disk, a quota or the limit on file size.
 func isFull(err error) bool {
 	return vfs.IsFull(err) || errors.Is(err, syscall.EFBIG) && !vfs.IsBroken(err)
 }
 
-// usable makes an I/O error of the one that bbolt returns for ever once there was no memory to map the file
-// anew: so a node stops, and its supervisor starts it again, instead of trying on.
+// usable turns ErrInvalidMapping into an I/O error. bbolt returns ErrInvalidMapping for ever once remapping the
+// file has failed for lack of memory, so the node should stop and be restarted instead of retrying.
 func usable(err error) error {
 	if errors.Is(err, bolterrors.ErrInvalidMapping) {
 		return fmt.Errorf("raftboltdb: the file can't be used any more by this process: %w", vfs.Broken(err))
@@ -123,8 +123,8 @@ func usable(err error) error {
 	return err
 }
 
-// guard calls do, which reads what is mapped. If the disk can't read a page that is touched there this is an error. It ends the
-// process where bbolt touches one outside of do, as it commits: bbolt would keep its locks for ever otherwise.
+// guard calls do and turns a fault in the mapped file, a page that the disk can't read, into an error. A fault
+// outside of do, while bbolt commits, still ends the process: recovering there would leave bbolt's locks held.
 func (s *BoltStore) guard(tx *bbolt.Tx, do func(*bbolt.Tx) error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -137,7 +137,7 @@ func (s *BoltStore) guard(tx *bbolt.Tx, do func(*bbolt.Tx) error) (err error) {
 			Addr() uintptr
 		})
 		if !ok || fault.Addr()-s.db.Info().Data >= uintptr(tx.Size()) {
-			panic(p) // of the caller's own making
+			panic(p) // not a fault in the mapped file
 		}
 		err = s.fail(fmt.Errorf("the disk can't read a page of it: %w", syscall.EIO))
 	}()

@@ -16,12 +16,11 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// This file checks the pages of a file before bbolt uses it. bbolt trusts them: one that is damaged or
-// missing ends the process, by a signal or by a panic on a goroutine of its own, perhaps days later.
-// What is in the pages are values, which it can't check: see package logentry for the entries, and seal.go for
-// the rest.
+// This file checks the page structure of a database before bbolt uses it. bbolt trusts its pages: a damaged or
+// missing one ends the process, perhaps days later, by a signal or by a panic on one of bbolt's goroutines. The
+// values in the pages are checked elsewhere: entries by package logentry, the rest by seal.go.
 
-// verify returns an error if a file is not a whole database.
+// verify returns an error if a file is not an intact database.
 func verify(f *os.File) error {
 	name, err := f.Name(), verifyPages(f)
 	switch {
@@ -39,9 +38,9 @@ func damaged(path string, err error) error {
 
 const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy"
 
-// The format of bbolt: a page begins with its number, kind, how many elements it has, and how many pages
-// more belong to it. An element of a tree says where its key and its value are, or its key and the page
-// below. All numbers are in the byte order of the machine.
+// bbolt's format: a page begins with its number, its kind, the number of its elements and the number of its
+// overflow pages. A leaf element locates a key and a value, a branch element a key and a child page. All numbers
+// are in native byte order.
 const (
 	pageHead    = 16
 	elementSize = 16
@@ -50,23 +49,23 @@ const (
 	leafPage     = 2
 	freelistPage = 0x10
 
-	bucketHead  = 16 // of a value that is a bucket: its root page, 0 if the page is in the value
-	isBucket    = 1  // of an element
+	bucketHead  = 16 // header of a bucket value: its root page, 0 if the page is inline
+	isBucket    = 1  // flag of an element
 	noFreelist  = math.MaxUint64
-	metaSize    = 64 // of which the last 8 are its checksum
+	metaSize    = 64 // the last 8 bytes are the checksum
 	metaMagic   = 0xED0CDAED
 	metaVersion = 2
 )
 
 var order = binary.NativeEndian
 
-// pages is the file of a database, of which the pages up to end are in use.
+// pages is a database file that is being checked. The pages below end are allocated.
 type pages struct {
 	f    io.ReaderAt
 	size int64
 	end  uint64
 	seen []bool
-	bufs [][]byte // for a page at each level of a tree
+	bufs [][]byte // one page buffer for each level of a tree
 }
 
 func verifyPages(f io.ReaderAt) error {
@@ -93,12 +92,13 @@ func verifyPages(f io.ReaderAt) error {
 	return p.checkFreelist(newest.freelist)
 }
 
-// meta is what each of the first two pages says of the file.
+// meta is the content of a meta page, one of the first two pages of the file.
 type meta struct{ root, freelist, end, txid, size uint64 }
 
 var errNoMeta = errors.New("neither of its first pages is whole")
 
-// readMeta reads what is at an offset. Its error is that of the disk or of another version of the format, ok is false if it is not whole.
+// readMeta reads the meta page at an offset; ok is false if the page is damaged. It returns an error only for a
+// failed read or another version of the format.
 func readMeta(f io.ReaderAt, at int64) (m meta, ok bool, err error) {
 	b := make([]byte, metaSize)
 	if _, err := f.ReadAt(b, at+pageHead); err != nil {
@@ -119,7 +119,8 @@ func readMeta(f io.ReaderAt, at int64) (m meta, ok bool, err error) {
 	return m, order.Uint64(b[metaSize-8:]) == sum.Sum64(), nil
 }
 
-// pageSizeOf finds the size of pages, which the first two of them say. The second one's place depends on it.
+// pageSizeOf reads the page size from either meta page. The offset of the second depends on that size, so each
+// possible one is tried.
 func pageSizeOf(f io.ReaderAt) (size int64, err error) {
 	const smallest, largest = 1 << 10, 16 << 20
 	for at := int64(0); at <= largest; at = max(2*at, smallest) {
@@ -132,7 +133,7 @@ func pageSizeOf(f io.ReaderAt) (size int64, err error) {
 	return 0, cmp.Or(err, errNoMeta)
 }
 
-// newestMeta returns what the newer of the first two pages says.
+// newestMeta returns the newest intact meta page.
 func newestMeta(f io.ReaderAt, size int64) (newest meta, err error) {
 	for i := range int64(2) {
 		m, ok, err := readMeta(f, i*size)
@@ -149,7 +150,7 @@ func newestMeta(f io.ReaderAt, size int64) (newest meta, err error) {
 	return newest, nil
 }
 
-// read returns a page's head and what fits of it into one page; length is that of all of it.
+// read returns a page without its overflow pages, and its length with them. It marks all of them as seen.
 func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
 	for len(p.bufs) <= depth {
 		p.bufs = append(p.bufs, make([]byte, p.size))
@@ -174,8 +175,7 @@ func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
 	return b, int64(more+1) * p.size, nil
 }
 
-// checkTree checks a page and those below, whose keys must be from low on and below high, if these are
-// not nil.
+// checkTree checks a page and its descendants, whose keys must be in [low, high). A nil bound is no bound.
 func (p *pages) checkTree(id uint64, depth int, low, high []byte) error {
 	b, length, err := p.read(id, depth)
 	if err != nil {
@@ -187,11 +187,11 @@ func (p *pages) checkTree(id uint64, depth int, low, high []byte) error {
 	return nil
 }
 
-// node is a page of a tree. The page of a small bucket is the value of an element in another.
+// node is a page of a tree. The page of a small bucket is inline: the value of an element in another page.
 type node struct {
 	*pages
-	b      []byte // its beginning
-	at     int64  // where it is in the file
+	b      []byte // the node without its overflow pages
+	at     int64  // offset in the file
 	length int64
 }
 
@@ -208,11 +208,11 @@ func (n node) bytes(from, size int64) ([]byte, error) {
 	return b, err
 }
 
-// element is what a node says of a key.
+// element is a key in a node, with the location of its value or its child page.
 type element struct {
 	key    []byte
 	bucket bool
-	value  int64 // where it is in the node
+	value  int64 // offset of the value in the node
 	size   int64
 	child  uint64
 }
@@ -301,7 +301,7 @@ func (p *pages) checkBucket(n node, e element, depth int) error {
 	return fmt.Errorf("bucket %q is cut off", e.key)
 }
 
-// checkFreelist checks the list of free pages: bbolt writes to them.
+// checkFreelist checks that no page on the free list is in use: bbolt would overwrite it.
 func (p *pages) checkFreelist(id uint64) error {
 	b, length, err := p.read(id, 0)
 	if err != nil {
@@ -309,7 +309,7 @@ func (p *pages) checkFreelist(id uint64) error {
 	}
 	n := node{p, b, int64(id) * p.size, length}
 	count, at := uint64(order.Uint16(b[10:])), int64(pageHead)
-	if count == math.MaxUint16 { // the first one says how many there are
+	if count == math.MaxUint16 { // the real count is in the first element
 		count, at = order.Uint64(b[pageHead:]), at+8
 	}
 	if order.Uint16(b[8:]) != freelistPage || count > uint64(length/8) {

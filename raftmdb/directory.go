@@ -15,41 +15,40 @@ import (
 )
 
 const (
-	dirMode  = 0o755 // that of raft-mdb
+	dirMode  = 0o755 // as in raft-mdb
 	fileMode = 0o600
 
 	dataFile = "data.mdb"
 	lockFile = "lock.mdb"
 
-	// lockSize is what LMDB needs of lock.mdb for maxReaders, or more.
+	// lockSize is at least the size of lock.mdb that LMDB needs for maxReaders.
 	lockSize = 12 << 10
 
-	// reserveFile keeps room on the disk for term and vote, and for deleting entries, see package reserve.
+	// reserveFile reserves disk space for term and vote, and for deleting entries; see package reserve.
 	reserveFile = "reserve.tmp"
 	reserveSize = 1 << 20
 
-	// unfinished is the folder where a new environment is made.
+	// unfinished is the subdirectory in which a new environment is created.
 	unfinished = "new"
 )
 
-// osFiles makes files that only their owner reads.
+// osFiles creates files that only their owner can read.
 var osFiles = vfs.OS{FilePerm: fileMode, DirPerm: dirMode}
 
-// directory is the folder of an environment, which nobody else uses meanwhile.
+// directory is the directory of an environment, locked for exclusive use.
 //
-// Two locks keep others out. One on the folder itself is against stores of this package: it counts in one
-// process, too, where LMDB would lose its own locks. One on the first byte of lock.mdb is against all other
-// programs with LMDB. These lock that byte for reading as long as they have the environment open, so it can't
-// be locked for writing then, and they wait for it.
+// There are two locks. A flock on the directory excludes other stores of this package, even in the same process,
+// where LMDB would lose its own locks. A write lock on the first byte of lock.mdb excludes all other LMDB
+// programs, which hold a read lock on that byte while they have the environment open.
 type directory struct {
 	path string
 	dir  *os.File
-	lock *os.File // closed last: closing any file of lock.mdb gives up this process's locks on it
-	file vfs.File // the data, open from before it is first written to
+	lock *os.File // closed after the environment: closing any descriptor of lock.mdb drops the process's locks on it
+	file vfs.File // data.mdb, opened before the first write so that it sees every writeback error
 }
 
-// openDirectory locks a folder, in which there is an environment then. What is missing is made, durably if
-// sync is set.
+// openDirectory locks the directory of an environment. It creates directory and environment if they are missing,
+// durably if sync is set.
 func openDirectory(path string, sync bool) (*directory, error) {
 	if err := makeDir(path, sync); err != nil {
 		return nil, fmt.Errorf("raftmdb: %w", err)
@@ -72,12 +71,12 @@ func openDirectory(path string, sync bool) (*directory, error) {
 	return d, nil
 }
 
-// prepare makes sure that there is an environment, and that what is read of it is what the disk holds.
+// prepare creates the environment if it is missing, and makes the disk match its cached pages.
 func (d *directory) prepare(sync bool) error {
 	if err := d.lockOthers(); err != nil {
 		return err
 	}
-	// LMDB maps this file, and a page of it for which a full disk has no room would end the process.
+	// Allocate lock.mdb now: LMDB maps it, and touching an unallocated page on a full disk ends the process.
 	if _, err := d.lock.WriteAt(make([]byte, lockSize), 0); err != nil {
 		return fmt.Errorf("raftmdb: %w", err)
 	}
@@ -88,7 +87,7 @@ func (d *directory) prepare(sync bool) error {
 		if err := reload(d.data()); err != nil {
 			return fmt.Errorf("raftmdb: %w", err)
 		}
-		if err := syncDir(d.path); err != nil { // whoever made the data may not have lived to make their name durable
+		if err := syncDir(d.path); err != nil { // the process that created data.mdb may have died before this sync
 			return err
 		}
 	}
@@ -97,8 +96,8 @@ func (d *directory) prepare(sync bool) error {
 	return err
 }
 
-// lockOthers locks other programs out. LMDB replaces this lock by one that lets them in when it opens the
-// environment, so it has to be called again.
+// lockOthers locks out other LMDB programs. Opening the environment downgrades the lock to a read lock, so
+// lockOthers must be called again afterwards.
 func (d *directory) lockOthers() error {
 	first := syscall.Flock_t{Type: syscall.F_WRLCK, Whence: io.SeekStart, Len: 1}
 	if err := syscall.FcntlFlock(d.lock.Fd(), syscall.F_SETLK, &first); err != nil {
@@ -114,7 +113,7 @@ func lockError(path string, err error) error {
 	return fmt.Errorf("raftmdb: locking %s: %w", path, err)
 }
 
-// close lets others use the directory. The environment must be closed.
+// close unlocks the directory. The caller must have closed the environment.
 func (d *directory) close() error {
 	var err error
 	if d.file != nil {
@@ -123,11 +122,11 @@ func (d *directory) close() error {
 	return errors.Join(err, d.lock.Close(), d.dir.Close())
 }
 
-// data is the name of the file with the data.
+// data returns the path of data.mdb.
 func (d *directory) data() string { return filepath.Join(d.path, dataFile) }
 
-// makeDir makes a directory, and those that it is in. Whoever made it may not have lived to make its name
-// durable; if it was there and its parent can't be read, that is somebody else's affair.
+// makeDir creates a directory and its parents. It syncs the name of an existing directory too, whose creator may
+// have died before doing so, unless permission to read the parent is denied.
 func makeDir(path string, sync bool) error {
 	made := os.Mkdir(path, dirMode)
 	if errors.Is(made, fs.ErrNotExist) {
@@ -149,14 +148,14 @@ func makeDir(path string, sync bool) error {
 	return err
 }
 
-// These are variables for tests that look whether and when they are called.
+// These are variables so that tests can observe the calls.
 var (
 	syncDir = vfs.OS{}.SyncDir
 	reload  = vfs.Reload
 )
 
-// create makes an empty environment, whole or not at all, unless there is one. LMDB makes its file in place,
-// and can't open it any more after a crash meanwhile.
+// create atomically creates an empty environment, unless one exists. LMDB initializes its file in place, and
+// can't open a file whose initialization was interrupted by a crash.
 func (d *directory) create(sync bool) error {
 	if _, err := os.Lstat(d.data()); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -165,7 +164,7 @@ func (d *directory) create(sync bool) error {
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, dirMode)); err != nil {
 		return err
 	}
-	err := os.WriteFile(filepath.Join(dir, lockFile), make([]byte, lockSize), fileMode) // for the reason in prepare
+	err := os.WriteFile(filepath.Join(dir, lockFile), make([]byte, lockSize), fileMode) // allocated as in prepare
 	if err == nil {
 		err = createEnv(dir, sync)
 	}
@@ -198,7 +197,7 @@ func createEnv(dir string, sync bool) error {
 	})
 }
 
-// flush makes durable what a file has, also where LMDB's own flush does not, see [MDBStore.commit].
+// flush makes a file durable, even on macOS, where LMDB's own fsync does not; see [MDBStore.commit].
 func flush(name string) error {
 	f, err := osFiles.Open(name)
 	if err != nil {
@@ -207,8 +206,8 @@ func flush(name string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// tryRoom returns an error if there is little room on the disk, or for the data to grow. It writes to another file.
-func (d *directory) tryRoom() error {
+// probeSpace returns an error if the disk is nearly full or data.mdb may not grow. It probes with a temporary file.
+func (d *directory) probeSpace() error {
 	info, err := d.file.Stat()
 	if err != nil {
 		return err
@@ -221,12 +220,12 @@ func (d *directory) tryRoom() error {
 	_, err = f.WriteAt(make([]byte, reserveSize), info.Size())
 	var number syscall.Errno
 	if errors.As(err, &number) {
-		err = number // the name of this file would mislead
+		err = number // the name of the temporary file would mislead
 	}
 	return errors.Join(err, f.Close(), osFiles.Remove(name))
 }
 
-// tryMap returns an error if there is no room to map so many bytes of the data.
+// tryMap returns an error if size bytes of data.mdb can't be mapped.
 func (d *directory) tryMap(size uint64) error {
 	f, err := os.Open(d.data())
 	if err != nil {

@@ -15,12 +15,12 @@ import (
 
 // This file decides what a store may do after a write or a read has failed.
 //
-// A full disk passes: LMDB has written to pages that nothing refers to. After any other failure nobody knows what
-// the disk holds. The kernel shows what it has not written, until it forgets it, so the store is of no use until it is
-// opened anew, and writes nothing any more.
+// A write that fails on a full disk is harmless: LMDB has only written to unreferenced pages. After any other
+// failed write the content of the disk is unknown, and the page cache may show data that was never stored. The
+// store then fails every call and writes nothing until it is reopened (R16).
 
-// write calls f in a transaction that is durable if write returns nil, and leaves nothing otherwise. f may be called
-// again. On a full disk it gets the room that is kept for such calls: all but those that store entries.
+// write calls f in a transaction that is durable if write returns nil, and is rolled back otherwise. On a full
+// disk write releases the reserve and calls f again. It serves all writes except new entries.
 func (s *MDBStore) write(f func(txn) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -31,7 +31,7 @@ func (s *MDBStore) write(f func(txn) error) error {
 	return err
 }
 
-// writeEntries is write for calls that must leave room for others.
+// writeEntries is like write for a transaction that stores logs, but never uses the reserve.
 func (s *MDBStore) writeEntries(f func(txn) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -67,7 +67,8 @@ func (s *MDBStore) keepRoom() error {
 	return err
 }
 
-// transact runs a transaction that writes. The caller holds writing.
+// transact runs a write transaction, and marks the store as unusable if the disk is broken. The caller holds
+// s.writing.
 func (s *MDBStore) transact(f func(txn) error) error {
 	err := s.run(s.commit, f)
 	if !vfs.IsBroken(err) {
@@ -81,11 +82,11 @@ func (s *MDBStore) transact(f func(txn) error) error {
 	return s.unusable
 }
 
-// commit is [env.write], but its error means a broken disk unless the disk is full.
+// commit calls [env.write] and classifies a system error as a full disk or a broken one.
 func (s *MDBStore) commit(f func(txn) error) error {
 	err := s.env.write(f)
 	if err == nil && runtime.GOOS == "darwin" && s.env.flushes() {
-		err = s.dir.file.Sync() // LMDB's own flush leaves it there in the memory of the drive
+		err = s.dir.file.Sync() // F_FULLFSYNC: LMDB's plain fsync leaves the data in the drive's cache
 	}
 	var number syscall.Errno
 	if !errors.As(err, &number) {
@@ -94,15 +95,15 @@ func (s *MDBStore) commit(f func(txn) error) error {
 	return fmt.Errorf("raftmdb: writing to %s: %w", s.dir.data(), s.judge(err, number))
 }
 
-// judge returns an error that tells a broken disk from a full one. LMDB does not say whether it was writing or flushing,
-// but the kernel tells everybody who has the file open once that a flush has failed.
+// judge returns an error that distinguishes a broken disk from a full one. LMDB does not say whether a write or
+// an fsync failed, but the kernel reports a failed writeback once to every open descriptor of the file.
 func (s *MDBStore) judge(err error, number syscall.Errno) error {
 	if s.dir.file.Sync() != nil {
 		return vfs.Broken(err)
 	}
 	if number == syscall.EIO && !errors.Is(err, errPanic) {
-		// LMDB says that also of a write that a full disk has cut short.
-		if room := s.dir.tryRoom(); isFull(room) {
+		// LMDB also reports EIO for a short write on a full disk.
+		if room := s.dir.probeSpace(); isFull(room) {
 			return room
 		}
 	}
@@ -112,14 +113,13 @@ func (s *MDBStore) judge(err error, number syscall.Errno) error {
 	return vfs.Broken(err)
 }
 
-// isFull reports whether a write has failed because the disk is full, or this user's part of it, or because the file
-// may not be larger.
+// isFull reports whether a write failed because of a full disk, a quota or the limit on file size.
 func isFull(err error) bool {
 	return !vfs.IsBroken(err) && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EFBIG))
 }
 
-// guard calls f, which reads what is mapped. If the disk can't read a page that is touched by f itself that is an error,
-// not the end of the process, as it is within LMDB.
+// guard calls f and turns a fault in the mapped file, a page that the disk can't read, into an error. That works
+// for Go code only: a fault within LMDB ends the process.
 func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

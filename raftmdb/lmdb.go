@@ -14,7 +14,7 @@ package raftmdb
 #include <stdlib.h>
 #include <lmdb.h>
 
-// A key and its value as they lie in the map, or an error.
+// A key and its value, both pointing into the map, or an error.
 typedef struct {
 	int rc;
 	MDB_val key, val;
@@ -32,8 +32,8 @@ static raftmdb_item raftmdb_seek(MDB_cursor *c, void *key, size_t size, MDB_curs
 	return i;
 }
 
-// A key behind all others begins a new page where the last is full; otherwise LMDB would
-// leave half of each page of a log empty.
+// Tries MDB_APPEND first, which starts a new page when the last one is full. An ordinary put would split the
+// page and leave every page of a log half empty.
 static int raftmdb_put(MDB_txn *txn, MDB_dbi dbi, void *key, size_t keySize, void *val, size_t valSize) {
 	MDB_val k = { keySize, key }, v = { valSize, val };
 	int rc = mdb_put(txn, dbi, &k, &v, MDB_APPEND);
@@ -48,13 +48,13 @@ import (
 	"unsafe"
 )
 
-// This file is what is needed of the C library, and the only one that knows it. Slices that point into
-// the map come out of a [txn] only; they are gone when it ends.
+// This file wraps the C library; no other file uses cgo. Only a [txn] hands out slices that point into the map,
+// and they are invalid once the transaction ends.
 
-// The file has the word size of the machine, and verify.go knows that of 64 bits.
+// Fails to compile on 32-bit systems: the file format depends on the word size, and verify.go assumes 64 bits.
 var _ [unsafe.Sizeof(C.size_t(0)) - 8]struct{}
 
-// lmdbError is an error of LMDB. Those of the system are a [syscall.Errno].
+// lmdbError is one of LMDB's own error codes. Errors of the operating system are a [syscall.Errno].
 type lmdbError C.int
 
 const (
@@ -67,7 +67,7 @@ const (
 
 func (e lmdbError) Error() string { return C.GoString(C.mdb_strerror(C.int(e))) }
 
-// Unwrap says of an environment that can't be used any more what makes a node stop.
+// Unwrap returns EIO for an environment that has become unusable, so that the node stops.
 func (e lmdbError) Unwrap() error {
 	if e == errPanic {
 		return syscall.EIO
@@ -92,7 +92,7 @@ type env struct{ c *C.MDB_env }
 // database is one of the named databases of an environment.
 type database C.MDB_dbi
 
-// freeList is the database of LMDB's own that lists the free pages.
+// freeList is LMDB's internal database of free pages.
 const freeList database = 0
 
 // openEnv opens an environment. Its files are made if they do not exist.
@@ -103,7 +103,7 @@ func openEnv(dir string, mapSize uint64, sync bool) (env, error) {
 	}
 	path := C.CString(dir)
 	defer C.free(unsafe.Pointer(path))
-	flags := C.uint(C.MDB_NOTLS) // goroutines change threads, and there are more of these than readers
+	flags := C.uint(C.MDB_NOTLS) // goroutines move between threads, and threads outnumber reader slots
 	if !sync {
 		flags |= C.MDB_NOSYNC
 	}
@@ -133,8 +133,8 @@ func (e env) mapSize() uint64 {
 	return uint64(info.me_mapsize)
 }
 
-// remap maps the file anew, 0 for the size that it names itself. There must be no transaction. If it fails
-// nothing is mapped, and the environment can only be closed.
+// remap maps the file with a new size, or with the size recorded in the file if size is 0. No transaction may be
+// open. After a failure nothing is mapped, and the environment can only be closed.
 func (e env) remap(size uint64) error { return errorOf(C.mdb_env_set_mapsize(e.c, C.size_t(size))) }
 
 // txn is a transaction.
@@ -150,8 +150,8 @@ func (e env) read(f func(txn) error) error {
 	return f(tx)
 }
 
-// write calls f in a transaction, which is durable if write returns nil, and leaves nothing otherwise. It
-// waits for the one before it. The lock that LMDB takes belongs to the thread.
+// write calls f in a transaction that is durable if write returns nil, and is rolled back otherwise. Write
+// transactions run one at a time, under a lock of LMDB that belongs to the OS thread.
 func (e env) write(f func(txn) error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -161,18 +161,18 @@ func (e env) write(f func(txn) error) error {
 	}
 	ended := false
 	defer func() {
-		if !ended { // also if f panics: the next one would wait for ever
+		if !ended { // also if f panics, or the next writer would wait for ever
 			C.mdb_txn_abort(tx.c)
 		}
 	}()
 	if err := f(tx); err != nil {
 		return err
 	}
-	ended = true // whatever comes of it
+	ended = true // a commit frees the transaction even if it fails
 	return errorOf(C.mdb_txn_commit(tx.c))
 }
 
-// id is the number of the transaction, or of the last one that it sees if it only reads.
+// id returns the ID of a write transaction, or of the last commit that a read transaction sees.
 func (tx txn) id() uint64 { return uint64(C.mdb_txn_id(tx.c)) }
 
 // open returns a named database, which stays open with the environment if the transaction is committed.
@@ -222,7 +222,7 @@ func (tx txn) freePages() (count uint64, err error) {
 	return count, err
 }
 
-// cursor is a place in a database. It must be closed before its transaction ends.
+// cursor is a position in a database. It must be closed before its transaction ends.
 type cursor struct{ c *C.MDB_cursor }
 
 func (tx txn) cursor(db database) (cursor, error) {
@@ -233,13 +233,13 @@ func (tx txn) cursor(db database) (cursor, error) {
 
 func (c cursor) close() { C.mdb_cursor_close(c.c) }
 
-// The moves of a cursor return where it is then, errNotFound if there is nothing.
+// Each move of a cursor returns the key and value at the new position, or errNotFound.
 
 func (c cursor) first() (key, val []byte, err error) { return c.move(nil, C.MDB_FIRST) }
 func (c cursor) last() (key, val []byte, err error)  { return c.move(nil, C.MDB_LAST) }
 func (c cursor) next() (key, val []byte, err error)  { return c.move(nil, C.MDB_NEXT) }
 
-// seek moves to a key, or to the one behind its place.
+// seek moves to the first key that is not less than key.
 func (c cursor) seek(key []byte) (found, val []byte, err error) { return c.move(key, C.MDB_SET_RANGE) }
 
 func (c cursor) move(key []byte, op C.MDB_cursor_op) (found, val []byte, err error) {
@@ -250,7 +250,7 @@ func (c cursor) move(key []byte, op C.MDB_cursor_op) (found, val []byte, err err
 	return bytesOf(i.key), bytesOf(i.val), nil
 }
 
-// delete deletes the key where the cursor is, which must be moved then.
+// delete deletes the key at the cursor. The caller must reposition the cursor afterwards.
 func (c cursor) delete() error { return errorOf(C.mdb_cursor_del(c.c, 0)) }
 
 func pointer(b []byte) unsafe.Pointer { return unsafe.Pointer(unsafe.SliceData(b)) }

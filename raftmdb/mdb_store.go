@@ -16,21 +16,21 @@ import (
 )
 
 var (
-	// ErrKeyNotFound is what [MDBStore.Get] and [MDBStore.GetUint64] return for a key that the store
-	// does not have. Its text is known to every version of raft.
+	// ErrKeyNotFound is returned by [MDBStore.Get] and [MDBStore.GetUint64] for a missing key. Every version of
+	// raft recognizes it by its text.
 	ErrKeyNotFound = errors.New("not found")
 
-	// ErrClosed is what every call returns after Close.
+	// ErrClosed is returned by every call after Close.
 	ErrClosed = errors.New("raftmdb: the store is closed")
 
-	// ErrLocked is what opening a directory returns that is in use.
+	// ErrLocked is returned when the directory to open is in use.
 	ErrLocked = errors.New("raftmdb: the directory is in use by another process or another store of this one: stop that, or use another directory")
 )
 
-// defaultMapSize is the size of the map to begin with, that of raft-mdb.
+// defaultMapSize is the initial size of the memory map, as in raft-mdb.
 const defaultMapSize = 128 << 20
 
-// maxReaders is how many calls read at a time; others wait for them. Each has a place in lock.mdb.
+// maxReaders limits concurrent read transactions; further readers wait. Each takes a slot in lock.mdb.
 const maxReaders = 126
 
 // The named databases, in the order of their handles in [MDBStore].
@@ -48,17 +48,17 @@ type MDBStore struct {
 	// staged is the commit index for the next StoreLogs, 0 if there is none.
 	staged atomic.Uint64
 
-	// writing is held by a call that writes, throughout. It guards reserve, room on the disk for what makes room, and
-	// buf, room for an entry.
+	// writing is held throughout a call that writes. It guards reserve, the disk space for calls that must work
+	// on a full disk, and buf, the buffer for one encoded entry.
 	writing sync.Mutex
 	reserve *reserve.File
 	buf     []byte
 
-	// readers has an element for each read transaction.
+	// readers is a semaphore with one element for each open read transaction.
 	readers chan struct{}
 
-	// mapped is held for reading during each transaction, and for writing while the file is mapped
-	// or unmapped. It guards unusable, the error of every call if there must be no transaction any more.
+	// mapped is held for reading during each transaction, and for writing while the file is mapped or unmapped.
+	// It guards unusable, the error that every call returns once the store is closed or has failed.
 	mapped   sync.RWMutex
 	unusable error
 }
@@ -71,17 +71,17 @@ var (
 	_ raft.BatchStableStore       = (*MDBStore)(nil)
 )
 
-// NewMDBStore opens the store in the folder mdb below base. Both are made if they do not exist. A
-// directory that is in use is [ErrLocked], a damaged file an error that says what to do.
+// NewMDBStore opens the store in the directory base/mdb, which is created if necessary. It returns [ErrLocked]
+// if the directory is in use. The error for a damaged file says what to do.
 func NewMDBStore(base string) (*MDBStore, error) { return NewMDBStoreWithSize(base, 0) }
 
-// NewMDBStoreWithSize is NewMDBStore with a size in bytes of the map to begin with, 128 MiB if it is 0.
-// It is no limit: the map grows with the log, which makes a write wait for those who read.
+// NewMDBStoreWithSize is NewMDBStore with an initial size of the memory map in bytes; 0 means 128 MiB. The size
+// is not a limit: the map grows with the log, and a write that grows it waits for readers.
 func NewMDBStoreWithSize(base string, maxSize uint64) (*MDBStore, error) {
 	return open(base, maxSize, true)
 }
 
-// open opens a store, which flushes nothing if sync is false.
+// open opens a store. If sync is false the store never calls fsync.
 func open(base string, mapSize uint64, sync bool) (*MDBStore, error) {
 	if mapSize == 0 {
 		mapSize = defaultMapSize
@@ -113,14 +113,13 @@ func openStore(dir *directory, mapSize uint64, sync bool) (*MDBStore, error) {
 	return s, nil
 }
 
-// roundUp returns the size of whole pages.
+// roundUp rounds size up to whole pages.
 func roundUp(size uint64) uint64 {
 	page := uint64(os.Getpagesize())
 	return (size + page - 1) / page * page
 }
 
-// prepare makes sure that nobody else has the environment open, that all databases exist, and that they are what was
-// closed.
+// prepare locks out other programs, opens the databases and checks the seal.
 func (s *MDBStore) prepare() error {
 	if err := s.dir.lockOthers(); err != nil {
 		return err
@@ -135,7 +134,7 @@ func (s *MDBStore) prepare() error {
 }
 
 func (s *MDBStore) openDatabases(tx txn) error {
-	// The first transaction of all makes both. A crash may have left a file without one.
+	// The first transaction creates "logs" and "conf". They may be missing only if a crash prevented it.
 	isFirst := tx.id() == 1
 	for _, name := range databaseNames[:2] {
 		if _, err := tx.open(name, false); err != nil && !isFirst {
@@ -151,12 +150,12 @@ func (s *MDBStore) openDatabases(tx txn) error {
 	return nil
 }
 
-// Close closes the files, once every call has ended. Damage is found at the next opening that would not
-// be after a crash, see the package documentation.
+// Close waits for all calls and closes the files. It writes a checksum with which the next open detects damage
+// that is undetectable after a crash; see the package documentation.
 func (s *MDBStore) Close() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	_ = s.transact(s.seal) // all that was stored is there without it
+	_ = s.transact(s.seal) // the stored data is complete without a seal
 	s.mapped.Lock()
 	defer s.mapped.Unlock()
 	if s.unusable == ErrClosed {
@@ -167,15 +166,15 @@ func (s *MDBStore) Close() error {
 	return s.dir.close()
 }
 
-// read calls f in a transaction that reads. f may be called again.
+// read calls f in a read transaction. f may be called more than once.
 func (s *MDBStore) read(f func(txn) error) error {
 	s.readers <- struct{}{}
 	defer func() { <-s.readers }()
 	return guard(func() error { return s.run(s.env.read, f) })
 }
 
-// run runs a transaction, and again with a larger map if that was full, or if another process has
-// written beyond it.
+// run runs a transaction, and retries it with a larger map if the map was full or another process has written
+// beyond it.
 func (s *MDBStore) run(transaction func(func(txn) error) error, f func(txn) error) error {
 	for {
 		err := s.runOnce(transaction, f)
@@ -202,8 +201,8 @@ func (s *MDBStore) runOnce(transaction func(func(txn) error) error, f func(txn) 
 	return transaction(f)
 }
 
-// remap maps the file anew when all transactions have ended, with so many times the size; 0 stands for the
-// size that the file itself names.
+// remap waits for all transactions and multiplies the size of the map by times. If times is 0 it takes the size
+// that is recorded in the file.
 func (s *MDBStore) remap(times uint64) error {
 	s.mapped.Lock()
 	defer s.mapped.Unlock()
@@ -211,7 +210,7 @@ func (s *MDBStore) remap(times uint64) error {
 		return s.unusable
 	}
 	size := times * s.env.mapSize()
-	// LMDB unmaps first, and can't go back. So it is tried before whether there is room.
+	// LMDB unmaps first and can't recover if the new mapping fails, so try the size beforehand.
 	if size > 0 {
 		if err := s.dir.tryMap(size); err != nil {
 			return fmt.Errorf("raftmdb: %s: mapping %d bytes: %w", s.dir.data(), size, err)

@@ -8,17 +8,17 @@ import (
 	"hash/crc32"
 )
 
-// This file is the seal that Close puts on the data: a checksum of what has none, which are term and vote,
-// the commit index, and which entries there are. It holds until the next transaction, whoever makes it, so
-// raft-mdb need not know of it.
+// The seal is a checksum that Close writes over the data that has no checksum of its own: term and vote, the
+// commit index, and the indexes of the entries. The next transaction of any program voids the seal, so raft-mdb
+// need not know about it.
 
 var (
 	keySeal  = []byte("seal")
 	sumTable = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// seal writes the checksum and the number of its own transaction. As that changes nothing else, either of
-// the two pages that describe the file leads to all that was stored.
+// seal writes the checksum and the ID of its own transaction. That transaction changes nothing else, so
+// afterwards either meta page leads to all stored data.
 func (s *MDBStore) seal(tx txn) error {
 	sum, err := s.sumOf(tx)
 	if err != nil {
@@ -27,7 +27,7 @@ func (s *MDBStore) seal(tx txn) error {
 	return tx.put(s.meta, keySeal, binary.BigEndian.AppendUint32(uint64Bytes(tx.id()), sum))
 }
 
-// checkSeal returns an error if the data is not what was sealed.
+// checkSeal returns an error if the file has a current seal that does not match its content.
 func (s *MDBStore) checkSeal(tx txn) error {
 	seal, err := tx.get(s.meta, keySeal)
 	if err == errNotFound || err == nil && (len(seal) != 12 || binary.BigEndian.Uint64(seal) != tx.id()) {
@@ -43,7 +43,7 @@ func (s *MDBStore) checkSeal(tx txn) error {
 	return nil
 }
 
-// sumOf is the checksum.
+// sumOf computes the checksum of the seal.
 func (s *MDBStore) sumOf(tx txn) (sum uint32, err error) {
 	add := func(b []byte) {
 		sum = crc32.Update(sum, sumTable, binary.BigEndian.AppendUint32(nil, uint32(len(b))))

@@ -14,11 +14,11 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file checks the pages of a file before LMDB uses it. LMDB trusts them: one that is damaged or missing
-// ends the process by a signal, perhaps days later. What is in the pages are values, which it can't check:
-// see package logentry for the entries, and seal.go for the rest.
+// This file checks the page structure of a data file before LMDB uses it. LMDB trusts its pages: a damaged or
+// missing one ends the process by a signal, perhaps days later. The values in the pages are checked elsewhere:
+// entries by package logentry, the rest by seal.go.
 
-// verify returns an error if a file is not a whole environment. Nobody may write to it meanwhile.
+// verify returns an error if a data file is damaged. The caller must keep writers away.
 func verify(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -40,10 +40,10 @@ func damaged(path string, err error) error {
 
 const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy"
 
-// The format of LMDB: a page begins with its number, kind, and where its free space begins and ends, or, if
-// an entry has pages of its own, their number. Places of the nodes follow, each two bytes, in the order of the keys.
-// A node has the size of its value or the page below, flags, the size of its key, and the key. The first two pages
-// take turns in describing the file. All numbers are in the byte order of the machine.
+// LMDB's format: a page begins with its number, its kind, and the bounds of its free space or, in an overflow
+// page, the number of pages. The offsets of its nodes follow, two bytes each, in key order. A node holds the
+// size of its value or the number of its child page, flags, the size of its key, and the key. The first two
+// pages are meta pages, written alternately. All numbers are in native byte order.
 const (
 	pageHead = 16
 	nodeHead = 8
@@ -55,13 +55,13 @@ const (
 	overflowPage = 4
 	metaPage     = 8
 
-	inOverflow = 1 // of a node: its value is the number of the first page that has it
-	isDatabase = 2 // of a node: its value is a dbRecord
+	inOverflow = 1 // node flag: the value is the number of its first overflow page
+	isDatabase = 2 // node flag: the value is a dbRecord
 
-	numberKeys = 8 // of a database: its keys are numbers
+	numberKeys = 8 // database flag: the keys are integers
 
-	// firstPages is more than the first transaction writes, which makes the databases. If a crash has cut that off, the file
-	// is an empty one to LMDB.
+	// firstPages is an upper bound on the pages written by the first transaction, which creates the databases.
+	// If a crash interrupts that transaction, LMDB sees an empty file.
 	firstPages = 16
 
 	noPage      = ^uint64(0)
@@ -72,7 +72,7 @@ const (
 
 var order = binary.NativeEndian
 
-// dbRecord is what describes a database.
+// dbRecord describes a database.
 type dbRecord struct {
 	flags, depth  uint16
 	entries, root uint64
@@ -82,15 +82,15 @@ func readDB(b []byte) dbRecord {
 	return dbRecord{flags: order.Uint16(b[4:]), depth: order.Uint16(b[6:]), entries: order.Uint64(b[32:]), root: order.Uint64(b[40:])}
 }
 
-// meta is what one of the first two pages says.
+// meta is the content of a meta page.
 type meta struct {
 	pageSize   int64
 	free, main dbRecord
-	last       uint64 // page
+	last       uint64 // number of the last allocated page
 	txid       uint64
 }
 
-// readMeta reads the page that begins at an offset.
+// readMeta reads the meta page at an offset.
 func readMeta(f io.ReaderAt, at int64) (meta, error) {
 	b := make([]byte, pageHead+metaSize)
 	if _, err := f.ReadAt(b, at); err != nil {
@@ -114,7 +114,7 @@ func readMeta(f io.ReaderAt, at int64) (meta, error) {
 	return m, nil
 }
 
-// newestMeta returns the newer of the two descriptions.
+// newestMeta returns the newer of the two meta pages.
 func newestMeta(f io.ReaderAt) (meta, error) {
 	first, err := readMeta(f, 0)
 	if err != nil {
@@ -133,14 +133,14 @@ func newestMeta(f io.ReaderAt) (meta, error) {
 	return first, nil
 }
 
-// pages are those of a file.
+// pages is a data file that is being checked.
 type pages struct {
 	f    io.ReaderAt
 	size int64
 	last uint64
 	txid uint64
 	seen []bool
-	bufs [][]byte // for a page at each level of a tree
+	bufs [][]byte // one page buffer for each level of a tree
 }
 
 func verifyPages(f *os.File) error {
@@ -152,8 +152,8 @@ func verifyPages(f *os.File) error {
 	if err != nil {
 		return err
 	}
-	// Pages that were free when the file became longer have never been written, so the file may end before
-	// them. But the list of free pages is in the file, with 8 bytes for each.
+	// Pages that were allocated and freed again are never written, so the file may end before its last page.
+	// Each such page takes 8 bytes in the free list, which bounds their number.
 	written := uint64(info.Size() / m.pageSize)
 	if m.txid == 0 && written > firstPages {
 		return errors.New("its first pages are those of an empty file, the others are not")
@@ -181,9 +181,9 @@ func verifyPages(f *os.File) error {
 type tree struct {
 	dbRecord
 	name  string
-	count uint64 // of the entries that were found
+	count uint64 // entries found so far
 
-	// value checks the value of a key, unless it is nil. read returns the value.
+	// value, if not nil, checks the value of a key, which it can get from read.
 	value func(key []byte, flags uint16, read func() ([]byte, error)) error
 }
 
@@ -202,7 +202,7 @@ func (p *pages) checkDatabase(name string, db dbRecord, flags uint16, value func
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	if t.count != db.entries {
-		return fmt.Errorf("%s has %d entries, not %d", name, t.count, db.entries) // as a copy that was made while somebody wrote
+		return fmt.Errorf("%s has %d entries, not %d", name, t.count, db.entries) // typical of a copy made while in use
 	}
 	return nil
 }
@@ -216,14 +216,14 @@ func (p *pages) checkNamed(key []byte, flags uint16, read func() ([]byte, error)
 	if flags != isDatabase || len(b) != dbSize {
 		return fmt.Errorf("%q is no database: this is the file of another program", key)
 	}
-	// The pages above are still needed.
+	// Use new buffers: the caller still needs the pages in the present ones.
 	below := *p
 	below.bufs = nil
 	return below.checkDatabase(fmt.Sprintf("database %q", key), readDB(b), 0, valuesOf(string(key)))
 }
 
-// valuesOf returns a check that what a named database has is its own. A copy that was made while somebody wrote may have a
-// page of the log where term and vote were: it would open, without them.
+// valuesOf returns a check that the values in a named database belong there. A copy made while the store was in
+// use may have a page of the log in place of term and vote, and would otherwise open without them.
 func valuesOf(name string) func(key []byte, flags uint16, read func() ([]byte, error)) error {
 	return func(key []byte, flags uint16, read func() ([]byte, error)) error {
 		mayBeIndex := len(key) == 8
@@ -245,7 +245,8 @@ func valuesOf(name string) func(key []byte, flags uint16, read func() ([]byte, e
 	}
 }
 
-// checkFree checks a list of free pages: LMDB writes to them. The key is the transaction that has freed them.
+// checkFree checks that no page in a record of the free list is in use: LMDB would overwrite it. The key is the
+// ID of the transaction that freed the pages.
 func (p *pages) checkFree(key []byte, _ uint16, read func() ([]byte, error)) error {
 	b, err := read()
 	if err != nil {
@@ -269,7 +270,7 @@ func (p *pages) checkFree(key []byte, _ uint16, read func() ([]byte, error)) err
 	return nil
 }
 
-// use notes that pages are in use, or free, which they can be once.
+// use marks pages as seen. A page may be referenced only once, by a tree or by the free list.
 func (p *pages) use(id, count uint64) error {
 	if id > p.last || count > p.last-id+1 {
 		return fmt.Errorf("page %d is beyond the last one, %d", id, p.last)
@@ -286,14 +287,14 @@ func (p *pages) use(id, count uint64) error {
 // page is a page of a tree.
 type page []byte
 
-// node is a key in a page, and its value or what is below.
+// node is a key in a page, with its value or its child page.
 type node struct {
 	key   []byte
 	flags uint16
 	size  uint64 // of the value
-	value []byte // or where it is
+	value []byte // or the number of its first overflow page
 	child uint64
-	room  int // that it takes in the page
+	room  int // bytes that the node takes in its page
 }
 
 func (b page) count() int { return (int(order.Uint16(b[12:])) - pageHead) / 2 }
@@ -332,7 +333,7 @@ var (
 	errMisplacedKey  = errors.New("a key is not in its place")
 )
 
-// checkTree checks a page and those below, whose keys must be from low on and below high, if these are not nil.
+// checkTree checks a page and its descendants, whose keys must be in [low, high). A nil bound is no bound.
 func (p *pages) checkTree(t *tree, id uint64, depth int, low, high []byte) error {
 	if err := p.use(id, 1); err != nil {
 		return err
@@ -349,7 +350,7 @@ func (p *pages) checkTree(t *tree, id uint64, depth int, low, high []byte) error
 	if leaf {
 		kind, least = leafPage, 1
 	} else if t.flags == numberKeys {
-		least = 1 // LMDB leaves such pages among those that list the free ones
+		least = 1 // LMDB leaves branches with one child in the free list
 	}
 	begin, end := int(order.Uint16(b[12:])), int(order.Uint16(b[14:]))
 	if order.Uint64(b) != id || order.Uint16(b[10:]) != kind || begin > end || end > len(b) || begin < pageHead+2*least || begin%2 != 0 {
@@ -378,7 +379,7 @@ func (p *pages) checkNodes(t *tree, b page, leaf bool, depth int, low, high []by
 			return err
 		}
 		if i == 0 && !leaf {
-			n.key = low // LMDB does not look at it, and leaves it empty
+			n.key = low // LMDB ignores the first key of a branch and leaves it empty
 		}
 		if low != nil && t.compare(n.key, low) < 0 || below != nil && t.compare(n.key, below) >= 0 {
 			return errMisplacedKey
@@ -400,7 +401,7 @@ func (p *pages) checkNodes(t *tree, b page, leaf bool, depth int, low, high []by
 	return nil
 }
 
-// compare compares keys. That of the first node of a branch is nil, and below all others.
+// compare orders keys. The first key of a branch is nil and sorts before all others.
 func (t *tree) compare(a, b []byte) int {
 	if t.flags != numberKeys {
 		return bytes.Compare(a, b)
@@ -437,7 +438,7 @@ func (p *pages) checkValue(t *tree, n node) error {
 	return t.value(n.key, n.flags, read)
 }
 
-// checkOverflow checks the pages of a value that has its own.
+// checkOverflow checks the overflow pages of a large value.
 func (p *pages) checkOverflow(id uint64, size int64) error {
 	head := make([]byte, pageHead)
 	if id > p.last {

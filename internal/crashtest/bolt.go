@@ -7,17 +7,17 @@ import (
 
 // Crash is a state of a file after a crash.
 type Crash struct {
-	Kind  string // what of the last writes it has
+	Kind  string // describes which of the last writes survived
 	Image Image
 }
 
-// BoltCrashes returns what a crash during one write transaction of bbolt may leave of
-// its file, given the file before and after. bbolt makes the file larger and flushes,
-// writes pages and flushes, and writes one of the two meta pages and flushes; until then
-// the other one stands for the old state, none of whose pages it has touched.
+// BoltCrashes returns the states that a crash during one write transaction of bbolt may leave, given the file
+// before and after. bbolt grows the file, writes the data pages and writes one of the two meta pages, with an
+// fsync after each step. Until the last step the other meta page describes the old state, whose pages are
+// untouched.
 //
-// There are up to limit states each of whole and of torn pages, and besides those in
-// which one page is alone, missing or torn.
+// The result has up to limit states with whole pages and as many with torn pages, plus states in which a single
+// page is written, missing or torn.
 func BoltCrashes(before, after Image, limit int, seed uint64) []Crash {
 	pages := before.changed(after)
 	var metas []int64
@@ -39,9 +39,8 @@ func BoltCrashes(before, after Image, limit int, seed uint64) []Crash {
 	return append(crashes, Crash{"all", after})
 }
 
-// UnflushedCrashes returns what a crash may leave of writes that were not flushed, in
-// whatever order they were made: any part of them, in a file that is as long as before,
-// as long as after, or anything between.
+// UnflushedCrashes returns the states that a crash may leave of unsynced writes: any subset of them, in a file
+// of any size between the old and the new one.
 func UnflushedCrashes(before, after Image, limit int, seed uint64) (crashes []Crash) {
 	pages := before.changed(after)
 	var sizes []int64
@@ -60,7 +59,7 @@ func UnflushedCrashes(before, after Image, limit int, seed uint64) (crashes []Cr
 
 func isMeta(n int64) bool { return n < 2 }
 
-// unflushed returns states in which some of some pages have been written.
+// unflushed returns states in which a subset of the given pages has been written, whole or torn.
 func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Crash {
 	subsets, _ := States(limit, seed, func(choose Choose) Image {
 		return choosePages(before, after, pages, choose)
@@ -79,10 +78,10 @@ func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Cra
 	return crashes
 }
 
-// maxSingled is about how many pages are singled out, of large writes.
+// maxSingled is roughly the largest number of pages of one write for which singled is called.
 const maxSingled = 16
 
-// singled returns states in which one of some pages differs from all others, or is torn.
+// singled returns states in which pages[i] is the only page written, the only one missing, or torn.
 func singled(before, after Image, pages []int64, i, limit int) []Crash {
 	n := pages[i]
 	others := slices.Delete(slices.Clone(pages), i, i+1)
@@ -99,8 +98,8 @@ func singled(before, after Image, pages []int64, i, limit int) []Crash {
 	return crashes
 }
 
-// tornMeta returns states in which a meta page has been written in part. The meta data
-// is smaller than a sector, and has a checksum for disks whose sectors are not whole.
+// tornMeta returns states in which a meta page is partly written. The metadata fits in one sector, but bbolt
+// protects it with a checksum against disks that tear sectors.
 func tornMeta(before, after Image, n int64) (crashes []Crash) {
 	const word = 8
 	old, new := before.page(n), after.page(n)
@@ -115,7 +114,7 @@ func tornMeta(before, after Image, n int64) (crashes []Crash) {
 	return crashes
 }
 
-// merge returns an image that has some pages of another.
+// merge returns a copy of i in which the given pages come from another image.
 func merge(i, from Image, pages []int64) Image {
 	for _, n := range pages {
 		i = i.with(n, from.page(n))

@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// This file is what the page cache of a [Disk] does when a flush fails, and later.
+// This file simulates the page cache of a [Disk] during and after a failed sync.
 
-// reach returns b, what the disk has of a file, with a write in it, unless the disk does not get what is
-// written there. The write lies within one page, or cuts the file.
+// reach applies a write to b, the durable content of a file, and returns the result. Data written to an
+// unwritten page is lost. The write must lie within one page or be a truncation.
 func (n *diskNode) reach(b []byte, w diskWrite) []byte {
 	if !w.cut && n.left[int(w.at)/cachePage].unwritten {
 		w.data = make([]byte, len(w.data))
@@ -19,7 +19,7 @@ func (n *diskNode) reach(b []byte, w diskWrite) []byte {
 	return w.apply(b)
 }
 
-// flush is a flush that does not fail. It returns the error of an earlier one that nobody has been told of.
+// flush simulates a successful sync. It returns the unreported error of an earlier writeback, if there is one.
 func (n *diskNode) flush() error {
 	for _, w := range n.writes {
 		if len(n.left) == 0 {
@@ -31,7 +31,7 @@ func (n *diskNode) flush() error {
 		}
 	}
 	n.writes = nil
-	switch size := len(n.data); { // a size that an earlier flush has not taken there goes with this one
+	switch size := len(n.data); { // store a change of size that an earlier, failed sync has lost
 	case size < len(n.durable):
 		n.durable = slices.Clip(n.durable[:size])
 	case size > len(n.durable):
@@ -42,7 +42,7 @@ func (n *diskNode) flush() error {
 	return err
 }
 
-// failFlush is a flush that fails, after some of it was done.
+// failFlush simulates a sync that fails after storing the sectors that reached chooses.
 func (n *diskNode) failFlush(reached Choose) {
 	if n.left == nil {
 		n.left = map[int]leftPage{}
@@ -61,7 +61,7 @@ func (n *diskNode) failFlush(reached Choose) {
 	n.writes = nil
 }
 
-// evict drops pages that the cache takes for what the disk has.
+// evict drops the chosen clean pages of failed syncs, so that reads return the content of the disk.
 func (n *diskNode) evict(choose Choose) {
 	for _, page := range slices.Sorted(maps.Keys(n.left)) {
 		from := page * cachePage
@@ -91,16 +91,16 @@ func (n *diskNode) files(f func(*diskNode)) {
 	}
 }
 
-// Evict drops pages of failed flushes from the cache, as a system does that needs the memory. choose
-// returns 1 for those.
+// Evict drops pages of failed syncs from the cache, as a kernel does under memory pressure. A page is dropped if
+// choose returns 1.
 func (d *Disk) Evict(choose Choose) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.root.files(func(n *diskNode) { n.evict(choose) })
 }
 
-// FailWriteback writes what no Sync has asked for yet, as a system does after some seconds, and fails. The
-// next Sync of each such file returns err, also if that is in another process, and no later one does.
+// FailWriteback simulates a failed background writeback of all unsynced data. The next Sync of each affected
+// file returns err, even in another process; later ones do not.
 func (d *Disk) FailWriteback(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -112,8 +112,8 @@ func (d *Disk) FailWriteback(err error) {
 	})
 }
 
-// Reload implements vfs.FS. Of what a failed flush has left it writes one page after the other past the cache, from
-// the back of the file to its front.
+// Reload implements vfs.FS. It stores the pages left by failed syncs one at a time, from the end of the file to
+// its start.
 func (d *Disk) Reload(name string) error {
 	f, err := d.Open(name)
 	if err != nil {

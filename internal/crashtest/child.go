@@ -10,15 +10,15 @@ import (
 	"testing"
 )
 
-// childDir is the environment variable that a child gets its directory by.
+// childDir is the environment variable that passes the directory to a child process.
 const childDir = "RAFT_CRASHTEST_CHILD_DIR"
 
 // skipped is the exit code of a child whose part was skipped.
 const skipped = 77
 
-// InChild calls a part of a test in a process of its own, with an empty directory, and returns that when the process has
-// ended. If the part fails or is skipped, so is the test. The child is this program, asked for this test alone, so what the
-// test does before is done there, too. It ends as if it was killed, without Close or cleanups.
+// InChild runs part of a test in a child process with an empty directory, and returns the directory once the
+// child has exited. If the part fails or is skipped, so is the test. The child reruns this test from its start,
+// including the code before InChild, and exits as if killed, without cleanups.
 func InChild(t *testing.T, part func(dir string)) (dir string) {
 	t.Helper()
 	if dir := os.Getenv(childDir); dir != "" {
@@ -50,9 +50,9 @@ func InChild(t *testing.T, part func(dir string)) (dir string) {
 	return dir
 }
 
-// FailFlushes makes every flush of a file fail from now on, in this process and with this number, as on a disk that breaks:
-// what is written still reaches the page cache. It can't be taken back, so it is for a child, see InChild. Where the
-// system has no means for that, the test is skipped.
+// FailFlushes makes every later fsync of this process fail with the given errno, while writes still reach the
+// page cache. It skips the test on systems that can't do this. The effect can't be undone, so call it within
+// InChild.
 func FailFlushes(t *testing.T, number syscall.Errno) {
 	t.Helper()
 	if err := failFlushes(number); err != nil {

@@ -1,10 +1,8 @@
-// Package crashtest says what a disk may hold after a crash of the machine. Tests
-// open every such state, or many of them, and check that nothing is missing that was
-// acknowledged.
+// Package crashtest enumerates the states that a disk may hold after a crash of the machine. Tests open all or
+// many of these states and check that no acknowledged write is missing.
 //
-// A disk keeps what was flushed. Of what was written since, it may keep any part, in
-// any order, in units of [Sector] bytes. [Disk] is one in memory, for what writes
-// through package vfs.
+// A disk keeps all synced data. Of later writes it may keep any part, in any order, in units of [Sector] bytes.
+// [Disk] simulates such a disk for code that writes through package vfs.
 package crashtest
 
 import (
@@ -12,7 +10,7 @@ import (
 	"math/rand/v2"
 )
 
-// Sector is what a disk writes whole or not at all.
+// Sector is the number of bytes that a disk writes atomically.
 const Sector = 512
 
 var limit = flag.Int("crash.states", 0, "how many states to try of each crash; 0 for a few")
@@ -26,13 +24,13 @@ func Limit(few int) int {
 	return few
 }
 
-// Choose decides one thing that a crash leaves open, by a number below n: 0 for what is
-// so if nothing has reached the disk, n-1 if everything has.
+// Choose picks one of n possible outcomes of a crash: 0 if nothing has reached the disk, up to n-1 if everything
+// has.
 type Choose func(n int) int
 
-// States returns what build makes of choices. It must make the same of the same. There
-// are all states if that is no more than limit; otherwise nothing, everything, and a
-// sample, which is always the same for a seed.
+// States calls build, which must be deterministic, with different sequences of choices. It returns all possible
+// states if there are at most limit. Otherwise it returns those of Nothing and Everything, and a sample
+// determined by the seed.
 func States[S any](limit int, seed uint64, build func(Choose) S) (states []S, all bool) {
 	t := tape{}
 	for len(states) < limit {
@@ -48,15 +46,14 @@ func States[S any](limit int, seed uint64, build func(Choose) S) (states []S, al
 	return states, false
 }
 
-// Nothing keeps nothing of what was not flushed.
+// Nothing is the Choose that loses every unsynced write.
 func Nothing(int) int { return 0 }
 
-// Everything keeps it all.
+// Everything is the Choose that keeps every unsynced write.
 func Everything(n int) int { return n - 1 }
 
-// Some returns one of a sequence of samples. Some of them keep nearly nothing, others
-// nearly everything: the states in which one write is missing, or came alone, are those
-// that show a missing flush.
+// Some returns the i-th random Choose of a seed. Some of them keep nearly nothing and others nearly everything,
+// because a missing sync shows when a single write is lost or survives alone.
 func Some(seed, i uint64) Choose {
 	r := rand.New(rand.NewPCG(seed, i))
 	keep := []float64{0.1, 0.5, 0.9}[i%3]
@@ -72,7 +69,7 @@ func Some(seed, i uint64) Choose {
 	}
 }
 
-// tape is a sequence of choices that counts through all sequences.
+// tape enumerates all sequences of choices, like an odometer.
 type tape struct {
 	made, of []int
 	at       int

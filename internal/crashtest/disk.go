@@ -16,64 +16,59 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// Disk is a file system in memory that knows what the disk holds and what only the page
-// cache does. [Disk.Crash] returns what is left: all that was synced, and of the rest
-// what is chosen. Each sector of each write may have got there or not, and a file may be
-// longer than what has been written of it; changes of names may be missing, and come in
-// any order, each directory on its own.
+// Disk is an in-memory file system that distinguishes durable data from data in the page cache. [Disk.Crash]
+// keeps everything that was synced and a chosen part of the rest. Each sector of each write may be kept or lost,
+// a file may be longer than its written data, and changes of names may be lost or reordered, independently in
+// each directory.
 //
-// A flush that fails leaves what Linux leaves. Programs go on to read what they wrote, until
-// its pages are dropped from the cache, see [Disk.Evict]; then they read what the disk has. No
-// later flush takes those bytes to the disk, only [Disk.Reload] does. Where the file had no
-// blocks yet a flush does not even take what is written there later, though it reports success:
-// so it is on ext4, whose extent stays "unwritten" until the pages are dropped.
+// A failed sync behaves as on Linux. Reads return the written data until its pages are evicted (see
+// [Disk.Evict]), and the content of the disk afterwards. No later sync stores those bytes; only [Disk.Reload]
+// does. In newly allocated blocks even later writes are lost although their sync succeeds, as on ext4, where the
+// extent stays "unwritten" until the pages are evicted.
 //
 // As on Windows, nothing is renamed or removed while it is open.
 type Disk struct {
-	// Before is called before each operation, with its name and path, and once more
-	// when a write is done, as "written". It may let the disk crash or damage a file,
-	// but use it in no other way. The operation fails with its error and does nothing,
-	// but for a Close, which does close, and a Sync: see [ErrCrashed].
+	// Before is called before each operation with its name and path, and again as "written" after a write. It
+	// may call Crash or Damage, but must not use the disk otherwise. If it returns an error the operation fails
+	// without effect, except that Close still closes; for Sync see [ErrCrashed].
 	Before func(op, path string) error
 
-	// Room is by how many bytes files can grow, if it was ever set. They leave one.
+	// Room is the free space in bytes; 0 means unlimited. Files never take the last byte.
 	Room int
 
-	// Reached chooses what of a flush that fails gets to the disk all the same. It is
-	// Nothing in a new Disk.
+	// Reached chooses which sectors a failed sync stores nevertheless. The default is Nothing.
 	Reached Choose
 
-	turn sync.Mutex // held during an operation and what comes before it
-	mu   sync.Mutex // held for what follows, and for what is in the nodes
+	turn sync.Mutex // held during an operation and its call of Before
+	mu   sync.Mutex // guards the fields below and all nodes
 	root *diskNode
-	open map[*diskNode]int // how many have a file open
+	open map[*diskNode]int // number of open handles of each file
 }
 
-// What Before may return besides other errors.
+// Errors with a special meaning when Before returns them.
 var (
-	// ErrCrashed means that the machine has stopped. A Sync that fails with any other
-	// error is one that the disk has refused, see [Disk].
+	// ErrCrashed means that the machine has stopped. Any other error of a Sync simulates a failure of the disk;
+	// see [Disk].
 	ErrCrashed = errors.New("the machine has crashed")
 
-	// ErrPretend makes the operation a fault: it does nothing, and reports success.
+	// ErrPretend makes the operation do nothing and report success.
 	ErrPretend = errors.New("pretend that it is done")
 )
 
-// diskNode is a file or directory, as programs see it and as the disk has it.
+// diskNode is a file or directory, with both its cached and its durable state.
 type diskNode struct {
-	data, durable []byte // these bytes never change: there are new ones
+	data, durable []byte // copied on write, never modified
 	writes        []diskWrite
-	left          map[int]leftPage // by number
-	failure       error            // of a flush that nobody had asked for; the next Sync returns it
+	left          map[int]leftPage // by page number
+	failure       error            // error of a background writeback, which the next Sync returns
 
 	names, onDisk map[string]*diskNode // nil for a file
 	renames       []func(names map[string]*diskNode)
 }
 
-// leftPage is a page that a failed flush has left in the cache. It does not differ from the
-// disk as far as the cache knows.
+// leftPage is a page that a failed sync has left in the cache, marked clean although the disk differs.
 type leftPage struct {
-	unwritten bool // the disk does not get what is written to it later, either
+	unwritten bool // later writes to the page do not reach the disk either
 }
 
 // cachePage is the size of a page.
@@ -83,7 +78,7 @@ const cachePage = 8 * Sector
 type diskWrite struct {
 	at   int64
 	data []byte
-	cut  bool // the file was cut there
+	cut  bool // the change is a truncation to the offset
 }
 
 // NewDisk returns an empty file system.
@@ -107,7 +102,7 @@ func (d *Disk) Crash(choose Choose) *Disk {
 	return newDisk(d.root.crash(choose, map[*diskNode]*diskNode{}))
 }
 
-// Crashes returns some of what a crash at this moment may leave, see [States].
+// Crashes returns a sample of the states that a crash at this moment may leave; see [States].
 func (d *Disk) Crashes(limit int, seed uint64) []*Disk {
 	states, _ := States(limit, seed, d.Crash)
 	return states
@@ -123,7 +118,7 @@ func (d *Disk) Damage(path string) {
 	}
 }
 
-// OpenFiles returns how often files are open.
+// OpenFiles returns the number of open file handles.
 func (d *Disk) OpenFiles() (count int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -133,7 +128,7 @@ func (d *Disk) OpenFiles() (count int) {
 	return count
 }
 
-// String lists everything that there is.
+// String lists all directories and files, with their content.
 func (d *Disk) String() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -153,8 +148,8 @@ func (n *diskNode) print(b *strings.Builder, path string) {
 	}
 }
 
-// crash returns what is left of a file or directory. left has what was worked out already:
-// a file may have got two names.
+// crash returns the state of a file or directory after a crash. left memoizes the results, because a file may
+// end up with two names.
 func (n *diskNode) crash(choose Choose, left map[*diskNode]*diskNode) *diskNode {
 	if left[n] != nil {
 		return left[n]
@@ -175,7 +170,7 @@ func (n *diskNode) crash(choose Choose, left map[*diskNode]*diskNode) *diskNode 
 	return left[n]
 }
 
-// chooseChanges returns some of some changes, in any order.
+// chooseChanges chooses a subset of the pending changes, and their order.
 func chooseChanges(pending []func(map[string]*diskNode), choose Choose) (changes []func(map[string]*diskNode)) {
 	var kept []func(map[string]*diskNode)
 	for _, change := range pending {
@@ -191,7 +186,7 @@ func chooseChanges(pending []func(map[string]*diskNode), choose Choose) (changes
 	return changes
 }
 
-// crashData returns what the disk has of a file's bytes.
+// crashData returns the content of a file after a crash.
 func (n *diskNode) crashData(choose Choose) []byte {
 	if len(n.writes) == 0 {
 		return n.durable
@@ -211,7 +206,7 @@ func (n *diskNode) crashData(choose Choose) []byte {
 	return b
 }
 
-// sectors returns the parts of a write that are on the disk or not.
+// sectors splits a write into its atomic parts.
 func (w diskWrite) sectors() (parts []diskWrite) {
 	if w.cut {
 		return []diskWrite{w}
@@ -224,7 +219,7 @@ func (w diskWrite) sectors() (parts []diskWrite) {
 	return parts
 }
 
-// apply returns b with the write in it, without changing b.
+// apply returns the result of applying the write to b, without changing b.
 func (w diskWrite) apply(b []byte) []byte {
 	if w.cut {
 		return slices.Clip(b[:min(len(b), int(w.at))])
@@ -238,7 +233,7 @@ func (w diskWrite) apply(b []byte) []byte {
 func (n *diskNode) write(w diskWrite) {
 	n.data = w.apply(n.data)
 	n.writes = append(n.writes, w)
-	if w.cut { // takes the pages behind it out of the cache, and their blocks from the file
+	if w.cut { // truncation drops the later pages from the cache and frees their blocks
 		maps.DeleteFunc(n.left, func(page int, _ leftPage) bool { return page*cachePage >= int(w.at) })
 	}
 }
@@ -265,7 +260,7 @@ func (d *Disk) do(op, path string, f func() error) error {
 	}
 }
 
-// find returns what has a path, nil if nothing has.
+// find returns the node at a path, or nil.
 func (d *Disk) find(path string) *diskNode {
 	n := d.root
 	for _, name := range strings.Split(filepath.ToSlash(filepath.Clean(path)), "/") {
@@ -279,7 +274,7 @@ func (d *Disk) find(path string) *diskNode {
 	return n
 }
 
-// parent returns the directory in which a path is, and its name there.
+// parent returns the directory that contains a path, and the path's last element.
 func (d *Disk) parent(path string) (dir *diskNode, name string, err error) {
 	if dir = d.find(filepath.Dir(path)); dir == nil {
 		return nil, "", fs.ErrNotExist
@@ -287,7 +282,7 @@ func (d *Disk) parent(path string) (dir *diskNode, name string, err error) {
 	return dir, filepath.Base(path), nil
 }
 
-// isBusy reports whether a file is open, or one in a directory.
+// isBusy reports whether n, or any file below it, is open.
 func (d *Disk) isBusy(n *diskNode) bool {
 	if d.open[n] > 0 {
 		return true
@@ -300,8 +295,7 @@ func (d *Disk) isBusy(n *diskNode) bool {
 	return false
 }
 
-// grow takes room for a file to grow by, and returns how much there was; it gives room
-// back if the number is negative.
+// grow allocates up to by bytes of free space and returns the amount allocated. A negative number frees space.
 func (d *Disk) grow(by int) int {
 	if d.Room > 0 {
 		by = min(by, d.Room-1)
@@ -423,7 +417,7 @@ func (d *Disk) Remove(name string) error {
 	})
 }
 
-// RemoveAll is not atomic: what is inside goes first, each on its own.
+// RemoveAll removes a tree one name at a time, children first.
 func (d *Disk) RemoveAll(name string) error {
 	entries, _ := d.ReadDir(name)
 	for _, e := range entries {
@@ -542,7 +536,7 @@ func (f *diskFile) Sync() error {
 	return flushError(err)
 }
 
-// flushError makes the error of a flush what it is by package vfs.
+// flushError wraps the error of a sync as [vfs.OS] does.
 func flushError(err error) error {
 	if err == ErrCrashed {
 		return err

@@ -8,13 +8,13 @@ import (
 	"slices"
 )
 
-// Image is the content of a file. The zero value is an empty one. It does not change.
+// Image is the immutable content of a file. The zero value is an empty file.
 type Image struct {
 	Size  int64
-	pages map[int64][]byte // by number; what is in none is zero
+	pages map[int64][]byte // by page number; missing pages are zeros
 }
 
-// pageSize is that of a bbolt file, unless its options say otherwise.
+// pageSize is bbolt's default page size.
 var pageSize = os.Getpagesize()
 
 // ReadImage returns the content of a file.
@@ -33,15 +33,15 @@ func ReadImage(path string) (Image, error) {
 	return i, nil
 }
 
-// whole returns a copy of a page, filled up with zeros.
+// whole returns a copy of a page, padded with zeros to full size.
 func whole(page []byte) []byte {
 	b := make([]byte, pageSize)
 	copy(b, page)
 	return b
 }
 
-// WriteFile makes a file of this content. It removes the one that is there, which
-// somebody may have open still.
+// WriteFile writes the image to a new file. An existing file is removed, not overwritten, as it may still be
+// open.
 func (i Image) WriteFile(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -84,7 +84,7 @@ func (i Image) changed(o Image) (numbers []int64) {
 	return numbers
 }
 
-// with returns an image that has another page.
+// with returns a copy of the image with page n replaced.
 func (i Image) with(n int64, page []byte) Image {
 	pages := maps.Clone(i.pages)
 	if pages == nil {
@@ -94,5 +94,5 @@ func (i Image) with(n int64, page []byte) Image {
 	return Image{i.Size, pages}
 }
 
-// resized returns an image of another size.
+// resized returns a copy of the image with another size.
 func (i Image) resized(size int64) Image { return Image{size, i.pages} }

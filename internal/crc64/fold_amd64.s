@@ -1,6 +1,6 @@
 #include "textflag.h"
 
-// FOLD moves a sum by as far as the factors say and adds what is there.
+// FOLD folds a sum over the distance that the factors stand for, and adds the block at that distance.
 #define FOLD(sum, factors, there, tmp) \
 	MOVO      sum, tmp                \
 	PCLMULQDQ $0x00, factors, sum     \

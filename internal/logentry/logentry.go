@@ -1,4 +1,4 @@
-// Package logentry encodes log entries: messages and bolt files have the same bytes for one.
+// Package logentry encodes log entries. Messages and database files use the same encoding.
 package logentry
 
 import (

@@ -8,16 +8,16 @@ import (
 	"github.com/hashicorp/raft/internal/msgpack"
 )
 
-// This file is what databases keep of an entry: the bytes that it has in a message, and a checksum.
+// This file defines the form of an entry in a database: its wire encoding, followed by a checksum.
 //
-// The databases have none of their own, so a flipped bit would be applied to the FSM of this
-// server, or sent to the others. go-msgpack reads one value and no more, so hashicorp/raft does not notice
-// it. Nothing follows its own entries, which are believed.
+// bbolt and LMDB have no checksums for values, so a flipped bit would be applied to the FSM or replicated.
+// hashicorp/raft ignores the checksum, because go-msgpack stops after one value. Entries that hashicorp/raft has
+// written have no checksum and are accepted unchecked.
 
 const (
-	sumMark = 0xc1 // begins nothing in msgpack
+	sumMark = 0xc1 // a byte that starts no msgpack value
 
-	// SumSize is how many bytes follow an entry.
+	// SumSize is the size of the checksum after an entry, including sumMark.
 	SumSize = 5
 )
 
@@ -31,10 +31,10 @@ func (e *Entry[Type]) AppendStored(b []byte, newTime bool) []byte {
 	return binary.BigEndian.AppendUint32(append(b, sumMark), sum)
 }
 
-// ErrWrongSum is about an entry that is not what was stored.
+// ErrWrongSum is returned for an entry that does not match its checksum.
 var ErrWrongSum = errors.New("its checksum is wrong")
 
-// checkSum compares an entry with what follows it.
+// checkSum verifies an entry against its checksum, if it has one.
 func checkSum(entry, sum []byte) error {
 	if len(sum) == 0 || len(sum) == SumSize && sum[0] == sumMark && binary.BigEndian.Uint32(sum[1:]) == crc32.Checksum(entry, sumTable) {
 		return nil
@@ -42,9 +42,9 @@ func checkSum(entry, sum []byte) error {
 	return ErrWrongSum
 }
 
-// DecodeStored decodes an entry, which may alias b, and checks it. Whatever go-msgpack reads as an entry
-// is read: fields in any order, missing (then zero) or unknown (then skipped), numbers of
-// any width, and an array instead of the map. If it fails, e is undefined.
+// DecodeStored decodes an entry, which may alias b, and verifies its checksum. It accepts every form that
+// go-msgpack does: fields in any order, missing (left zero) or unknown (skipped), numbers of any width, and an
+// array instead of the map. After an error e is undefined.
 func (e *Entry[Type]) DecodeStored(b []byte) error {
 	*e = Entry[Type]{}
 	d := msgpack.NewBytes(b)
@@ -69,9 +69,8 @@ func (e *Entry[Type]) decodeAny(d *msgpack.Bytes) error {
 	}
 }
 
-// decodeWritten decodes an entry in the form that AppendStored gives it, which is much
-// faster than to look for each field. It reports false for any other form, and for what
-// is malformed: e is undefined then.
+// decodeWritten is the fast path for the exact form that AppendStored writes. It reports false, and leaves e
+// undefined, for any other form and for malformed input.
 func (e *Entry[Type]) decodeWritten(d *msgpack.Bytes) bool {
 	if !d.Cut("\x86\xaaAppendedAt") {
 		return false
@@ -108,7 +107,7 @@ func (e *Entry[Type]) decodeMap(d *msgpack.Bytes) error {
 	return err
 }
 
-// declared are the fields in the order of an array.
+// declared lists the fields in the order of the array form.
 var declared = [...]string{"Index", "Term", "Type", "Data", "Extensions", "AppendedAt"}
 
 func (e *Entry[Type]) decodeArray(d *msgpack.Bytes) error {

@@ -1,6 +1,7 @@
-// Package reserve keeps room for what makes room. A server whose disk is full can do without new entries, but it must be
-// able to note whom it votes for, and to delete what it needs no longer, which takes room itself at first. So a file
-// without meaning holds some: while there is none no entry is stored, and whatever else finds the disk full gets that room.
+// Package reserve holds back disk space in a filler file. A server with a full disk can refuse new entries, but
+// it must still record its vote and compact its log, which needs some space before it frees any. A store
+// therefore creates the file before it accepts entries, and releases the space when another kind of write finds
+// the disk full.
 package reserve
 
 import (
@@ -10,15 +11,16 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// File is a file without meaning. Its methods must not be called at the same time.
+// File is a filler file that reserves disk space. It is not safe for concurrent use.
 type File struct {
 	fs   vfs.FS
 	name string
-	size int64 // that it should have
-	left int64 // that it has
+	size int64 // the full size of the reserve
+	left int64 // the present size of the file
 }
 
-// New returns the file of a name, which may have been left by an earlier process: its room is kept then.
+// New returns the reserve with the given file name. It creates nothing, but adopts a file left by an earlier
+// process.
 func New(fsys vfs.FS, name string, size int64) *File {
 	r := &File{fs: fsys, name: name, size: size}
 	if f, err := fsys.Open(name); err == nil {
@@ -30,7 +32,7 @@ func New(fsys vfs.FS, name string, size int64) *File {
 	return r
 }
 
-// Keep makes the file, or what it has given of itself.
+// Keep creates the file, or grows it back to its full size.
 func (r *File) Keep() error {
 	if r.left == r.size {
 		return nil
@@ -47,7 +49,7 @@ func (r *File) Keep() error {
 	_, _ = rand.Read(room) // never fails; zeros would take no room where the file system compresses
 	_, err = f.WriteAt(room, r.left)
 	if err != nil && r.left > 0 {
-		return errors.Join(err, f.Truncate(r.left), f.Close()) // it has taken what room there was
+		return errors.Join(err, f.Truncate(r.left), f.Close()) // release the space that the partial write took
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		_ = r.fs.Remove(r.name) // likewise
@@ -57,17 +59,18 @@ func (r *File) Keep() error {
 	return nil
 }
 
-// IsKept reports whether there is room to give.
+// IsKept reports whether any space is reserved.
 func (r *File) IsKept() bool { return r.left > 0 }
 
-// Give gives the room back to the disk. It reports whether there was some.
+// Give releases all reserved space and reports whether there was any.
 func (r *File) Give() bool {
 	was := r.left > 0
 	r.left = 0
 	return was && r.fs.Remove(r.name) == nil
 }
 
-// GiveSome is Give for n bytes, for who writes much, piece by piece: others who find the disk full would take the rest.
+// GiveSome releases n bytes. It is for callers that write piece by piece: if all space were released at once,
+// other writers would take it.
 func (r *File) GiveSome(n int64) bool {
 	if n >= r.left {
 		return r.Give()

@@ -1,5 +1,5 @@
-// Package storetest has what the tests of raftboltdb and raftmdb share: entries, what a log should hold after some
-// calls, and calls as a node makes them.
+// Package storetest has the test code that raftboltdb and raftmdb share: sample entries, checks of a log's
+// content, and a workload like a node's.
 package storetest
 
 import (
@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Store is a store of everything that a node keeps, in one file.
+// Store is a combined log store and stable store.
 type Store interface {
 	raft.CommitTrackingLogStore
 	raft.StableStore
@@ -47,7 +47,7 @@ func Entries(first, last, term uint64) []*raft.Log {
 	return logs
 }
 
-// Contents prints a store's entries as index@term, behind what it says of its ends.
+// Contents formats a store's first and last index, followed by its entries as index@term.
 func Contents(t testing.TB, s Store) string {
 	t.Helper()
 	first, err1 := s.FirstIndex()
@@ -69,7 +69,7 @@ func Contents(t testing.TB, s Store) string {
 	return fmt.Sprintf("%d..%d: %s", first, last, strings.Join(ids, " "))
 }
 
-// CheckLog checks what a log has after some calls.
+// CheckLog checks the content of a log after various sequences of stores and deletes.
 func CheckLog(t *testing.T, open Open) {
 	for _, tt := range []struct {
 		name string
@@ -121,8 +121,8 @@ func CheckLog(t *testing.T, open Open) {
 	}
 }
 
-// CheckGetLogAllocates checks that whoever got an entry keeps it: reading another into the same Log must not write
-// to its bytes.
+// CheckGetLogAllocates checks that GetLog does not overwrite the bytes of an entry that was read into the same
+// Log before.
 func CheckGetLogAllocates(t *testing.T, open Open) {
 	s := open(t)
 	must(t, s.StoreLogs([]*raft.Log{

@@ -16,7 +16,7 @@ type Workload struct {
 	Term  uint64 // of the entries
 }
 
-// payload is of a size that fits a page many times, or needs a few of them.
+// payload returns random data, from empty to several pages long.
 func (w *Workload) payload() []byte {
 	b := make([]byte, []int{0, 10, 100, 1000, 3000, 6000, 20000}[w.Rand.IntN(7)])
 	for i := range b {
@@ -34,7 +34,7 @@ func (w *Workload) Append(first uint64, n int) error {
 	return w.Store.StoreLogs(logs)
 }
 
-// Step makes one call. Indexes start at 1.
+// Step makes one random call and returns its description. Indexes start at 1.
 func (w *Workload) Step() (call string, err error) {
 	first, _ := w.Store.FirstIndex()
 	last, _ := w.Store.LastIndex()

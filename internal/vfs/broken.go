@@ -9,12 +9,11 @@ import (
 	"syscall"
 )
 
-// This file tells a broken disk from one that is full: after the first nobody knows what the
-// disk holds, the second passes.
+// This file distinguishes a broken disk, whose content is unknown, from a full disk, which is a temporary and
+// harmless condition.
 
-// Broken returns an error that wraps err and syscall.EIO, at which a node stops. It is for a
-// flush that has failed, whatever the number of its error: ENOSPC is a device that could not
-// keep what it had accepted.
+// Broken wraps err together with syscall.EIO, which makes a node stop. Use it for every failed fsync, whatever
+// the errno: ENOSPC there means that the device lost data that it had accepted.
 func Broken(err error) error {
 	if err == nil || errors.Is(err, syscall.EIO) {
 		return err
@@ -22,10 +21,9 @@ func Broken(err error) error {
 	return fmt.Errorf("%w: %w", err, syscall.EIO)
 }
 
-// IsBroken reports whether an error of a store means that its disk is broken: it wraps
-// syscall.EIO, is that of a flush by [os.File.Sync], or has a number that the operating
-// system gives to errors of a device (deviceErrors). The numbers of a connection are no such
-// errors: some stores are servers.
+// IsBroken reports whether an error of a store means that its disk is broken: the error wraps syscall.EIO, comes
+// from [os.File.Sync], or has one of the deviceErrors. Network errors with these numbers do not count, because
+// some stores are remote.
 func IsBroken(err error) bool {
 	if err == nil || errors.Is(err, syscall.EIO) {
 		return err != nil
@@ -38,8 +36,8 @@ func IsBroken(err error) bool {
 	return slices.Contains(deviceErrors, number) || errors.As(err, &file) && file.Op == "sync" && !isUnsupported(err)
 }
 
-// isUnsupported reports whether a flush has failed because the file system has none for that
-// kind of file: nothing is lost then that a flush could have kept.
+// isUnsupported reports whether an operation failed because the file system does not offer it for that kind of
+// file. An fsync that fails in this way has lost no data.
 func isUnsupported(err error) bool {
 	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL)
 }

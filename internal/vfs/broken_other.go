@@ -4,6 +4,5 @@ package vfs
 
 import "syscall"
 
-// deviceErrors are the errors of BSD systems, macOS among them, for a device that is gone,
-// and for a file system that takes nothing more.
+// deviceErrors are the errnos of BSD systems, including macOS, for a missing device or a read-only file system.
 var deviceErrors = []syscall.Errno{syscall.ENXIO, syscall.ENODEV, syscall.EROFS}

@@ -2,7 +2,7 @@ package vfs
 
 import "syscall"
 
-// deviceErrors are the codes of Windows for disks that do not do what they should.
+// deviceErrors are the Windows error codes for a failing disk.
 var deviceErrors = []syscall.Errno{
 	21,   // ERROR_NOT_READY
 	23,   // ERROR_CRC

@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// IsFull reports whether something failed because the disk is full, or this user's part of it. A flush that has
-// failed for that reason is no such thing: see Broken.
+// IsFull reports whether an operation failed because of a full disk or a quota. A failed fsync never counts; see
+// Broken.
 func IsFull(err error) bool {
 	var number syscall.Errno
 	return errors.As(err, &number) && slices.Contains(fullErrors, number) && !IsBroken(err)

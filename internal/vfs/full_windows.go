@@ -2,7 +2,7 @@ package vfs
 
 import "syscall"
 
-// fullErrors are what Windows returns.
+// fullErrors are the Windows error codes for a full disk or an exceeded quota.
 var fullErrors = []syscall.Errno{
 	39,   // ERROR_HANDLE_DISK_FULL
 	112,  // ERROR_DISK_FULL

@@ -7,8 +7,8 @@ import (
 	"runtime"
 )
 
-// OS is the file system of the operating system. What it makes gets these permissions,
-// less the umask.
+// OS is the file system of the operating system. New files and directories get these permissions, less the
+// umask.
 type OS struct{ FilePerm, DirPerm fs.FileMode }
 
 func (o OS) Mkdir(dir string) error                    { return os.Mkdir(dir, o.DirPerm) }
@@ -36,8 +36,8 @@ func (o OS) open(name string, flag int) (File, error) {
 // osFile is an open file. Its Sync may be quicker than that of an os.File.
 type osFile struct{ *os.File }
 
-// SyncDir does nothing on Windows, which can't sync a directory and keeps names in
-// the file system's own journal, and in file systems that say they can't.
+// SyncDir fsyncs a directory. It does nothing on Windows, which can't sync directories and journals names
+// itself, or on a file system that does not support the call.
 func (o OS) SyncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil

@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ReadAhead has a file read into memory in order, for somebody who is about to read all of it in another.
+// ReadAhead asks the kernel to prefetch a file sequentially, for a caller that will read all of it in random
+// order.
 func ReadAhead(f *os.File) {
-	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_WILLNEED) // it is advice
+	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_WILLNEED) // only a hint
 }

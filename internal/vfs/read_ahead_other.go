@@ -4,5 +4,5 @@ package vfs
 
 import "os"
 
-// ReadAhead leaves it to the system to see what is needed next.
+// ReadAhead does nothing: prefetching is left to the operating system.
 func ReadAhead(*os.File) {}

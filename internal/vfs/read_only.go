@@ -5,14 +5,14 @@ import (
 	"io/fs"
 )
 
-// ReadOnly is the file system of the operating system for whoever looks at the files of a server that may be running: it
-// changes nothing, not even when somebody flushes or locks. What would change something fails with [ErrReadOnly].
+// ReadOnly is a view of the operating system's files for inspecting a server that may be running. Syncs and
+// locks do nothing, and every modification fails with [ErrReadOnly].
 type ReadOnly struct{}
 
-// ErrReadOnly is the error of a [ReadOnly]. Stores leave undone what they can do without then.
+// ErrReadOnly is returned by [ReadOnly] for a modification. Stores that get it skip their optional writes.
 var ErrReadOnly = errors.New("opened to be read only")
 
-// Mkdir finds every directory there: reading one that is missing fails.
+// Mkdir reports that the directory exists. If it does not, reading it fails later.
 func (ReadOnly) Mkdir(string) error { return fs.ErrExist }
 
 func (ReadOnly) ReadDir(dir string) ([]fs.DirEntry, error) { return OS{}.ReadDir(dir) }
@@ -34,7 +34,7 @@ func (ReadOnly) RemoveAll(string) error      { return ErrReadOnly }
 func (ReadOnly) SyncDir(string) error        { return nil }
 func (ReadOnly) Reload(string) error         { return nil }
 
-// readOnlyFile is open for reading.
+// readOnlyFile is an open file that refuses modifications.
 type readOnlyFile struct{ File }
 
 func (readOnlyFile) Write([]byte) (int, error)          { return 0, ErrReadOnly }

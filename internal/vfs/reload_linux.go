@@ -11,34 +11,35 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Reload makes the disk hold what is read of a file that is about to be opened for writing. Call it under a
-// lock that keeps other writers away, before anything is mapped.
+// Reload makes the disk match the cached pages of a file that is about to be opened for writing. The caller must
+// hold a lock that excludes other writers, and must not have mapped the file yet.
 //
-// After a failed flush Linux keeps the pages as if they had been written. Who reads them believes what a reboot
-// takes away; and on ext4 what is written to them later, and flushed with success, is lost as well. Programs that did not
-// know of this have acknowledged what is in the page cache alone. So Reload writes that to the disk, past the cache: this
-// stores it, mends these places of the file system, and drops the pages. The file stays the same one: others may wait for a lock on it.
+// After a failed fsync Linux keeps the unwritten pages in its cache and marks them clean. Readers then see data
+// that a reboot loses, and on ext4 later writes to these pages are lost too, even after a successful fsync.
+// Earlier releases may have acknowledged data that exists only in the cache. Reload writes such pages with
+// O_DIRECT, which stores them, repairs their extents and drops them from the cache. It works in place, because
+// other processes may be waiting for a lock on the file.
 func Reload(name string) error {
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	// The error of an earlier process may be told first: it has been dealt with by then.
+	// The first fsync may report an error left by an earlier process, so only a second failure counts.
 	if f.Sync() != nil {
 		if err := (osFile{f}).Sync(); err != nil {
 			return err
 		}
 	}
-	cached, err := cachedPages(f) // before others read more into the cache
+	cached, err := cachedPages(f) // before any read adds pages to the cache
 	if err != nil {
 		return err
 	}
-	return storeUnder(f, cached)
+	return storeDirect(f, cached)
 }
 
-// storeUnder is storeCached where there is a way past the cache. Elsewhere a flush is all that can be done.
-func storeUnder(f *os.File, cached []bool) error {
+// storeDirect calls storeCached if the file system supports O_DIRECT. Otherwise fsync is all that can be done.
+func storeDirect(f *os.File, cached []bool) error {
 	disk, err := os.OpenFile(f.Name(), os.O_RDWR|unix.O_DIRECT, 0)
 	if err == nil {
 		defer disk.Close()
@@ -50,29 +51,30 @@ func storeUnder(f *os.File, cached []bool) error {
 	return err
 }
 
-// pieceSize is the unit in which Reload compares and writes, in pages. A write past the cache drops the whole folio
-// that it touches, and this is the largest one that Linux makes: less would take neighbours along which only the cache has.
+// pieceSize is the unit, in pages, in which Reload compares and writes. It is the size of Linux's largest folio.
+// A direct write drops every folio that it touches, so a smaller write could drop neighbouring pages that exist
+// only in the cache.
 const pieceSize = 2048
 
 var pageSize = int64(os.Getpagesize())
 
-// storeCached writes what is read of a file to its disk where that has something else. It goes from the back to the front: so a
-// power cut leaves a file with a gap, which a store refuses, not an older one that looks whole. Pages that cached
-// says false of are as the disk has them; if it is nil all may be others.
+// storeCached writes the cached content of a file to the disk wherever the two differ. It works backwards, so
+// that a power cut leaves a file with a gap, which a store refuses, and not an older file that looks intact.
+// Only pages marked in cached can differ; if cached is nil, any page can.
 func storeCached(f, disk *os.File, cached []bool) error {
 	info, err := f.Stat()
 	if err != nil || info.Size() == 0 {
 		return err
 	}
 	p := piece{f: f, disk: disk, fileSize: info.Size(), blockSize: blockSize(f)}
-	for _, buf := range []*[]byte{&p.read, &p.stored} { // aligned, as O_DIRECT wants it
+	for _, buf := range []*[]byte{&p.read, &p.stored} { // page-aligned, as O_DIRECT requires
 		if *buf, err = unix.Mmap(-1, 0, int(min(pieceSize*pageSize, roundUp(p.fileSize))), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON); err != nil {
 			return os.NewSyscallError("mmap", err)
 		}
 		defer unix.Munmap(*buf)
 	}
 	for first := (p.fileSize - 1) / pageSize / pieceSize * pieceSize; first >= 0; first -= pieceSize {
-		if first == 0 && p.written { // databases have there what leads to the rest
+		if first == 0 && p.written { // the meta pages of a database must reach the disk last
 			if err := (osFile{disk}).Sync(); err != nil {
 				return err
 			}
@@ -88,15 +90,15 @@ func storeCached(f, disk *os.File, cached []bool) error {
 	return osFile{disk}.Sync()
 }
 
-// piece is a part of a file, as it is read and as its disk has it.
+// piece holds a part of a file twice: as read through the cache, and as stored on the disk.
 type piece struct {
 	f, disk             *os.File
 	fileSize, blockSize int64
 	read, stored        []byte
-	written             bool // something was
+	written             bool // whether any piece has been written
 }
 
-// store writes the piece at an offset to the disk, as far as it is needed.
+// store writes the piece at an offset to the disk, if necessary.
 func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	size := min(int64(len(p.read)), p.fileSize-at)
 	pages := roundUp(size) / pageSize
@@ -111,7 +113,7 @@ func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	if _, err := p.f.ReadAt(p.read[:size], at); err == nil {
 		return p.storeRun(at, 0, pages, isCached)
 	}
-	// A page that neither the cache nor the disk can give is left as it is: perhaps nothing needs it.
+	// Skip the pages that can't be read: the store may not need them.
 	from := int64(0)
 	for i := range pages + 1 {
 		if i < pages {
@@ -128,8 +130,9 @@ func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	return nil
 }
 
-// storeRun does so with the pages from one to another, all of which have been read. All at once if the disk has something else, or can't read
-// it. If it has the same, a block of zeros may still be one that ext4 takes for never written.
+// storeRun stores the pages [from, to) of a piece, all of which have been read. If the disk differs or is
+// unreadable, it writes the whole run at once. Otherwise it writes only the cached pages with a block of zeros,
+// whose extent ext4 may still regard as unwritten.
 func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) error {
 	if from >= to {
 		return nil
@@ -148,7 +151,7 @@ func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) err
 		if !isCached(from+i/pageSize) || !p.hasEmptyBlock(page) {
 			continue
 		}
-		if err := p.write(page, at+from*pageSize+i); err != nil && !errors.Is(err, unix.ENOSPC) { // it is a hole then
+		if err := p.write(page, at+from*pageSize+i); err != nil && !errors.Is(err, unix.ENOSPC) { // ENOSPC: the block is a hole
 			return err
 		}
 	}
@@ -166,7 +169,7 @@ func (p *piece) hasEmptyBlock(page []byte) bool {
 	return false
 }
 
-// write writes whole pages past the cache, in one call.
+// write writes whole pages with O_DIRECT, in one call.
 func (p *piece) write(b []byte, at int64) error {
 	p.written = true
 	_, err := p.disk.WriteAt(b, at)
@@ -177,7 +180,7 @@ func (p *piece) write(b []byte, at int64) error {
 	if err == nil || isUnsupported(err) {
 		return err
 	}
-	// The cache has dropped the pages, too, and was the only one to have them.
+	// The failed write has dropped the only copy of the pages from the cache, so put them back.
 	_, putBack := p.f.WriteAt(b[:size], at)
 	return fmt.Errorf("parts of %s are in memory alone since its disk failed, and it still does not take them; a reboot would lose them: %w",
 		p.f.Name(), errors.Join(err, putBack))
@@ -185,7 +188,7 @@ func (p *piece) write(b []byte, at int64) error {
 
 func roundUp(size int64) int64 { return (size + pageSize - 1) / pageSize * pageSize }
 
-// blockSize is that of the file system, or a page if that is smaller.
+// blockSize returns the block size of the file system, at most one page.
 func blockSize(f *os.File) int64 {
 	var s unix.Stat_t
 	if err := unix.Fstat(int(f.Fd()), &s); err != nil || s.Blksize < 512 || pageSize%int64(s.Blksize) != 0 {
@@ -194,8 +197,8 @@ func blockSize(f *os.File) int64 {
 	return int64(s.Blksize)
 }
 
-// cachedPages reports which pages of a file are in the page cache. It returns nil if that is not known: filters of system calls, as
-// services have them, may end a process that asks.
+// cachedPages reports which pages of a file are in the page cache. It returns nil, for unknown, under a seccomp
+// filter: the filters of service managers may kill a process that calls mincore.
 func cachedPages(f *os.File) (cached []bool, err error) {
 	const window = 128 << 20
 	status, _ := os.ReadFile("/proc/self/status")

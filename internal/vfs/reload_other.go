@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// Reload flushes a file that is about to be opened for writing. What else it does on Linux has no equal
-// here: no other system is known to read what a failed flush has not written.
+// Reload syncs a file that is about to be opened for writing. Nothing more is needed here: only Linux is known
+// to keep serving pages that a failed fsync has not written.
 func Reload(name string) error {
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {

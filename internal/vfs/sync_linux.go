@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// Sync is fdatasync: it leaves out the time of modification, and with it a write to the
-// file system's journal. A flush that fails is a broken disk, see Broken.
+// Sync calls fdatasync, which skips the modification time and so saves a journal write. Any failure means a
+// broken disk; see Broken.
 func (f osFile) Sync() error {
 	for {
 		err := syscall.Fdatasync(int(f.Fd()))

@@ -2,5 +2,5 @@
 
 package vfs
 
-// Sync is that of os.File. A flush that fails is a broken disk, see Broken.
+// Sync calls [os.File.Sync]. Any failure means a broken disk; see Broken.
 func (f osFile) Sync() error { return Broken(f.File.Sync()) }

@@ -1,5 +1,5 @@
-// Package vfs is the seam between what keeps files and the operating system. Tests put
-// failures and crashes behind it: see crashtest.Disk.
+// Package vfs is the file system interface between the stores and the operating system. Tests inject failures
+// and crashes behind it; see crashtest.Disk.
 package vfs
 
 import (
@@ -7,12 +7,11 @@ import (
 	"io/fs"
 )
 
-// FS is a file system. Nothing of it survives a crash unless it was synced: a file's
-// bytes by its Sync, a name in a directory (made, renamed or removed) by SyncDir of that
-// directory.
+// FS is a file system. Only synced changes are sure to survive a crash: the bytes of a file after its Sync, a
+// created, renamed or removed name after SyncDir of its directory.
 type FS interface {
-	// Mkdir makes one directory. Its error is fs.ErrExist if there is something
-	// of that name, fs.ErrNotExist if the parent is missing.
+	// Mkdir creates one directory. It returns fs.ErrExist if the name exists, and fs.ErrNotExist if the parent
+	// is missing.
 	Mkdir(dir string) error
 
 	// ReadDir lists a directory, sorted by name.
@@ -30,28 +29,26 @@ type FS interface {
 	// Rename renames a file or directory, atomically.
 	Rename(from, to string) error
 
-	// Remove removes a file. It is an error if there is none.
+	// Remove removes a file. A missing file is an error.
 	Remove(name string) error
 
-	// RemoveAll removes a file, or a directory with all that is in it, but not
-	// atomically. It is no error if there is nothing of that name.
+	// RemoveAll removes a file or a directory tree, not atomically. A missing name is not an error.
 	RemoveAll(name string) error
 
 	// SyncDir makes the names in a directory durable.
 	SyncDir(dir string) error
 
-	// Reload makes sure that what is read of a closed file from now on is what its disk holds, and that it takes
-	// what is written there. A flush that failed, of an earlier process, leaves neither so.
+	// Reload ensures that a closed file reads as the disk holds it, and that later writes to it reach the disk.
+	// Neither is certain after an fsync has failed in an earlier process.
 	Reload(name string) error
 }
 
-// OpenSnapshots opens the snapshots in a directory of a file system, as a
-// *raft.FileSnapshotStore. Package raft sets it, for tests of other packages, and for package raftadmin, which reads the files
-// of servers by [ReadOnly].
+// OpenSnapshots opens a *raft.FileSnapshotStore on the given file system. Package raft sets it, for tests of
+// other packages and for package raftadmin, which inspects servers' files through [ReadOnly].
 var OpenSnapshots func(fsys FS, base string, retain int) (any, error)
 
-// OpenLog opens the write-ahead log in a directory of a file system, as a *raftwal.Store. Package raftwal
-// sets it, for the same.
+// OpenLog opens a *raftwal.Store on the given file system. Package raftwal sets it, for the same callers as
+// OpenSnapshots.
 var OpenLog func(fsys FS, dir string) (any, error)
 
 // File is an open file.
