@@ -6,15 +6,18 @@ import (
 	"sync/atomic"
 )
 
-// Future is a result that may not be there yet. Its methods may be called from
-// several goroutines at once.
+// R15: Every accepted future completes exactly once. It succeeds only if the entry with its index and term was
+// committed and applied, and if the outcome is unknown its error says so. The future of a membership change
+// completes on commit, unless the FSM is a ConfigurationStore, which must get the entry first.
+
+// Future is the result of an asynchronous operation. Its methods are safe for concurrent use.
 type Future interface {
-	// Error blocks until the result is there and returns its error. Other
-	// methods of a future may be called after it has returned.
+	// Error blocks until the operation is complete and returns its error. Call a future's other methods only
+	// after Error has returned.
 	Error() error
 }
 
-// IndexFuture is a [Future] of something that became an entry of the log.
+// IndexFuture is the [Future] of an operation that appends a log entry.
 type IndexFuture interface {
 	Future
 
@@ -35,7 +38,7 @@ type ApplyFuture interface {
 type ConfigurationFuture interface {
 	IndexFuture
 
-	// Configuration must not be changed.
+	// Configuration returns the cluster's membership. The caller must not modify it.
 	Configuration() Configuration
 }
 
@@ -43,7 +46,7 @@ type ConfigurationFuture interface {
 type SnapshotFuture interface {
 	Future
 
-	// Open returns the snapshot for reading. It works once.
+	// Open opens the new snapshot for reading. It can be called only once.
 	Open() (*SnapshotMeta, io.ReadCloser, error)
 }
 
@@ -81,14 +84,14 @@ func (f *future) Error() error {
 	return f.err
 }
 
-// logFuture is the future of an entry.
+// logFuture is the future of a call that appends a log entry.
 type logFuture struct {
 	future
-	log      *Log // index and term are set by the leader; it outlives the future and the response
+	log      *Log // the leader sets index and term; a pointer, so that the log does not retain the future
 	response interface{}
 
-	claim       atomic.Uint32  // whose a command of Propose is, see propose.go; 0 for all others
-	forwardedIn *receivedBatch // the batch of another server to which the command belongs, nil: it is of a caller here
+	claim       atomic.Uint32  // the ownership state of a Propose command (propose.go); 0 for other calls
+	forwardedIn *receivedBatch // the forwarded batch that contains the command; nil for a local call
 }
 
 func newLogFuture(l Log) *logFuture {
@@ -122,7 +125,7 @@ func (f *logFuture) applied(resp interface{}, err error) {
 	}
 }
 
-// failed returns a future that is done.
+// failed returns a future that has already failed with err.
 func failed(err error) *logFuture {
 	f := newLogFuture(Log{})
 	f.respond(err)

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// Sample is how a server was at one moment, see [Raft.Samples].
+// Sample records a server's state at one moment, see [Raft.Samples].
 type Sample struct {
 	At          time.Time
-	CommitIndex uint64        // the difference between two samples is what was written meanwhile, with a few entries of Raft's own
+	CommitIndex uint64        // grows by the number of writes between two samples, plus a few internal entries
 	WriteTime   time.Duration // how long writes to this server's disk took
-	Leader      LeaderInfo    // as far as this server knew
+	Leader      LeaderInfo    // the leader known to this server
 }
 
-// Samples returns how this server was during the last hour, the oldest first: a sample every ten seconds, and fewer if
-// its metrics were held up. So whoever comes when something is slow can see when that began.
+// Samples returns this server's history over the last hour, oldest first, so that an operator can see when a
+// slowdown began. There is one sample every ten seconds, or fewer if the metrics sink was blocked.
 func (r *Raft) Samples() []Sample {
 	if r.shared == nil {
 		return nil
@@ -25,10 +25,10 @@ func (r *Raft) Samples() []Sample {
 	return slices.Clone(r.samples.all)
 }
 
-// maxSamples are those of an hour.
+// maxSamples is the number of samples taken in one hour.
 const maxSamples = int(time.Hour / gaugeInterval)
 
-// samples are the last ones of this server.
+// samples holds this server's most recent samples. It is safe for concurrent use.
 type samples struct {
 	mu  sync.Mutex
 	all []Sample
