@@ -207,11 +207,16 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 	}
 }
 
-// turn returns how long this node delays its pre-vote so that voters with lower IDs go first.
+// precedes reports whether the voter a campaigns before the voter b.
+func (s *failureDetector) precedes(a, b ServerID) bool {
+	return compareServers(s.conf().Group, a, b) < 0
+}
+
+// turn returns how long this node delays its pre-vote for the voters that precede it.
 func (s *failureDetector) turn() time.Duration {
 	var wait time.Duration
 	for _, o := range s.otherVoters() {
-		if o.ID < s.localID && o.ID != s.leader.id {
+		if s.precedes(o.ID, s.localID) && o.ID != s.leader.id {
 			wait += firstQuestionWait
 		}
 	}
@@ -239,7 +244,7 @@ func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 		if !s.backed.from.is(q.from) && s.backed.last.atLeast(q.last) {
 			return "we back another candidate"
 		}
-	case q.last == last && !s.loyal[q.from.id] && (s.localID < q.from.id || s.unanswered > 0) && !s.now.Before(s.yieldsUntil) && s.mayCampaign():
+	case q.last == last && !s.loyal[q.from.id] && (s.precedes(s.localID, q.from.id) || s.unanswered > 0) && !s.now.Before(s.yieldsUntil) && s.mayCampaign():
 		return "we stand ourselves"
 	}
 	s.backed, s.backedUntil = q, s.now.Add(backedFor)

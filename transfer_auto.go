@@ -69,7 +69,7 @@ const (
 // deadline returns when checkDisk must next run, or the zero time if there is nothing to check.
 func (o *autoTransfer) deadline() time.Time {
 	switch at, since := o.writer.stallsAt(o.conf()), o.writer.since; {
-	case at.IsZero() || o.transfer != nil:
+	case at.IsZero() || o.transfer != nil || o.group != nil: // groups share one verdict on their disk
 		return time.Time{}
 	case o.asked.After(since): // during this write
 		return o.asked.Add(o.asked.Sub(since))
@@ -114,9 +114,14 @@ func (o *autoTransfer) advance() {
 	case o.transfer != nil || o.restore != nil:
 	case o.question > 0:
 		o.leaveDisk()
-	case o.conf().AvoidLeadership && o.commit >= o.start && !o.now.Before(o.election.yieldAt):
+	case o.wantsToYield() && o.commit >= o.start && !o.now.Before(o.election.yieldAt):
 		o.yield()
 	}
+}
+
+// wantsToYield reports whether this leader has a lasting reason to look for a successor.
+func (o *autoTransfer) wantsToYield() bool {
+	return o.conf().AvoidLeadership || o.conf().Coordinator.diskDrawback() != 0
 }
 
 // leaveDisk transfers leadership to a follower that has stored the test entry, once a majority has. If the
@@ -149,7 +154,8 @@ func (o *autoTransfer) yield() {
 	own, timeout := o.writer.drawbacks(o.conf(), o.now), o.conf().HeartbeatTimeout
 	better := o.others(func(p *peer) bool {
 		p.trial.look(o.now, timeout, p.progress.Match, o.log.last.index, p.isLive(o.now, timeout))
-		return p.heartbeatRound > 0 && p.drawbacks < own && p.trial.passed(o.now, timeout)
+		isUrgent := o.conf().Coordinator.diskDrawback() != 0 && p.progress.Match >= o.commit && p.seemsAlive(o.now, timeout)
+		return p.heartbeatRound > 0 && p.drawbacks < own && (isUrgent || p.trial.passed(o.now, timeout))
 	})
 	best := bestSuccessor(better, o.now, timeout)
 	if best == nil {
@@ -224,6 +230,9 @@ func (w *writer) stallsAt(c *Config) time.Time {
 func (w *writer) drawbacks(conf *Config, now time.Time) (c Capabilities) {
 	if conf.AvoidLeadership {
 		c |= AvoidsLeadership
+	}
+	if conf.Coordinator != nil {
+		return c | conf.Coordinator.diskDrawback()
 	}
 	stallsAt := w.stallsAt(conf)
 	isStalled := !stallsAt.IsZero() && !now.Before(stallsAt)

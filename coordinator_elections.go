@@ -1,0 +1,160 @@
+package raft
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"slices"
+	"sync"
+	"time"
+)
+
+// This file paces the elections of the groups in a process, and spreads their leaders (R37).
+//
+// When a machine dies, thousands of groups lose their leaders at once. If all campaigned together, their votes would
+// time out under each other's load. So a follower needs a turn to probe its leader (R21) or to begin a campaign, and
+// gives it back when it has a leader or cannot get a majority. A turn also expires at the second tick, so groups that
+// cannot elect anyone, and nodes that hang, block nobody. Voting, a repeated campaign and a transfer need no turn.
+
+// maxElections is the number of turns of a Coordinator.
+const maxElections = 64
+
+// electionTurns hands out the turns, in the order in which nodes ask for them.
+type electionTurns struct {
+	mu         sync.Mutex
+	young, old []*groupMember // the holders since the last tick, and since the one before
+	waiting    []*groupMember
+}
+
+// take gives m a turn if one is free. Otherwise m gets a turnEvent with its turn later.
+func (t *electionTurns) take(m *groupMember) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.young)+len(t.old) >= maxElections {
+		t.waiting = append(t.waiting, m)
+		return false
+	}
+	t.young = append(t.young, m)
+	return true
+}
+
+func (t *electionTurns) release(m *groupMember) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	isIt := func(o *groupMember) bool { return o == m }
+	t.young, t.old = slices.DeleteFunc(t.young, isIt), slices.DeleteFunc(t.old, isIt)
+	t.grant()
+}
+
+func (t *electionTurns) expire() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.young, t.old = nil, t.young
+	t.grant()
+}
+
+// grant passes the free turns on to waiting nodes. The caller holds mu.
+func (t *electionTurns) grant() {
+	for len(t.waiting) > 0 && len(t.young)+len(t.old) < maxElections {
+		m := t.waiting[0]
+		t.waiting[0], t.waiting = nil, t.waiting[1:]
+		if !m.node.isStopping() {
+			t.young = append(t.young, m)
+			m.node.wakeups.give(wakeForTurn)
+		}
+	}
+}
+
+// turnState says whether a node has a turn.
+type turnState uint8
+
+const (
+	noTurn turnState = iota
+	awaitsTurn
+	hasTurn
+)
+
+// turnEvent tells a node that the turn for which it waits has come.
+type turnEvent struct{}
+
+// takeTurn reports whether the node may go ahead. If not, handleTurn resumes the election later.
+func (m *groupMember) takeTurn() bool {
+	if m == nil {
+		return true
+	}
+	if m.turn == noTurn {
+		m.turn = awaitsTurn
+		if m.coordinator.turns.take(m) {
+			m.turn = hasTurn
+		}
+	}
+	return m.turn == hasTurn
+}
+
+// mayProbe reports whether the node may now probe a server whose connection has ended.
+func (m *groupMember) mayProbe(from ServerID) bool {
+	if m == nil || from != m.node.leader.id || m.takeTurn() {
+		return true
+	}
+	m.lost = from
+	return false
+}
+
+// probeNow begins the probe that mayProbe has put off, if any. A node also does so without a turn when another voter
+// asks for its pre-vote: that voter's turn would otherwise be spent waiting.
+func (m *groupMember) probeNow() {
+	if m == nil || m.lost == "" {
+		return
+	}
+	if m.node.state == Follower {
+		m.node.suspectLeader(m.lost)
+	}
+	m.lost = ""
+}
+
+// handleTurn resumes what has waited for the turn. The group may have found a leader meanwhile.
+func (m *groupMember) handleTurn() {
+	m.turn = hasTurn
+	m.probeNow()
+	if n := m.node; n.state == Follower && n.leader == (serverRef{}) {
+		n.handleElectionTimeout()
+	}
+}
+
+// flush gives the turn back, at the end of a step, if the node has no use for it any more.
+func (m *groupMember) flush() {
+	if m == nil || m.turn != hasTurn {
+		return
+	}
+	if c := m.node.campaign; m.node.election.failureDetector == nil && (c == nil || c.refused >= c.needed) {
+		m.turn = noTurn
+		m.coordinator.turns.release(m)
+	}
+}
+
+// foundingPause returns how long a server without a log waits after a round of asking the others (R31). Thousands of
+// groups may wait for one absent machine, so with a Coordinator the pause grows after the first rounds.
+func (m *groupMember) foundingPause(round int) time.Duration {
+	if m == nil {
+		return foundingPause
+	}
+	return min(foundingPause<<min(round/3, 10), max(foundingPause, 2*m.coordinator.timeout))
+}
+
+// campaignSoon makes the founder of a group campaign once the others have asked again, and not after the long
+// HeartbeatTimeout that groups have.
+func (m *groupMember) campaignSoon() {
+	if m != nil {
+		m.node.election.at = sooner(m.node.election.at, m.node.now.Add(2*foundingPause))
+	}
+}
+
+// compareServers orders the servers of a group where one has to go first: to found it (R31), or to succeed a dead
+// leader (R21). Without a group that is the order of their names. Each group has a pseudo-random order of its own.
+func compareServers[S ~string](group string, a, b S) int {
+	if group == "" {
+		return cmp.Compare(a, b)
+	}
+	x, y := sha256.Sum256([]byte(group+"\x00"+string(a))), sha256.Sum256([]byte(group+"\x00"+string(b)))
+	return bytes.Compare(x[:], y[:])
+}

@@ -1,0 +1,148 @@
+// Package frames lets many goroutines send messages over one connection without waiting for it. Each encodes its
+// message into a [Frame] and puts that into the connection's [Queue]; one goroutine writes all waiting frames together.
+package frames
+
+import (
+	"bufio"
+	"bytes"
+	"runtime"
+	"sync"
+)
+
+// Frame is one encoded message.
+type Frame struct {
+	// Urgent frames overtake the others in a Queue.
+	Urgent bool
+
+	// Owner, if set, is consulted when the frame's turn has come.
+	Owner Owner
+
+	data bytes.Buffer
+	next *Frame
+}
+
+// Owner follows the progress of a frame. The Queue calls its methods on the goroutine that writes.
+type Owner interface {
+	// Begin reports whether the frame is still to be written.
+	Begin() bool
+
+	// Written is called when the whole frame is in the writer.
+	Written()
+}
+
+var (
+	unused   = sync.Pool{New: func() any { return new(Frame) }}
+	encoders = sync.Pool{New: func() any { return bufio.NewWriter(nil) }}
+)
+
+// maxReused is the capacity of the largest frame whose memory is used again.
+const maxReused = 2 << 20
+
+// Encode returns a frame with all that write writes.
+func Encode(write func(*bufio.Writer)) *Frame {
+	f, w := unused.Get().(*Frame), encoders.Get().(*bufio.Writer)
+	w.Reset(&f.data)
+	write(w)
+	_ = w.Flush() // a bytes.Buffer does not fail
+	w.Reset(nil)
+	encoders.Put(w)
+	return f
+}
+
+func (f *Frame) release() {
+	if f.data.Cap() <= maxReused {
+		f.data.Reset()
+		f.Urgent, f.Owner, f.next = false, nil, nil
+		unused.Put(f)
+	}
+}
+
+// list is a first-in, first-out list of frames.
+type list struct{ first, last *Frame }
+
+func (l *list) push(f *Frame) {
+	if l.first == nil {
+		l.first = f
+	} else {
+		l.last.next = f
+	}
+	l.last = f
+}
+
+func (l *list) pop() *Frame {
+	f := l.first
+	if f != nil {
+		l.first = f.next
+	}
+	if l.first == nil {
+		l.last = nil
+	}
+	return f
+}
+
+// Queue holds the frames that wait for a connection. It has no limit: its users bound what they put in.
+type Queue struct {
+	filled chan struct{} // one slot: a frame has been put in
+
+	mu             sync.Mutex
+	urgent, others list
+}
+
+// NewQueue returns an empty queue.
+func NewQueue() *Queue { return &Queue{filled: make(chan struct{}, 1)} }
+
+// Put adds a frame, which the queue owns from then on. Frames of equal urgency keep their order.
+func (q *Queue) Put(f *Frame) {
+	q.mu.Lock()
+	if f.Urgent {
+		q.urgent.push(f)
+	} else {
+		q.others.push(f)
+	}
+	q.mu.Unlock()
+	select {
+	case q.filled <- struct{}{}:
+	default:
+	}
+}
+
+func (q *Queue) take() *Frame {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if f := q.urgent.pop(); f != nil {
+		return f
+	}
+	return q.others.pop()
+}
+
+// Run writes frames to w until that fails or stop is closed. It flushes whenever the queue is empty.
+func (q *Queue) Run(w *bufio.Writer, stop <-chan struct{}) error {
+	for {
+		select {
+		case <-q.filled:
+		case <-stop:
+			return nil
+		}
+		runtime.Gosched() // senders that are ready to run get their frames into the same system call
+		for f := q.take(); f != nil; f = q.take() {
+			if err := f.writeTo(w); err != nil {
+				return err
+			}
+			f.release()
+		}
+		if err := w.Flush(); err != nil {
+			return err
+		}
+	}
+}
+
+func (f *Frame) writeTo(w *bufio.Writer) error {
+	if f.Owner != nil {
+		if !f.Owner.Begin() {
+			return nil
+		}
+		defer f.Owner.Written()
+	}
+	_, err := w.Write(f.data.Bytes())
+	return err
+}

@@ -1,0 +1,326 @@
+package raft
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft/internal/writequeue"
+)
+
+// This file is the transport of one Raft group among many that share a NetworkTransport. The dialing side of the
+// shared connections is in net_group_link.go, the accepting side and the wire format in net_group_server.go.
+
+// maxGroupName is the length of the longest name of a group, in bytes.
+const maxGroupName = 255
+
+// GroupTransport is the [Transport] of one Raft group on a shared [NetworkTransport]; see [NetworkTransport.Group].
+type GroupTransport struct {
+	net      *NetworkTransport
+	name     string
+	requests chan RPC
+	closed   chan struct{}
+
+	heartbeat  heartbeatHandler
+	forwarded  forwardHandler
+	lost       atomic.Pointer[func(ServerID)]
+	unanswered atomic.Int64 // the cost of the received requests that have no answer yet
+
+	// lastConsumed is closed when the latest request has left the line for Consumer; the next one waits for that.
+	lastConsumed atomic.Pointer[chan struct{}]
+}
+
+var (
+	_ Transport          = (*GroupTransport)(nil)
+	_ WithForwarding     = (*GroupTransport)(nil)
+	_ WithConnectionLoss = (*GroupTransport)(nil)
+	_ WithClose          = (*GroupTransport)(nil)
+)
+
+// Group returns the transport of the Raft group with this name, which talks to the groups of the same name on other
+// NetworkTransports. All groups share n's port, TLS and limits, and one connection to each other server; requests above
+// 64 KiB share a second one, and each snapshot has its own. Servers of hashicorp/raft know no groups.
+//
+// Group fails if the name is longer than 255 bytes, or has a transport that is not closed yet.
+// Package raftgroups is the easy way to run groups.
+func (n *NetworkTransport) Group(name string) (*GroupTransport, error) {
+	if len(name) > maxGroupName {
+		return nil, fmt.Errorf("the name of a group has %d bytes, at most %d are allowed", len(name), maxGroupName)
+	}
+	n.groups.mu.Lock()
+	defer n.groups.mu.Unlock()
+	switch {
+	case n.IsShutdown():
+		return nil, ErrTransportShutdown
+	case n.groups.open[name] != nil:
+		return nil, fmt.Errorf("group %q has a transport already: close that first", name)
+	case n.groups.open == nil:
+		n.groups.open, n.groups.links = map[string]*GroupTransport{}, map[linkKey]*groupLink{}
+	}
+	g := &GroupTransport{net: n, name: name, requests: make(chan RPC), closed: make(chan struct{})}
+	n.groups.open[name] = g
+	return g, nil
+}
+
+// groupTable holds the groups of a NetworkTransport and the connections that they share.
+type groupTable struct {
+	unanswered atomic.Int64 // the cost of all groups' received requests that have no answer yet
+
+	mu    sync.RWMutex
+	open  map[string]*GroupTransport
+	links map[linkKey]*groupLink
+}
+
+// find returns the transport of a group, or nil if the group is not open.
+func (t *groupTable) find(name []byte) *GroupTransport {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.open[string(name)]
+}
+
+// reportLoss tells every group that a server has ended a shared connection. Each handler gets a goroutine, so that
+// a node that hangs delays no other.
+func (t *groupTable) reportLoss(from ServerID) {
+	t.mu.RLock()
+	groups := slices.Collect(maps.Values(t.open))
+	t.mu.RUnlock()
+	for _, g := range groups {
+		if lost := g.lost.Load(); lost != nil && *lost != nil {
+			g.net.spawn(func() { (*lost)(from) })
+		}
+	}
+}
+
+// Close frees the group's name and makes its calls return [ErrTransportShutdown]. The other groups go on.
+func (g *GroupTransport) Close() error {
+	t := &g.net.groups
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.open[g.name] == g {
+		delete(t.open, g.name)
+		close(g.closed)
+	}
+	return nil
+}
+
+// Consumer returns the channel of the group's incoming requests. It is never closed.
+func (g *GroupTransport) Consumer() <-chan RPC { return g.requests }
+
+// LocalAddr returns the address of the shared transport.
+func (g *GroupTransport) LocalAddr() ServerAddress { return g.net.LocalAddr() }
+
+// EncodePeer implements [Transport].
+func (g *GroupTransport) EncodePeer(id ServerID, addr ServerAddress) []byte {
+	return g.net.EncodePeer(id, addr)
+}
+
+// DecodePeer implements [Transport].
+func (g *GroupTransport) DecodePeer(buf []byte) ServerAddress { return g.net.DecodePeer(buf) }
+
+// SetHeartbeatHandler implements [Transport]. Each call of cb has a goroutine of its own.
+func (g *GroupTransport) SetHeartbeatHandler(cb func(rpc RPC)) { g.heartbeat.set(cb) }
+
+// SetForwardHandler implements [WithForwarding]. Each call of cb has a goroutine of its own.
+func (g *GroupTransport) SetForwardHandler(cb func(rpc RPC)) { g.forwarded.set(cb) }
+
+// SetConnectionLossHandler implements [WithConnectionLoss].
+func (g *GroupTransport) SetConnectionLossHandler(cb func(from ServerID)) { g.lost.Store(&cb) }
+
+func (g *GroupTransport) maxRPCsInFlight() int { return g.net.inFlight }
+
+// AppendEntries implements [Transport]. Like all calls, it fails with an error that matches syscall.ECONNREFUSED if the
+// group is not open on the other server.
+func (g *GroupTransport) AppendEntries(id ServerID, target ServerAddress, args *AppendEntriesRequest, resp *AppendEntriesResponse) error {
+	return callGroup(context.Background(), g, id, target, rpcAppendEntries, args, resp)
+}
+
+// RequestVote implements [Transport].
+func (g *GroupTransport) RequestVote(id ServerID, target ServerAddress, args *RequestVoteRequest, resp *RequestVoteResponse) error {
+	return callGroup(context.Background(), g, id, target, rpcRequestVote, args, resp)
+}
+
+// RequestPreVote implements [WithPreVote].
+func (g *GroupTransport) RequestPreVote(id ServerID, target ServerAddress, args *RequestPreVoteRequest, resp *RequestPreVoteResponse) error {
+	return callGroup(context.Background(), g, id, target, rpcRequestPreVote, args, resp)
+}
+
+// TimeoutNow implements [Transport].
+func (g *GroupTransport) TimeoutNow(id ServerID, target ServerAddress, args *TimeoutNowRequest, resp *TimeoutNowResponse) error {
+	return callGroup(context.Background(), g, id, target, rpcTimeoutNow, args, resp)
+}
+
+// Forward implements [WithForwarding].
+func (g *GroupTransport) Forward(ctx context.Context, id ServerID, target ServerAddress, args *ForwardRequest, resp *ForwardResponse) error {
+	return callGroup(ctx, g, id, target, rpcForward, args, resp)
+}
+
+// InstallSnapshot is like [NetworkTransport.InstallSnapshot].
+func (g *GroupTransport) InstallSnapshot(id ServerID, target ServerAddress, args *InstallSnapshotRequest, resp *InstallSnapshotResponse, data io.Reader) error {
+	if err := args.checkSize(); err != nil {
+		return err
+	}
+	if isClosed(g.closed) {
+		return ErrTransportShutdown
+	}
+	c, err := g.net.dialGroups(id, g.net.address(id, target))
+	if err != nil {
+		return err
+	}
+	done := make(chan struct{})
+	defer close(done)
+	g.net.spawn(func() {
+		select {
+		case <-g.closed:
+		case <-done:
+		}
+		g.net.pool.discard(c)
+	})
+	writeCallPrefix(c.w, 1, g.name)
+	return g.net.installOver(c, args, resp, data)
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// callGroup sends a request and waits for its answer. The link decodes into a response of its own, because an answer
+// may arrive after the caller has given up.
+func callGroup[R any, P interface {
+	*R
+	wireMessage
+}](ctx context.Context, g *GroupTransport, id ServerID, target ServerAddress, t rpcType, req wireMessage, resp P) error {
+	if isClosed(g.closed) {
+		return withoutEffect(ErrTransportShutdown)
+	}
+	answer := P(new(R))
+	c := g.net.linkTo(id, target, isBulk(req)).send(g.name, t, req, answer)
+	select {
+	case <-c.done:
+	case <-g.closed:
+		c.fail(ErrTransportShutdown)
+	case <-ctx.Done():
+		c.fail(ctx.Err())
+	}
+	if <-c.done; c.isAnswered {
+		*resp = *answer
+	}
+	return c.err
+}
+
+// groupPipeline is an AppendPipeline over the shared connections. It has a goroutine only while requests are under way.
+type groupPipeline struct {
+	group    *GroupTransport
+	to       Server
+	slots    chan struct{} // each unanswered request holds one
+	sent     writequeue.Queue[pipedCall]
+	finished chan AppendFuture
+	end      pipelineEnd
+
+	mu   sync.Mutex // serializes AppendEntries
+	last *groupCall // nil before the first request
+}
+
+// pipedCall is one request of a groupPipeline.
+type pipedCall struct {
+	future *pendingAppend
+	call   *groupCall
+	answer AppendEntriesResponse
+}
+
+// AppendEntriesPipeline is like [NetworkTransport.AppendEntriesPipeline], but needs no connection of its own.
+func (g *GroupTransport) AppendEntriesPipeline(id ServerID, target ServerAddress) (AppendPipeline, error) {
+	switch {
+	case g.net.inFlight < 2:
+		return nil, ErrPipelineReplicationNotSupported
+	case isClosed(g.closed):
+		return nil, ErrTransportShutdown
+	}
+	return &groupPipeline{
+		group: g, to: Server{ID: id, Address: target}, end: newPipelineEnd(),
+		slots: make(chan struct{}, g.net.inFlight), finished: make(chan AppendFuture, g.net.inFlight),
+	}, nil
+}
+
+func (p *groupPipeline) AppendEntries(args *AppendEntriesRequest, resp *AppendEntriesResponse) (AppendFuture, error) {
+	select {
+	case p.slots <- struct{}{}:
+	case <-p.end.broken:
+	}
+	if isClosed(p.group.closed) {
+		p.end.fail(ErrTransportShutdown)
+	}
+	if err := p.end.failure(); err != nil {
+		return nil, err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := &pipedCall{future: newPendingAppend(args, resp)}
+	c.call = p.linkFor(args).send(p.group.name, rpcAppendEntries, args, &c.answer)
+	p.last = c.call
+	if p.sent.Add(c) {
+		go p.complete()
+	}
+	return c.future, nil
+}
+
+// linkFor returns the connection for the next request. Requests arrive in order only within one connection, so the
+// pipeline changes it just once: at its first large request, after the earlier ones have been answered.
+func (p *groupPipeline) linkFor(args *AppendEntriesRequest) *groupLink {
+	if p.last != nil {
+		if p.last.link.isBulk || !isBulk(args) {
+			return p.last.link
+		}
+		<-p.last.done
+	}
+	return p.group.net.linkTo(p.to.ID, p.to.Address, isBulk(args))
+}
+
+// complete completes the futures in the order sent, and returns when none is left.
+func (p *groupPipeline) complete() {
+	for done := false; !done; done, _ = p.sent.Rest() {
+		for c := p.sent.Next(); c != nil; c = p.sent.Next() {
+			p.await(c)
+			<-p.slots
+			select {
+			case p.finished <- c.future:
+			case <-p.end.closed:
+			case <-p.group.closed:
+			}
+		}
+	}
+}
+
+// await completes one future. A request without an answer breaks the pipeline; a refusal does not.
+func (p *groupPipeline) await(c *pipedCall) {
+	select {
+	case <-c.call.done:
+	case <-p.end.broken:
+		c.call.fail(p.end.failure())
+	case <-p.group.closed:
+		c.call.fail(ErrTransportShutdown)
+	}
+	if <-c.call.done; !c.call.isAnswered {
+		p.end.fail(c.call.err)
+		c.future.fail(c.call.err)
+		return
+	}
+	*c.future.resp = c.answer
+	c.future.respond(c.call.err)
+}
+
+func (p *groupPipeline) Consumer() <-chan AppendFuture { return p.finished }
+
+func (p *groupPipeline) Close() error {
+	p.end.abandon()
+	p.end.fail(ErrPipelineShutdown)
+	return nil
+}

@@ -1,0 +1,335 @@
+package raft
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft/internal/dial"
+	"github.com/hashicorp/raft/internal/frames"
+	"github.com/hashicorp/raft/internal/msgpack"
+)
+
+// This file is the dialing side of the connections that groups share.
+
+// groupLink is one dialed connection that carries the calls of all groups to one server. Calls are numbered, and answered
+// in any order. They queue up while the link is being dialed. The first failure ends the link and all its calls; the
+// next call makes a new link, and no request is sent twice.
+//
+// A link measures timeouts in ticks of its watchdog, so time in which the process was stopped does not count.
+type groupLink struct {
+	net *NetworkTransport
+	linkKey
+	queue *frames.Queue
+	dead  chan struct{} // closed when err is set
+
+	numbers atomic.Uint64 // of the last call
+	ticks   atomic.Int64  // of the watchdog, from 1
+
+	// unansweredSince is the tick at which the first request was written after the last answer, 0 if none was.
+	unansweredSince atomic.Int64
+
+	mu       sync.Mutex
+	calls    map[uint64]*groupCall // those that are not done
+	lastUsed int64                 // the tick of the last call
+	err      error
+}
+
+// linkKey identifies a link.
+type linkKey struct {
+	id     ServerID // empty: whichever server is at the address
+	addr   ServerAddress
+	isBulk bool // the link is for large requests, which would delay the heartbeats of all groups
+}
+
+const (
+	// bulkRequest is the size from which a request counts as large.
+	bulkRequest = 64 << 10
+
+	// timeoutTicks is the number of watchdog ticks in the transport's timeout.
+	timeoutTicks = 4
+
+	// unusedTicks is the number of ticks without a call after which a link is closed.
+	unusedTicks = 20 * timeoutTicks
+)
+
+func isBulk(req wireMessage) bool { return requestCost(req) > bulkRequest && !isUrgent(req) }
+
+// isUrgent reports whether a request overtakes queued entries and commands.
+func isUrgent(req wireMessage) bool {
+	switch r := req.(type) {
+	case *AppendEntriesRequest:
+		return isHeartbeat(r)
+	case *ForwardRequest:
+		return r.Kind != ForwardCommands
+	default:
+		return true
+	}
+}
+
+// groupCall is one request on a link.
+type groupCall struct {
+	link    *groupLink
+	number  uint64
+	resp    wireMessage // the read loop's until done is closed with isAnswered
+	expires bool        // the transport's timeout applies; a Forward has its context instead
+	done    chan struct{}
+
+	writtenAt atomic.Int64 // a tick, 0 until all of the request is written
+
+	// Guarded by link.mu, and constant once done is closed.
+	isBegun    bool // some of the request may have been written
+	isAnswered bool
+	err        error
+}
+
+// linkTo returns the link to a server, and begins to dial if there is none.
+func (n *NetworkTransport) linkTo(id ServerID, addr ServerAddress, isBulk bool) *groupLink {
+	if id != "" {
+		addr = n.address(id, addr)
+	}
+	key := linkKey{id, addr, isBulk}
+	n.groups.mu.Lock()
+	l, exists := n.groups.links[key]
+	if !exists {
+		l = &groupLink{net: n, linkKey: key, queue: frames.NewQueue(), dead: make(chan struct{}), calls: map[uint64]*groupCall{}}
+		l.ticks.Store(1)
+		n.groups.links[key] = l
+	}
+	n.groups.mu.Unlock()
+	if !exists && !n.spawn(l.run) {
+		l.fail(ErrTransportShutdown)
+	}
+	return l
+}
+
+// errNoGroups replaces io.EOF, which a candidate would take for a server without pre-vote, and count as a grant.
+var errNoGroups = errors.New("the server has hung up: perhaps its version knows no groups")
+
+// dialGroups returns a connection to a server that has agreed to take the requests of groups over it.
+func (n *NetworkTransport) dialGroups(id ServerID, addr ServerAddress) (*peerConn, error) {
+	c, err := n.dial(id, addr)
+	if err != nil {
+		return nil, err
+	}
+	_ = c.w.WriteByte(byte(rpcGroups)) // Flush reports the error
+	if err = c.w.Flush(); err == nil {
+		if n.timeout > 0 {
+			_ = c.conn.SetReadDeadline(time.Now().Add(n.timeout))
+		}
+		refusal := c.d.Text(maxRefusal)
+		c.d.Skip()
+		err = cmp.Or(c.d.Err(), refused(refusal))
+	}
+	if err == nil {
+		_ = c.conn.SetDeadline(time.Time{})
+		return c, nil
+	}
+	n.pool.discard(c)
+	if c.peer == nil && n.tls.learn(addr, err) {
+		return n.dialGroups(id, addr)
+	}
+	if dial.IsHangUp(err) {
+		err = errNoGroups
+	}
+	return nil, n.cause(err)
+}
+
+// run dials, starts the write and read loops, and is the link's watchdog until it fails.
+func (l *groupLink) run() {
+	n := l.net
+	c, err := n.dialGroups(l.id, l.addr)
+	if err != nil {
+		l.fail(err)
+		return
+	}
+	defer n.pool.discard(c)
+	if !n.pool.give(c) && n.tls != nil {
+		l.fail(errRenewed)
+		return
+	}
+	if n.timeout > 0 {
+		c.w.Reset(&answerWriter{deadlineWriter{c.conn, n.timeout}})
+	}
+	// The errors are not wrapped: see errNoGroups.
+	n.goroutines.Go(func() { l.fail(fmt.Errorf("send to %s: %v", l.addr, l.queue.Run(c.w, l.dead))) })
+	n.goroutines.Go(func() { l.fail(fmt.Errorf("receive from %s: %v", l.addr, l.readLoop(c))) })
+	for ticks := time.Tick(n.timeout / timeoutTicks); ; { // nil without a timeout
+		select {
+		case <-ticks:
+			l.watch()
+		case <-l.dead:
+			return
+		}
+	}
+}
+
+var (
+	errCallTimeout = fmt.Errorf("no answer: %w", os.ErrDeadlineExceeded)
+	errLinkUnused  = errors.New("the connection was closed because no group used it")
+)
+
+// watch fails the calls that have timed out, and the link if it is silent or unused. A link that has been silent for
+// a tick is pinged: a slow node must not be taken for a dead connection.
+func (l *groupLink) watch() {
+	now := l.ticks.Add(1)
+	l.mu.Lock()
+	for _, c := range l.calls {
+		if at := c.writtenAt.Load(); c.expires && at > 0 && now-at > timeoutTicks {
+			c.finish(errCallTimeout)
+		}
+	}
+	isUnused := len(l.calls) == 0 && now-l.lastUsed > unusedTicks
+	l.mu.Unlock()
+	switch since := l.unansweredSince.Load(); {
+	case isUnused:
+		l.fail(errLinkUnused)
+	case since > 0 && now-since > timeoutTicks:
+		l.fail(errCallTimeout)
+	case since > 0:
+		ping := frames.Encode(writePing)
+		ping.Urgent = true
+		l.queue.Put(ping)
+	}
+}
+
+// fail ends the link and all its calls. The first cause stays.
+func (l *groupLink) fail(err error) {
+	t := &l.net.groups
+	t.mu.Lock()
+	if t.links[l.linkKey] == l {
+		delete(t.links, l.linkKey)
+	}
+	t.mu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.err != nil {
+		return
+	}
+	l.err = l.net.cause(err)
+	close(l.dead)
+	for _, c := range l.calls {
+		c.finish(l.err)
+	}
+}
+
+// send queues a request, of which it keeps nothing. The answer is decoded into resp.
+func (l *groupLink) send(group string, t rpcType, req, resp wireMessage) *groupCall {
+	c := &groupCall{link: l, number: l.numbers.Add(1), resp: resp, expires: t != rpcForward, done: make(chan struct{})}
+	f := frames.Encode(func(w *bufio.Writer) {
+		writeCallPrefix(w, c.number, group)
+		if a, ok := req.(*AppendEntriesRequest); ok {
+			writeAppendEntries(w, a, l.net.newTimeFormat)
+		} else {
+			writeRequest(w, t, req.(outgoing))
+		}
+	})
+	f.Owner, f.Urgent = c, isUrgent(req)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.calls[c.number], l.lastUsed = c, l.ticks.Load()
+	if l.err != nil {
+		c.finish(l.err)
+	} else {
+		l.queue.Put(f)
+	}
+	return c
+}
+
+func writeCallPrefix(w *bufio.Writer, number uint64, group string) {
+	_, _ = w.Write(msgpack.AppendString(msgpack.AppendUint(w.AvailableBuffer(), number), group))
+}
+
+func writePing(w *bufio.Writer) { _, _ = w.Write(msgpack.AppendUint(w.AvailableBuffer(), pingNumber)) }
+
+// Begin implements frames.Owner: a call that has failed in the queue is not sent.
+func (c *groupCall) Begin() bool {
+	c.link.mu.Lock()
+	defer c.link.mu.Unlock()
+	c.isBegun = c.link.calls[c.number] == c
+	if c.isBegun && c.link.isBulk {
+		c.link.unansweredSince.Store(0) // no ping gets past a large request; the write has deadlines of its own
+	}
+	return c.isBegun
+}
+
+// Written implements frames.Owner: the timeout starts.
+func (c *groupCall) Written() {
+	now := c.link.ticks.Load()
+	c.writtenAt.Store(now)
+	c.link.unansweredSince.CompareAndSwap(0, now)
+}
+
+// fail ends a call without an answer, unless it is done already.
+func (c *groupCall) fail(err error) { c.end(false, err) }
+
+func (c *groupCall) end(isAnswered bool, err error) {
+	c.link.mu.Lock()
+	defer c.link.mu.Unlock()
+	if c.link.calls[c.number] == c {
+		c.isAnswered = isAnswered
+		c.finish(err)
+	}
+}
+
+// finish completes a call that is not done. The caller holds link.mu.
+func (c *groupCall) finish(err error) {
+	if err != nil && !c.isBegun {
+		err = withoutEffect(err)
+	}
+	c.err = err
+	delete(c.link.calls, c.number)
+	close(c.done)
+}
+
+var (
+	errGroupAbsent = withoutEffect(fmt.Errorf("the group is not open on that server: %w", syscall.ECONNREFUSED))
+	errGroupBusy   = withoutEffect(errors.New("that server has too many unanswered requests"))
+	errOtherServer = errors.New("another server has answered than the one that was dialed")
+)
+
+// readLoop completes calls with their answers until the connection fails.
+func (l *groupLink) readLoop(conn *peerConn) error {
+	for {
+		number := conn.d.Uint()
+		if err := conn.d.Err(); err != nil {
+			return err
+		}
+		l.unansweredSince.Store(0)
+		if number == pingNumber {
+			continue
+		}
+		l.mu.Lock()
+		c := l.calls[number]
+		l.mu.Unlock()
+		switch outcome := callOutcome(conn.d.Uint8()); {
+		case conn.d.Err() != nil:
+			return conn.d.Err()
+		case c == nil && outcome == callAnswered: // the caller has given up
+			conn.d.Skip()
+			conn.d.Skip()
+		case c == nil:
+		case outcome == callGroupAbsent:
+			c.fail(errGroupAbsent)
+		case outcome == callGroupBusy:
+			c.fail(errGroupBusy)
+		case outcome != callAnswered:
+			return fmt.Errorf("unknown outcome %d of a call", outcome)
+		default:
+			refusal, err := conn.receive(c.resp)
+			if err != nil {
+				return err
+			}
+			isWrong := isFromOtherServer(l.id, c.resp)
+			if c.end(true, refused(refusal)); isWrong {
+				return errOtherServer // the name may resolve to the right server next time
+			}
+		}
+	}
+}
