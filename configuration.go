@@ -10,14 +10,14 @@ import (
 type ServerSuffrage int
 
 const (
-	// Voter is a server whose vote and log count.
+	// Voter is a server that counts toward the quorum in elections and commits.
 	Voter ServerSuffrage = iota
 
-	// Nonvoter is a server that receives the log and counts for nothing.
+	// Nonvoter is a server that receives the log but counts toward no quorum.
 	Nonvoter
 
-	// Staging is a server that is to have a vote. Until the leader promotes it, which it does when the server
-	// has caught up, it is treated as Nonvoter. See [Raft.AddServer].
+	// Staging is a server that the leader promotes to Voter when it has caught up. Until then it is treated as
+	// a Nonvoter. See [Raft.AddServer].
 	Staging
 )
 
@@ -35,7 +35,7 @@ func (s ServerSuffrage) String() string {
 	}
 }
 
-// ServerID names a server for ever; it must not be reused.
+// ServerID identifies a server permanently. It must not be reused for another server.
 type ServerID string
 
 // ServerAddress is where a transport reaches a server.
@@ -68,10 +68,11 @@ const (
 	AddNonvoter
 	DemoteVoter
 	RemoveServer
-	// Promote cannot be requested through the API.
+	// Promote makes a Staging server a voter. The leader does that itself; it cannot be requested through the
+	// API.
 	Promote
 
-	// stageServer adds a server that is to have a vote, or takes one's vote until it has caught up.
+	// stageServer adds a server as Staging, or demotes a voter to Staging until it has caught up.
 	stageServer
 
 	// moveServer changes the address of a member.
@@ -103,7 +104,7 @@ func (c ConfigurationChangeCommand) String() string {
 	}
 }
 
-// find returns the server with an ID.
+// find returns the member with the given ID.
 func (c Configuration) find(id ServerID) (Server, bool) {
 	i := slices.IndexFunc(c.Servers, func(s Server) bool { return s.ID == id })
 	if i < 0 {
@@ -112,7 +113,7 @@ func (c Configuration) find(id ServerID) (Server, bool) {
 	return c.Servers[i], true
 }
 
-// findAddr returns the server with an address.
+// findAddr returns the member with the given address.
 func (c Configuration) findAddr(addr ServerAddress) (Server, bool) {
 	i := slices.IndexFunc(c.Servers, func(s Server) bool { return s.Address == addr })
 	if i < 0 {
@@ -127,8 +128,7 @@ func (c Configuration) isVoter(id ServerID) bool {
 	return ok && s.Suffrage == Voter
 }
 
-// voters returns the IDs of the servers that have a vote. Every quorum is one of
-// these (R13).
+// voters returns the IDs of the voting members. Only they count toward a quorum (R13).
 func (c Configuration) voters() []ServerID {
 	var ids []ServerID
 	for _, s := range c.Servers {
@@ -139,12 +139,12 @@ func (c Configuration) voters() []ServerID {
 	return ids
 }
 
-// maxNameLength is how many bytes a server's ID or its address may have. Both stand in every
-// message, and others refuse longer ones.
+// maxNameLength is the maximum length of a server's ID or address, in bytes. Both are sent in every message,
+// and receivers reject longer ones.
 const maxNameLength = 4 << 10
 
-// checkNames refuses servers whose ID or address is too long. It is for those that are new to a
-// cluster: a configuration that is in a log already must stay readable.
+// checkNames rejects servers whose ID or address is too long. It is applied only to new members, because
+// configurations already in a log must stay readable.
 func checkNames(servers ...Server) error {
 	for _, s := range servers {
 		for _, name := range []string{string(s.ID), string(s.Address)} {
@@ -156,7 +156,7 @@ func checkNames(servers ...Server) error {
 	return nil
 }
 
-// checkNewConfiguration is checkConfiguration for one that a caller has made.
+// checkNewConfiguration validates a configuration supplied by the user, including the lengths of its names.
 func checkNewConfiguration(c Configuration) error {
 	if err := checkNames(c.Servers...); err != nil {
 		return err
@@ -164,7 +164,7 @@ func checkNewConfiguration(c Configuration) error {
 	return checkConfiguration(c)
 }
 
-// checkConfiguration reports the first rule that a configuration breaks.
+// checkConfiguration returns an error if a configuration has an empty or duplicate ID or address, or no voter.
 func checkConfiguration(c Configuration) error {
 	ids := make(map[ServerID]bool)
 	addrs := make(map[ServerAddress]bool)
@@ -196,25 +196,25 @@ type membershipChange struct {
 	command   ConfigurationChangeCommand
 	server    ServerID
 	address   ServerAddress
-	prevIndex uint64 // index of the configuration that it was meant for, 0 for any
+	prevIndex uint64 // apply only if the latest configuration has this index; 0 for any
 }
 
-// takesVoteOf reports whether a server has no vote after the change.
+// takesVoteOf reports whether the change removes or demotes the given server.
 func (c membershipChange) takesVoteOf(id ServerID) bool {
 	return c.server == id && (c.command == RemoveServer || c.command == DemoteVoter || c.command == stageServer)
 }
 
-// addsRemoved reports whether nothing has happened between two configurations but that the server was removed which this
-// change adds. Services do both with the index of the first one, which hashicorp/raft never compares.
+// addsRemoved reports whether this change adds back a server whose removal is the only difference between
+// before and latest. Some services remove and re-add a server with the same prevIndex, which works with
+// hashicorp/raft.
 func (c membershipChange) addsRemoved(before, latest Configuration) bool {
 	_, isMember := latest.find(c.server)
 	others := slices.DeleteFunc(slices.Clone(before.Servers), func(s Server) bool { return s.ID == c.server })
 	return !isMember && (c.command == AddVoter || c.command == AddNonvoter) && slices.Equal(others, latest.Servers)
 }
 
-// nextConfiguration applies a change to the latest configuration. It changes one
-// server at most, so the majorities before and after always meet (§4.1 of the
-// dissertation).
+// nextConfiguration applies a change to the latest configuration. It changes at most one server, so that the
+// old and new majorities always overlap (§4.1 of the dissertation).
 func nextConfiguration(current Configuration, index uint64, change membershipChange) (Configuration, error) {
 	if change.prevIndex > 0 && change.prevIndex != index {
 		return Configuration{}, fmt.Errorf("configuration changed since %v (latest is %v)", change.prevIndex, index)
@@ -277,10 +277,9 @@ type configEntry struct {
 	config Configuration
 }
 
-// configurations is every configuration from the one in force at the log's base
-// upward, oldest first: so truncation falls back to the right one, and a snapshot
-// at any index carries the one in force there. A configuration is in force from
-// the moment it is appended (§4.1 of the dissertation).
+// configurations lists every configuration since the log's snapshot, oldest first. A truncation can thus
+// restore the previous one, and a snapshot can record the one in effect at its index. A configuration takes
+// effect when it is appended (§4.1 of the dissertation).
 //
 // Invariant: list is never empty and its indexes increase; list[0].index is 0 for
 // a node that knows no configuration.
@@ -294,8 +293,8 @@ func newConfigurations(base configEntry) configurations {
 
 func (c *configurations) latest() configEntry { return c.list[len(c.list)-1] }
 
-// isRemoved reports whether a server was a member, and is in no configuration any more that may still come into force
-// again. One that has just been added has older configurations first.
+// isRemoved reports whether a server was a member and the latest configuration, which omits it, is committed.
+// Former membership is required because a new server first receives configurations from before it was added.
 func (c *configurations) isRemoved(id ServerID, commit uint64) bool {
 	has := func(e configEntry) bool { _, ok := e.config.find(id); return ok }
 	latest := c.latest()
@@ -324,32 +323,31 @@ func (c *configurations) truncate(from uint64) {
 	}
 }
 
-// compact forgets the configurations that are not in force at an index or above.
+// compact drops the configurations that were superseded at or before index.
 func (c *configurations) compact(index uint64) {
 	for len(c.list) > 1 && c.list[1].index <= index {
 		c.list = c.list[1:]
 	}
 }
 
-// reset makes base the configuration in force at a new base of the log, and keeps
-// those above it.
+// reset replaces all configurations up to index at with base, the configuration of a new snapshot. Later ones
+// are kept.
 func (c *configurations) reset(at uint64, base configEntry) {
 	above := slices.DeleteFunc(slices.Clone(c.list), func(e configEntry) bool { return e.index <= at })
 	c.list = append([]configEntry{base}, above...)
 }
 
-// EncodeConfiguration returns the bytes of a configuration as they stand in a
-// [LogConfiguration] entry.
+// EncodeConfiguration encodes a configuration as the Data of a [LogConfiguration] entry.
 func EncodeConfiguration(configuration Configuration) []byte {
 	buf, err := encodeMsgPack(configuration)
 	if err != nil {
-		panic(fmt.Errorf("failed to encode configuration: %w", err)) // a struct of strings and ints encodes
+		panic(fmt.Errorf("failed to encode configuration: %w", err)) // unreachable: strings and ints always encode
 	}
 	return buf
 }
 
-// DecodeConfiguration is the inverse of [EncodeConfiguration]. It panics if buf
-// is none of its results: it is meant for data that was checked before.
+// DecodeConfiguration is the inverse of [EncodeConfiguration]. It panics if buf is not a valid encoding, so use
+// it only on trusted data.
 func DecodeConfiguration(buf []byte) Configuration {
 	c, err := decodeConfiguration(buf)
 	if err != nil {
@@ -366,7 +364,7 @@ func decodeConfiguration(buf []byte) (Configuration, error) {
 	return c, nil
 }
 
-// encodePeers returns the voters in the form that protocol versions 0 and 1 know.
+// encodePeers encodes the voters as the peer list of protocol versions 0 and 1.
 func encodePeers(c Configuration, trans Transport) ([]byte, error) {
 	var peers [][]byte
 	for _, s := range c.Servers {
@@ -381,7 +379,7 @@ func encodePeers(c Configuration, trans Transport) ([]byte, error) {
 	return buf, nil
 }
 
-// decodePeers is the inverse of encodePeers; IDs are the addresses.
+// decodePeers decodes a legacy peer list into a configuration of voters whose IDs are their addresses.
 func decodePeers(buf []byte, trans Transport) (Configuration, error) {
 	peers, err := readPeers(buf)
 	if err != nil {
@@ -414,8 +412,8 @@ func entryConfiguration(e *Log, trans Transport) (c Configuration, ok bool, err 
 	return c, true, nil
 }
 
-// checkReceived refuses a configuration that no leader makes. It is laxer than
-// checkConfiguration: what is in a log already must be readable.
+// checkReceived rejects a configuration without a voter, which no leader writes. It is laxer than
+// checkConfiguration, because existing logs must stay readable.
 func checkReceived(c Configuration) error {
 	if len(c.voters()) == 0 {
 		return errors.New("configuration without a voter")

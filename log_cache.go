@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// cacheBytes is what the entries in a LogCache may take together, by logSize.
+// cacheBytes limits the total size of the entries in a LogCache, as measured by logSize.
 const cacheBytes = 64 << 20
 
 // LogCache keeps the newest entries of a [LogStore] in memory, so that reading
@@ -20,8 +20,8 @@ type LogCache struct {
 	store     LogStore
 	monotonic bool
 
-	// writing is held over a write to the store and the cache, so that they see
-	// the same order of writes.
+	// writing is held while both the store and the cache are updated, so that they see writes in the same
+	// order.
 	writing sync.Mutex
 
 	mu     sync.RWMutex
@@ -42,8 +42,8 @@ func NewLogCache(capacity int, store LogStore) (*LogCache, error) {
 	}, nil
 }
 
-// IsMonotonic implements [MonotonicLogStore]: it says what the store says, false
-// if the store says nothing.
+// IsMonotonic implements [MonotonicLogStore]. It returns the underlying store's answer, or false if that store
+// lacks the method.
 func (c *LogCache) IsMonotonic() bool { return c.monotonic }
 
 // FirstIndex implements [LogStore].
@@ -65,8 +65,7 @@ func (c *LogCache) GetLog(index uint64, log *Log) error {
 	return nil
 }
 
-// ReadLogs implements [RangeLogStore]. What the cache has comes from there, the rest
-// from the store.
+// ReadLogs implements [RangeLogStore]. It serves cached entries from memory, and the rest from the store.
 func (c *LogCache) ReadLogs(first, last uint64, visit func(*Log) bool) error {
 	for more := true; more && first <= last; {
 		e, hi := c.lookup(first, last)
@@ -87,8 +86,8 @@ func (c *LogCache) ReadLogs(first, last uint64, visit func(*Log) bool) error {
 	return nil
 }
 
-// lookup returns an entry that is in the cache. For one that is not it returns up to
-// where, within a range, none is.
+// lookup returns the cached entry at first. On a miss it returns nil and the end of the uncached range, at most
+// last.
 func (c *LogCache) lookup(first, last uint64) (e *Log, missing uint64) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -99,7 +98,7 @@ func (c *LogCache) lookup(first, last uint64) (e *Log, missing uint64) {
 	return e, last
 }
 
-// ReadsLogsOf implements [RangeLogStore]: the cache is one if the store is.
+// ReadsLogsOf implements [RangeLogStore]. It enables range reads only if the underlying store supports them.
 func (c *LogCache) ReadsLogsOf() LogStore {
 	if _, ok := rangesOf(c.store); !ok {
 		return nil
@@ -110,13 +109,12 @@ func (c *LogCache) ReadsLogsOf() LogStore {
 // StoreLog implements [LogStore].
 func (c *LogCache) StoreLog(log *Log) error { return c.StoreLogs([]*Log{log}) }
 
-// StoreLogs implements [LogStore]. The store's error can be got by errors.Is and
-// errors.As.
+// StoreLogs implements [LogStore]. Its error wraps that of the underlying store.
 func (c *LogCache) StoreLogs(logs []*Log) error {
 	c.writing.Lock()
 	defer c.writing.Unlock()
-	// If the store fails, nobody knows which of the old and the new entries it
-	// has: the cache must have neither.
+	// Evict the overwritten entries first. After a failed write the store may have the old or the new ones, so
+	// the cache must have neither.
 	lowest := uint64(math.MaxUint64)
 	for _, l := range logs {
 		lowest = min(lowest, l.Index)
@@ -156,9 +154,8 @@ func (e *cachedStoreError) Error() string {
 
 func (e *cachedStoreError) Unwrap() error { return e.err }
 
-// commitTracker returns s as a store that keeps the commit index, if it is one or
-// is a cache above one. What it returns is used in place of s: it writes entries
-// through the cache.
+// commitTracker returns s as a CommitTrackingLogStore, if it is one or is a LogCache around one. Writes through
+// the result still pass through the cache.
 func commitTracker(s LogStore) (CommitTrackingLogStore, bool) {
 	if t, ok := s.(CommitTrackingLogStore); ok {
 		return t, true
@@ -174,8 +171,8 @@ func commitTracker(s LogStore) (CommitTrackingLogStore, bool) {
 	return &trackingLogCache{cache, t}, true
 }
 
-// trackingLogCache is a LogCache above a CommitTrackingLogStore. LogCache itself
-// lacks the methods, because it would have them above any store.
+// trackingLogCache is a LogCache around a CommitTrackingLogStore. If LogCache itself had these methods, it
+// would claim commit tracking for every store.
 type trackingLogCache struct {
 	*LogCache
 	tracker CommitTrackingLogStore
@@ -190,7 +187,7 @@ func (c *trackingLogCache) GetCommitIndex() (uint64, error) { return c.tracker.G
 // entryRing holds a run of consecutive entries, the newest of the log.
 type entryRing struct {
 	slots    []*Log // the entry of index i is at i % len(slots)
-	first, n uint64 // it holds first..last(), n entries
+	first, n uint64 // the ring holds n entries, starting at index first
 	bytes    int
 	maxBytes int
 }
@@ -199,7 +196,7 @@ func (r *entryRing) last() uint64 { return r.first + r.n - 1 }
 
 func (r *entryRing) slot(index uint64) **Log { return &r.slots[index%uint64(len(r.slots))] }
 
-// get returns an entry, or nil if it is not there.
+// get returns the cached entry at index, or nil.
 func (r *entryRing) get(index uint64) *Log {
 	if index < r.first || index-r.first >= r.n {
 		return nil
@@ -207,8 +204,8 @@ func (r *entryRing) get(index uint64) *Log {
 	return *r.slot(index)
 }
 
-// add puts e behind the others and lets the oldest go for it. If e does not follow
-// them, none of them stays.
+// add appends e, evicting the oldest entries as needed. If e does not directly follow the cached entries, all
+// of them are evicted.
 func (r *entryRing) add(e *Log) {
 	if e.Index != r.first+r.n {
 		r.dropOldest(r.n)
@@ -225,8 +222,8 @@ func (r *entryRing) add(e *Log) {
 	}
 }
 
-// drop lets the entries min..max go. Entries above max stay only if none below
-// min do: what remains is a run.
+// drop evicts the entries min to max. Unless that range is a prefix it evicts all later entries too, so that
+// the rest stay consecutive.
 func (r *entryRing) drop(min, max uint64) {
 	if min > max || r.n == 0 || max < r.first || min > r.last() {
 		return
@@ -241,7 +238,7 @@ func (r *entryRing) drop(min, max uint64) {
 	}
 }
 
-// dropOldest lets the k oldest entries go.
+// dropOldest evicts the k oldest entries.
 func (r *entryRing) dropOldest(k uint64) {
 	for ; k > 0; k-- {
 		r.release(r.first)

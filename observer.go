@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// This file has the observations and those who get them, and delivers.
+// This file delivers a node's events to the user: through observers, LeaderCh, Config.NotifyCh and WatchLeader.
 
-// Observation is something that happened on a node.
+// Observation is an event on a node, as delivered to an [Observer].
 type Observation struct {
-	// Raft is the node.
+	// Raft is the node on which the event occurred.
 	Raft *Raft
 
 	// Data says what happened. It is a value of one of the types RaftState,
@@ -20,9 +20,10 @@ type Observation struct {
 	Data interface{}
 }
 
-// Use [Raft.WatchLeader] instead: it begins with the present leader, and says why the last one leads no more.
+// LeaderObservation reports that the leader known to the node has changed. Its fields are empty if none is
+// known.
 //
-// LeaderObservation says that the node knows another leader, or none any more.
+// Prefer [Raft.WatchLeader], which begins with the current leader and says why the previous one was lost.
 type LeaderObservation struct {
 	// Leader is the same as LeaderAddr, under its former name.
 	Leader ServerAddress
@@ -31,8 +32,8 @@ type LeaderObservation struct {
 	LeaderID   ServerID
 }
 
-// PeerObservation says that this leader began, or with Removed ceased, to replicate
-// to a server.
+// PeerObservation reports that this leader has started replicating to a server or, if Removed is set, has
+// stopped.
 type PeerObservation struct {
 	Removed bool
 	Peer    Server
@@ -49,8 +50,8 @@ type ResumedHeartbeatObservation struct {
 	PeerID ServerID
 }
 
-// FilterFn says whether an observer wants an observation. It must not change it, and
-// delays the observations behind it while it runs.
+// FilterFn reports whether an observer wants an observation. It must not modify the observation. While it runs,
+// later observations for the same observer wait.
 type FilterFn func(o *Observation) bool
 
 // Observer gets observations through a channel, see [Raft.RegisterObserver].
@@ -63,13 +64,11 @@ type Observer struct {
 	dropped  atomic.Uint64
 }
 
-// NewObserver returns an observer that sends what filter accepts (everything if it
-// is nil) to channel, in the order in which it happened. A nil channel receives
-// nothing: filter alone sees the observations.
+// NewObserver returns an observer that sends the observations that filter accepts to channel, in order. A nil
+// filter accepts all. With a nil channel, only filter sees the observations.
 //
-// If the channel has no room, an observation waits there if blocking is set, behind
-// it some thousand more, and is dropped otherwise. No observer delays the node or
-// another observer. What was dropped is counted.
+// If the channel is full, a blocking observer queues up to a few thousand observations, and a non-blocking one
+// drops them. Dropped observations are counted. No observer delays the node or another observer.
 func NewObserver(channel chan Observation, blocking bool, filter FilterFn) *Observer {
 	return &Observer{channel: channel, blocking: blocking, filter: filter}
 }
@@ -77,27 +76,25 @@ func NewObserver(channel chan Observation, blocking bool, filter FilterFn) *Obse
 // GetNumObserved returns how many observations were sent to the channel.
 func (or *Observer) GetNumObserved() uint64 { return or.observed.Load() }
 
-// GetNumDropped returns how many observations were not sent for want of room.
+// GetNumDropped returns how many observations were dropped because the channel or queue was full.
 func (or *Observer) GetNumDropped() uint64 { return or.dropped.Load() }
 
-// What follows is the way from the node to its listeners: LeaderCh, Config.NotifyCh
-// and the observers. Main and the lanes only ever put something into a queue;
-// whoever listens slowly, or never, is waited for by a goroutine of his own, which
-// lives only while his queue is not empty.
+// The node never blocks on a listener (LeaderCh, Config.NotifyCh or an observer): it only adds values to a
+// queue. A slow listener is served by a goroutine of its own, which exists only while its queue is not empty.
 
-// maxObservations is how many observations wait for one observer.
+// maxObservations is the capacity of each observer's queue.
 const maxObservations = 4096
 
 // notifierTimeout is how long a shutdown waits for an observer's filter to return.
 const notifierTimeout = time.Second
 
-// notifier tells listeners what happened. Its methods do not block, stop excepted,
-// and may be called from several goroutines at once, leadership excepted.
+// notifier delivers events to LeaderCh, Config.NotifyCh and the observers. Only stop and awaitFilters block,
+// for a limited time. All methods except leadership are safe for concurrent use.
 type notifier struct {
-	leader chan bool // room for one: the newest value
+	leader chan bool // capacity 1; holds only the newest value
 	notify *outbox[bool]
 
-	mu        sync.RWMutex // guards the rest
+	mu        sync.RWMutex // guards the fields below
 	observers map[*Observer]*outbox[Observation]
 	stopped   bool
 }
@@ -110,26 +107,24 @@ func newNotifier(notifyCh chan<- bool) *notifier {
 	}
 }
 
-// leaderCh returns the channel that holds the newest change of leadership that
-// nobody has read.
+// leaderCh returns the channel that holds the newest unread change of this node's leadership.
 func (n *notifier) leaderCh() <-chan bool { return n.leader }
 
-// leadership tells that this node has become the leader or has ceased to be. Only
-// main calls it.
+// leadership notifies listeners that this node has gained or lost leadership. Only the main goroutine calls it.
 func (n *notifier) leadership(leads bool) {
 	select {
-	case <-n.leader: // an older value
+	case <-n.leader: // discard an unread older value
 	default:
 	}
-	n.leader <- leads // there is room: nobody else sends
+	n.leader <- leads // cannot block: this is the only sender
 	n.notify.put(leads)
 }
 
-// filterTimeout is how long the node waits, when it changes its role, for filters to see that.
+// filterTimeout is how long the node waits for observers' filters to run after a change of role or leader.
 const filterTimeout = 5 * time.Millisecond
 
-// awaitFilters lets the filters of observers run that have something to look at: they ask the node
-// how things stand, and are to find what they are told of. It does not wait for long.
+// awaitFilters waits up to filterTimeout for observers' filters to process their queues. Some filters query the
+// node, and expect to find the state that the observation describes.
 func (n *notifier) awaitFilters() {
 	var running []<-chan struct{}
 	n.mu.RLock()
@@ -142,19 +137,18 @@ func (n *notifier) awaitFilters() {
 	if len(running) == 0 {
 		return
 	}
-	patience := time.NewTimer(filterTimeout)
-	defer patience.Stop()
+	timeout := time.NewTimer(filterTimeout)
+	defer timeout.Stop()
 	for _, idle := range running {
 		select {
 		case <-idle:
-		case <-patience.C:
+		case <-timeout.C:
 			return
 		}
 	}
 }
 
-// observe tells the observers. What does not fit into an observer's queue is dropped
-// for that observer.
+// observe queues an observation for every observer. An observer whose queue is full misses it.
 func (n *notifier) observe(o Observation) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -163,7 +157,7 @@ func (n *notifier) observe(o Observation) {
 	}
 }
 
-// register adds an observer; it sees what happens from now on.
+// register adds an observer, which receives all later observations.
 func (n *notifier) register(or *Observer) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -194,8 +188,8 @@ func (n *notifier) deregister(or *Observer) {
 	}
 }
 
-// stop ends the notifier. What its listeners have room for is still delivered; when
-// it returns nothing more is sent. It waits only for filters, and not long.
+// stop shuts the notifier down. Queued values are still delivered if the listener's channel has space, and
+// nothing is sent after stop returns. It waits only for running filters, up to notifierTimeout.
 func (n *notifier) stop() {
 	n.mu.Lock()
 	boxes := []interface {
@@ -212,12 +206,12 @@ func (n *notifier) stop() {
 	for _, box := range boxes {
 		idle = append(idle, box.close())
 	}
-	patience := make(chan struct{})
-	defer time.AfterFunc(notifierTimeout, func() { close(patience) }).Stop()
+	timeout := make(chan struct{})
+	defer time.AfterFunc(notifierTimeout, func() { close(timeout) }).Stop()
 	for _, ch := range idle {
 		select {
 		case <-ch:
-		case <-patience:
+		case <-timeout:
 		}
 	}
 	for _, box := range boxes {
@@ -225,28 +219,27 @@ func (n *notifier) stop() {
 	}
 }
 
-// outbox is a queue of values on their way to one channel.
+// outbox queues values for one listener's channel, so that the producer never blocks.
 type outbox[T any] struct {
-	to      chan<- T        // nil: nobody but filter looks
-	filter  func(o *T) bool // nil: all pass
-	wait    bool            // for room in the channel; else what finds none is dropped
-	limit   int             // of the queue, 0: none
-	sent    *atomic.Uint64  // may be nil, as may dropped
+	to      chan<- T        // the listener's channel; if nil, only filter sees the values
+	filter  func(o *T) bool // selects the values to send; nil accepts all
+	wait    bool            // if the channel is full, wait instead of dropping the value
+	limit   int             // the maximum length of the queue; 0 for no limit
+	sent    *atomic.Uint64  // optional counters of sent and dropped values
 	dropped *atomic.Uint64
 
-	mu     sync.Mutex // guards these
+	mu     sync.Mutex // guards queue, idle and closed
 	queue  []T
-	idle   chan struct{} // closed when the goroutine ends; nil: there is none
-	closed bool          // nothing is put any more
+	idle   chan struct{} // closed when the delivery goroutine exits; nil if none is running
+	closed bool          // new values are ignored
 
-	hurry chan struct{} // closed with closed: no send waits any longer
+	hurry chan struct{} // closed by close, to abort blocked sends
 
 	sending sync.Mutex // held during a send; guards silent
-	silent  bool       // nothing is sent any more
+	silent  bool       // no further value may be sent to the channel
 }
 
-// put sends v, at once if that is possible, else from a goroutine and after what was
-// put before.
+// put sends v at once if possible, and otherwise queues it for the delivery goroutine. Order is preserved.
 func (o *outbox[T]) put(v T) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -266,14 +259,14 @@ func (o *outbox[T]) put(v T) {
 	}
 }
 
-// running returns a channel that is closed when the queue is empty, nil if it is.
+// running returns a channel that is closed when the queue has drained, or nil if it already has.
 func (o *outbox[T]) running() <-chan struct{} {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.idle
 }
 
-// offer settles v if that takes no waiting.
+// offer sends or drops v without blocking. It returns false if v must wait for space in the channel.
 func (o *outbox[T]) offer(v T) bool {
 	select {
 	case o.to <- v:
@@ -290,7 +283,7 @@ func (o *outbox[T]) offer(v T) bool {
 	return true
 }
 
-// run delivers until the queue is empty.
+// run is the delivery goroutine. It filters and sends queued values, and exits when the queue is empty.
 func (o *outbox[T]) run() {
 	for {
 		o.mu.Lock()
@@ -309,7 +302,7 @@ func (o *outbox[T]) run() {
 	}
 }
 
-// send delivers v, and waits for room if that is wanted and nobody is in a hurry.
+// send delivers v. For a blocking listener it waits until the channel has space or the outbox is closed.
 func (o *outbox[T]) send(v T) {
 	o.sending.Lock()
 	defer o.sending.Unlock()
@@ -324,8 +317,8 @@ func (o *outbox[T]) send(v T) {
 	}
 }
 
-// close ends waiting: what is in the queue is sent as far as there is room. The
-// returned channel is closed when that is done.
+// close stops accepting values and makes the remaining sends non-blocking. The returned channel is closed when
+// the queue has drained.
 func (o *outbox[T]) close() <-chan struct{} {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -341,7 +334,8 @@ func (o *outbox[T]) close() <-chan struct{} {
 	return done
 }
 
-// silence ends sending, after close, and waits for a send under way, which is short.
+// silence discards the queue, and ensures that nothing is sent after it returns. It must be called after close,
+// so that a send in progress ends promptly.
 func (o *outbox[T]) silence() {
 	o.mu.Lock()
 	o.queue = nil
@@ -357,41 +351,40 @@ func count(c *atomic.Uint64) {
 	}
 }
 
-// LeaderInfo says who leads a cluster, as far as one server knows.
+// LeaderInfo describes the cluster's leader, as known to one server.
 type LeaderInfo struct {
-	// ID, Address and Term are the leader's. ID is empty if nobody is known to lead; Address and Term are
-	// then, too.
+	// ID, Address and Term identify the leader. All three are zero if no leader is known.
 	ID      ServerID      `json:"id,omitempty"`
 	Address ServerAddress `json:"address,omitempty"`
 	Term    uint64        `json:"term,omitempty"`
 
-	// Since is when this server learned of it.
+	// Since is when this server learned of this leader, or of the lack of one.
 	Since time.Time `json:"since"`
 
-	// Reason says, for operators, why the leader before this one leads no more, or why nobody does.
+	// Reason explains to operators why the previous leader was lost, or why there is no leader.
 	Reason string `json:"reason,omitempty"`
 }
 
-// WatchLeader returns a channel that receives who leads: at once as things stand, and then after each change.
-// A slow receiver finds the newest value only, and holds nothing up. There may be any number of callers, each
-// with a channel of its own.
+// WatchLeader returns a channel that receives the current leader at once, and then each change. A slow receiver
+// sees only the newest value, and does not block the node. Each call returns a channel of its own.
 //
-// A leader has been deposed by the time that another one is elected, but may not know of it yet: what this
-// server is told is the truth some time ago. To be sure that this server leads use [Raft.ReadIndex].
+// A value may be out of date: a leader can be deposed without knowing it yet. To be sure that the local state
+// is current, use [Raft.ReadIndex].
 //
-// The channel is closed when ctx is done or this server has ended; the last value stays in it until it is read.
+// The channel is closed when ctx is done or this server has stopped. An unread last value can still be
+// received.
 func (r *Raft) WatchLeader(ctx context.Context) <-chan LeaderInfo { return r.leaderWatch.receive(ctx) }
 
-// leaderWatch tells any number of receivers who leads. Nobody waits while he has mu.
+// leaderWatch broadcasts leader changes to the channels of WatchLeader. No method blocks while it holds mu.
 type leaderWatch struct {
 	mu        sync.Mutex
 	newest    LeaderInfo
-	receivers map[chan LeaderInfo]func() bool // each has room for one: the newest value; see receive for the function
+	receivers map[chan LeaderInfo]func() bool // channels of capacity 1, each with the stop function of its AfterFunc
 	ended     bool
 }
 
-// receive returns a channel for a new receiver, who leaves when ctx is done. A context may outlive the node by far, and
-// keeps it in memory as long as it has a function to call: so end takes that back.
+// receive returns a new receiver's channel, which is closed when ctx is done. A long-lived context would keep
+// the node in memory through its callback, so end unregisters the callback.
 func (w *leaderWatch) receive(ctx context.Context) <-chan LeaderInfo {
 	c := make(chan LeaderInfo, 1)
 	if !w.add(c) {
@@ -410,21 +403,21 @@ func (w *leaderWatch) receive(ctx context.Context) <-chan LeaderInfo {
 	return c
 }
 
-// tell replaces what the receivers have not read.
+// tell sends info to all receivers, replacing any value that they have not read.
 func (w *leaderWatch) tell(info LeaderInfo) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.newest = info
 	for c := range w.receivers {
 		select {
-		case <-c: // an older value
+		case <-c: // discard an unread older value
 		default:
 		}
-		c <- info // there is room: nobody else sends
+		c <- info // cannot block: every sender holds mu
 	}
 }
 
-// add gives a receiver the newest value, and reports whether there will be others.
+// add sends the current value to c and registers c. If the node has stopped it closes c and returns false.
 func (w *leaderWatch) add(c chan LeaderInfo) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -449,7 +442,7 @@ func (w *leaderWatch) remove(c chan LeaderInfo) {
 	}
 }
 
-// end closes all channels.
+// end closes the channels of all receivers when the node stops.
 func (w *leaderWatch) end() {
 	w.mu.Lock()
 	receivers := w.receivers

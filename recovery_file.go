@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/handwritten"
 )
 
-// This file reads the configurations that operators write by hand to recover a cluster that has lost its majority, see
-// [RecoverCluster]: on a bad night, with whatever editor is at hand.
+// This file reads the configuration files that operators write by hand for [RecoverCluster]. They are written
+// under pressure and with any editor, so several encodings are accepted and errors name the line.
 
 // ReadPeersJSON reads a configuration from a file in the legacy form, a JSON array
 // of addresses. All servers are voters and their IDs are their addresses, as with
@@ -42,8 +42,8 @@ func ReadConfigJSON(path string) (Configuration, error) {
 	})
 }
 
-// readServers reads the first JSON value of a file, an array with an element for each server. What is wrong is named
-// with its line; form is what each element should be.
+// readServers parses the first JSON value in a file as an array of servers. Errors include the line number, and
+// quote form as the expected shape of an element.
 func readServers[T any](path, form string, server func(T) Server) (Configuration, error) {
 	text, err := handwritten.ReadFile(path)
 	if err != nil {
@@ -83,9 +83,10 @@ func readServers[T any](path, form string, server func(T) Server) (Configuration
 	return c, nil
 }
 
-// firstWrong returns which server can't be in a configuration with those before it, and how many there are if all can.
+// firstWrong returns the index of the first server that is invalid or duplicates an earlier one, or
+// len(servers) if there is none.
 func firstWrong(servers []Server) int {
-	c := Configuration{[]Server{{Voter, "another server", "another address"}}} // that there is no voter can be said only of all
+	c := Configuration{[]Server{{Voter, "another server", "another address"}}} // a dummy voter, so that no prefix fails for lack of one
 	for i, s := range servers {
 		c.Servers = append(c.Servers, s)
 		if checkNewConfiguration(c) != nil {
@@ -95,7 +96,7 @@ func firstWrong(servers []Server) int {
 	return len(servers)
 }
 
-// mistypedSuffrage returns a name in a server's object that looks like non_voter and is none.
+// mistypedSuffrage returns a key in a server's JSON object that is a misspelling of non_voter, or "".
 func mistypedSuffrage(element json.RawMessage) string {
 	var fields map[string]any
 	if json.Unmarshal(element, &fields) != nil {
@@ -109,7 +110,7 @@ func mistypedSuffrage(element json.RawMessage) string {
 	return ""
 }
 
-// offsetOf returns where package json has found a mistake.
+// offsetOf returns the byte offset of a JSON decoding error, or unknown if the error has none.
 func offsetOf(err error, unknown int64) int64 {
 	var syntax *json.SyntaxError
 	var value *json.UnmarshalTypeError
@@ -123,7 +124,7 @@ func offsetOf(err error, unknown int64) int64 {
 	}
 }
 
-// explain adds the names in a server's object that mean nothing here: one of them may be a typing error.
+// explain adds to err the unknown keys in a server's JSON object, since one of them may be a typo.
 func explain(err error, element json.RawMessage) error {
 	var fields map[string]any
 	if json.Unmarshal(element, &fields) != nil {

@@ -1,25 +1,26 @@
-// Package again is how a server learns that what it does by itself after a fault does not help.
+// Package again provides exponential backoff for automatic reactions to faults, such as reconnecting or
+// transferring leadership, when they do not help.
 package again
 
 import "time"
 
-// Caution grows each time that a reaction to a fault was in vain, so that the next one needs stronger evidence: a longer
-// silence, or a longer time since the last. It is bounded, so the reaction never stops. The zero value is a reaction that
-// has not been in vain yet: the first fault is met at once.
+// Caution raises the threshold for a reaction each time that it has not helped, so that the next one needs a
+// longer silence, or a longer time since the last. The threshold is capped, so the reaction is never disabled.
+// The zero value has the lowest threshold.
 type Caution struct {
-	inVain int // how often in a row
+	inVain int // the number of consecutive reactions that did not help
 }
 
-// InVain takes note of a reaction that has not helped.
+// InVain records a reaction that did not help, which doubles the threshold.
 func (c *Caution) InVain() { c.inVain = min(c.inVain+1, enough) }
 
-// enough times in vain make any need as great as it gets.
+// enough caps the count of futile reactions. This many doublings take any threshold to its maximum.
 const enough = 32
 
-// Helped takes note of one that has.
+// Helped records a reaction that helped, which resets the threshold.
 func (c *Caution) Helped() { c.inVain = 0 }
 
-// Needs returns how much the next reaction needs: least, doubled for each one that was in vain, but no more than most.
+// Needs returns the threshold for the next reaction: least, doubled for each futile reaction, up to most.
 func (c Caution) Needs(least, most time.Duration) time.Duration {
 	for range c.inVain {
 		if least >= most/2 {

@@ -1,4 +1,4 @@
-// Package handwritten reads files that people write, as their editors save them.
+// Package handwritten reads hand-edited text files, in any of the encodings that common editors produce.
 package handwritten
 
 import (
@@ -8,8 +8,8 @@ import (
 	"unicode/utf16"
 )
 
-// ReadFile returns a text file as UTF-8 without a byte-order mark. Editors and shells of Windows save UTF-16, or a mark
-// in front of UTF-8.
+// ReadFile returns a text file as UTF-8 without a byte-order mark. Windows editors and shells often write
+// UTF-16, or UTF-8 with such a mark.
 func ReadFile(path string) ([]byte, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -18,8 +18,8 @@ func ReadFile(path string) ([]byte, error) {
 	return Decode(b), nil
 }
 
-// Decode is ReadFile for a text that has been read already. UTF-16 without a mark is known by the zero bytes of its
-// first character, which is an ASCII one in the files that are read here.
+// Decode converts text to UTF-8 without a byte-order mark. It detects unmarked UTF-16 by a zero byte in the
+// first character, which it assumes to be ASCII.
 func Decode(b []byte) []byte {
 	switch {
 	case bytes.HasPrefix(b, []byte{0xef, 0xbb, 0xbf}):

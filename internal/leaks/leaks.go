@@ -1,13 +1,12 @@
-// Package leaks finds the goroutines that tests leave behind: a goroutine that
-// outlives what it worked for is a defect of the library, or of the test.
+// Package leaks detects goroutines that are still running after tests have finished. Each is a defect of the
+// library or of a test.
 //
-// A package has all of its tests checked by one function:
+// To check all tests of a package:
 //
 //	func TestMain(m *testing.M) { leaks.Main(m) }
 //
-// and a test, or a helper that starts something for a test, checks itself by
-// [Check], which says whose goroutines they are. Tests in a bubble of
-// testing/synctest need neither: it does not end before its goroutines do.
+// A single test or helper can call [Check], which attributes a leak to that test. Tests in a testing/synctest
+// bubble need neither, since the bubble waits for its goroutines.
 package leaks
 
 import (
@@ -20,21 +19,19 @@ import (
 	"time"
 )
 
-// patience is how long goroutines get to end by themselves: what a Close has
-// stopped may take a moment to notice, on a busy machine.
-const patience = 10 * time.Second
+// gracePeriod is how long goroutines get to exit. On a busy machine they may need a moment to notice a Close.
+const gracePeriod = 10 * time.Second
 
-// Main runs the tests of a package and ends the process. If they have passed and
-// goroutines are left that were not there before, it prints their stacks and the
-// process fails.
-func Main(m *testing.M) { os.Exit(run(m, patience, os.Stderr)) }
+// Main runs a package's tests and exits the process. If the tests pass but leave new goroutines running, it
+// prints their stacks and exits with a failure.
+func Main(m *testing.M) { os.Exit(run(m, gracePeriod, os.Stderr)) }
 
-func run(m interface{ Run() int }, patience time.Duration, out io.Writer) (code int) {
+func run(m interface{ Run() int }, gracePeriod time.Duration, out io.Writer) (code int) {
 	before := goroutines()
 	if code = m.Run(); code != 0 {
-		return code // a failed test may leave anything
+		return code // a failed test is expected to leak
 	}
-	left := await(before, patience)
+	left := await(before, gracePeriod)
 	if len(left) == 0 {
 		return 0
 	}
@@ -42,31 +39,30 @@ func run(m interface{ Run() int }, patience time.Duration, out io.Writer) (code 
 	return 1
 }
 
-// Check fails the test if goroutines are left at its end that were not there when
-// Check was called. Call it before anything is started: cleanups run in the reverse
-// order. The test must not be parallel to others.
+// Check fails the test if goroutines started after this call are still running at its end. Call it before
+// starting anything, because cleanups run in reverse order. The test must not run in parallel with others.
 func Check(t testing.TB) {
 	t.Helper()
-	check(t, patience)
+	check(t, gracePeriod)
 }
 
-func check(t testing.TB, patience time.Duration) {
+func check(t testing.TB, gracePeriod time.Duration) {
 	t.Helper()
 	before := goroutines()
 	t.Cleanup(func() {
 		if t.Failed() {
 			return
 		}
-		if left := await(before, patience); len(left) > 0 {
+		if left := await(before, gracePeriod); len(left) > 0 {
 			t.Errorf("%d goroutines are left:\n\n%s", len(left), strings.Join(left, "\n\n"))
 		}
 	})
 }
 
-// await waits until no goroutines are left but those of before. It returns the
-// stacks of the others, if there are any when its patience ends.
-func await(before map[string]string, patience time.Duration) (left []string) {
-	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
+// await waits for all goroutines that are not in before to exit. It returns the stacks of those still running
+// after gracePeriod.
+func await(before map[string]string, gracePeriod time.Duration) (left []string) {
+	for deadline := time.Now().Add(gracePeriod); ; time.Sleep(time.Millisecond) {
 		left = nil
 		for id, stack := range goroutines() {
 			if _, old := before[id]; !old {
@@ -84,9 +80,9 @@ func await(before map[string]string, patience time.Duration) (left []string) {
 func goroutines() map[string]string {
 	all := map[string]string{}
 	for i, stack := range strings.Split(allStacks(), "\n\n") {
-		// goroutine 12 [chan receive]:
+		// Each stack begins like "goroutine 12 [chan receive]:".
 		id, _, ok := strings.Cut(strings.TrimPrefix(stack, "goroutine "), " ")
-		if ok && i > 0 && !isGos(stack) { // the first is the caller
+		if ok && i > 0 && !isGos(stack) { // the first stack is the caller's own
 			all[id] = stack
 		}
 	}
@@ -101,8 +97,7 @@ func allStacks() string {
 	}
 }
 
-// isGos reports whether a goroutine is one that Go's runtime, its signals or package
-// testing keep for themselves.
+// isGos reports whether a goroutine belongs to the Go runtime, to os/signal or to package testing.
 func isGos(stack string) bool {
 	for _, mark := range []string{
 		"\ncreated by runtime.",

@@ -14,7 +14,8 @@ type Label struct {
 	Value string
 }
 
-// sink has what both libraries have of the methods that are used here. L is the library's Label.
+// sink is the set of methods that this package uses from either metrics library. L is that library's Label
+// type.
 type sink[L ~struct {
 	Name  string
 	Value string
@@ -26,14 +27,15 @@ type sink[L ~struct {
 	MeasureSinceWithLabels(name []string, start time.Time, labels []L)
 }
 
-// library is one of the two libraries, whose global instance is where a service installs its sink.
+// library adapts one of the two metrics libraries. A service installs its sink in the library's global
+// instance.
 type library[L ~struct {
 	Name  string
 	Value string
 }, S sink[L]] struct {
 	global func() S
 
-	// unset is the global instance that the library begins with, which drops everything. It is nil if the service had
+	// unset is the library's default global instance, which discards all metrics. It is nil if the service
 	// installed its own before this package was initialized.
 	unset S
 }
@@ -54,8 +56,8 @@ func newLibrary[L ~struct {
 	return l
 }
 
-// installed returns the instance that the service has installed, nil if there is none: some metrics are emitted for
-// each entry, and even what is dropped takes a lock that all processors share.
+// installed returns the instance that the service has installed, or nil. Skipping the default instance matters:
+// some metrics are emitted per entry, and even discarding one takes a global lock.
 func (l *library[L, S]) installed() (none S) {
 	if m := l.global(); m != l.unset {
 		return m

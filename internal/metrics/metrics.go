@@ -1,11 +1,11 @@
-// Package metrics is the one place that knows the metrics libraries. There are two, github.com/armon/go-metrics and its
-// successor github.com/hashicorp/go-metrics, and services install a sink in the global instance of either: whichever has
-// one gets everything.
+// Package metrics emits metrics to github.com/armon/go-metrics and to its successor,
+// github.com/hashicorp/go-metrics. Services install a sink in the global instance of either library, and each
+// library with a sink gets every metric. The rest of the library emits metrics only through this package.
 package metrics
 
 import "time"
 
-// Installed reports whether somebody gets what is emitted.
+// Installed reports whether the service has installed a metrics sink in either library.
 func Installed() bool { return first.installed() != nil || second.installed() != nil }
 
 // IncrCounter adds n to a counter.
@@ -26,16 +26,17 @@ func SetGaugeWithLabels(name []string, value float32, labels []Label) {
 	second.setGauge(name, value, labels)
 }
 
-// AddSample adds a value to those of which the sink keeps the distribution.
+// AddSample adds a value to a distribution.
 func AddSample(name []string, value float32) {
 	first.addSample(name, value)
 	second.addSample(name, value)
 }
 
-// MeasureSince adds the time since start, in the unit that the service has chosen.
+// MeasureSince records the time since start as a sample, in the unit that the service has configured.
 func MeasureSince(name []string, start time.Time) { MeasureSinceWithLabels(name, start, nil) }
 
-// MeasureSinceWithLabels adds the time since start, in the unit that the service has chosen.
+// MeasureSinceWithLabels records the time since start as a labelled sample, in the unit that the service has
+// configured.
 func MeasureSinceWithLabels(name []string, start time.Time, labels []Label) {
 	first.measureSince(name, start, labels)
 	second.measureSince(name, start, labels)

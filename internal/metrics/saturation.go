@@ -5,15 +5,14 @@ import (
 	"time"
 )
 
-// Saturation measures the share of time that a goroutine is busy. It is reported at
-// most once a second, and only when something happens. Nothing is measured while no sink is
-// installed.
+// Saturation measures the fraction of time that a goroutine is busy. It emits a sample at most once a second,
+// when the goroutine wakes up. It measures nothing while no sink is installed.
 type Saturation struct {
-	Thread string // its name in the metric
+	Thread string // the goroutine's name in the metric
 
 	begin   time.Time
 	idle    time.Duration
-	waiting time.Time // since when, zero: nobody measures
+	waiting time.Time // when the current wait began; zero if no sink is installed
 }
 
 // Wait records that the goroutine begins to wait.

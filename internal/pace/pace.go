@@ -1,4 +1,4 @@
-// Package pace decides when a leader takes proposals.
+// Package pace decides when a leader appends its queued proposals as a batch.
 package pace
 
 import (
@@ -6,55 +6,53 @@ import (
 	"time"
 )
 
-// Pace is when a leader takes the proposals that wait for it, so that its batches are as
-// large as the load allows and nobody waits for much more than what is under way.
+// Pace times the leader's batches, so that they are as large as the load allows and no proposal waits much
+// longer than for the batch in flight. It has no settings.
 //
-// How often a disk can flush is what bounds small writes, so a batch should have everyone
-// in it. Clients that wait for one answer before they propose again split up by
-// themselves, though: those who come too late for a batch make up the next one, while the
-// first wait for them. So, where flushes are most of the time that a write takes:
+// The rate of small writes is limited by the rate of fsyncs, so each batch should include every client. But
+// clients that wait for a response before they propose again tend to split into groups that alternate, each
+// waiting for the other's batch. So when fsync dominates the latency of a write:
 //
-//   - nothing is taken while anything is uncommitted. Servers far away are excepted: the
-//     others have as long as a few of this node's flushes (hold).
-//   - when all is committed, its proposers get half a flush to come back with their next,
-//     which then goes together with what waits already (gather). It ends when they have
-//     come, and is tried less and less often where they don't.
+//   - The leader starts no batch while any entry is uncommitted, so that no disk is busy with a small batch
+//     when a large one arrives. It waits only for a few of its own fsync times, so distant followers do not
+//     stall it (hold).
+//   - Once everything is committed, the leader waits half an fsync time for the same clients to propose again
+//     and join the queued proposals (gather). The wait ends when they have, and is tried less and less often if
+//     they do not.
 //
-// Where flushes are a small part, stages of several batches overlap: one is taken when
-// this node's disk is free and as many wait as are under way.
+// When fsync is a small part of the latency, batches are pipelined: the leader starts one when its disk is idle
+// and as many proposals are queued as are uncommitted.
 //
-// A lone proposal waits for nothing but those before it.
+// A single proposal waits only for the proposals before it.
 type Pace struct {
 	flush time.Duration // how long the last batch took on this node's disk
 	span  time.Duration // how long the last batch took to be committed
 
-	hold   time.Time // the others have until then
-	gather time.Time // proposers have until then, zero: they need not be waited for
-	want   int       // or until so many wait
+	hold   time.Time // until when the next batch waits for the previous one to commit
+	gather time.Time // until when the next batch waits for clients to propose again; zero if it does not
+	want   int       // the queue length that ends the wait for clients early
 
-	skip    int // how many chances to gather are passed up: doubles when nobody came
-	skipped int // of those, passed up so far
+	skip    int // how many batches go without waiting for clients; doubles after each futile wait
+	skipped int // how many batches have gone without waiting since the last wait
 }
 
 const (
-	// slowFlushes is how many of this node's flushes a write may take and be bound by
-	// flushes all the same: those of a majority of seven servers on one disk, for which
-	// each waits for the others', take as long as five.
+	// slowFlushes is the commit latency, in local fsync times, up to which a write counts as disk-bound. Seven
+	// servers that share one disk need about five fsync times to reach a majority.
 	slowFlushes = 6
 
-	minHold = time.Millisecond // as timers are no finer
+	minHold = time.Millisecond // the resolution of timers
 	maxSkip = 127
 
-	// maxGather bounds how long proposers are waited for: after a flush that has stalled for seconds nobody waits for
-	// half of that.
+	// maxGather caps the wait for clients, which would otherwise be seconds after one stalled fsync.
 	maxGather = 50 * time.Millisecond
 )
 
-// Never is more proposals than there can be.
+// Never is a queue length that is never reached.
 const Never = math.MaxInt
 
-// Enough is how many proposals must wait to be taken, if so many entries are uncommitted.
-// writing says that this node's disk has a batch.
+// Enough returns how many proposals must be queued for the leader to start a batch. uncommitted is the number
+// of uncommitted entries, and writing is true while the local disk is busy with a batch.
 func (p *Pace) Enough(now time.Time, uncommitted int, writing bool) int {
 	switch {
 	case uncommitted == 0 && now.Before(p.gather):
@@ -72,7 +70,7 @@ func (p *Pace) Enough(now time.Time, uncommitted int, writing bool) int {
 	}
 }
 
-// Deadline is when enough changes though nothing happens, zero if never.
+// Deadline returns when the result of Enough will change through time alone, or zero if it will not.
 func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 	at := p.hold
 	if uncommitted == 0 {
@@ -84,10 +82,10 @@ func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 	return at
 }
 
-// diskBound reports whether flushes are what a write waits for.
+// diskBound reports whether fsync dominates the commit latency.
 func (p *Pace) diskBound() bool { return slowFlushes*p.flush >= p.span }
 
-// Written takes note that this node's disk took so long for a batch.
+// Written records how long the local disk took to store a batch.
 func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting int) {
 	p.flush, p.hold = took, time.Time{}
 	if uncommitted > 1 || waiting > 0 {
@@ -95,7 +93,7 @@ func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting i
 	}
 }
 
-// Committed takes note that n proposals are committed, the last of which took so long.
+// Committed records that n proposals were committed. took is the commit latency of the last one.
 func (p *Pace) Committed(now time.Time, took time.Duration, n, uncommitted, waiting int) {
 	p.span = took
 	switch {
@@ -107,7 +105,8 @@ func (p *Pace) Committed(now time.Time, took time.Duration, n, uncommitted, wait
 	}
 }
 
-// Took takes note that a batch of n is taken.
+// Took records that the leader has started a batch of n proposals, which shows whether waiting for clients paid
+// off.
 func (p *Pace) Took(n int) {
 	if p.gather.IsZero() {
 		return

@@ -1,10 +1,16 @@
-// Package progress is what a leader knows of a follower's log, and how it finds out.
+// Package progress tracks how much of the leader's log a follower has, and decides what to send next.
+//
+// The leader probes a follower with one request at a time until it finds the last common entry. It steps back
+// by doubling distances and then bisects, so the number of round trips is logarithmic in the divergence. It
+// then streams entries, limited by bytes and by a window of requests. A follower that needs compacted entries
+// gets a snapshot. A follower that has lost its disk is detected even in an idle cluster: its heartbeat
+// responses report a last index below what it acknowledged, and the leader probes again (Distrust).
 package progress
 
 import "fmt"
 
-// Progress is what a leader knows about one follower's log. It is a state machine
-// without side effects: replication.go turns its answers into requests.
+// Progress is the leader's view of one follower's log. It is a state machine without side effects; package raft
+// sends the requests that it calls for.
 //
 //	            acked                       probing:   one request at a time
 //	probing ───────────► streaming          streaming: a window of requests
@@ -15,19 +21,19 @@ import "fmt"
 // Invariant: Match < Next.
 type Progress struct {
 	State State
-	Match uint64 // the follower has the leader's log through here
+	Match uint64 // the follower's log is known to equal the leader's through this index
 	Next  uint64 // the next entry to send
 
 	Inflight int // unanswered requests
-	bytes    int // of entries in them
+	bytes    int // the total size of the entries in unanswered requests
 	Window   int // how many requests may be unanswered while streaming
 
-	// Fetching is true while a lane reads entries from the store: how many it
-	// sends is not known yet.
+	// Fetching is true while the replicator reads a request's entries from the store, so that their number is
+	// not known yet.
 	Fetching bool
 
-	// Epoch counts the returns to probing. An answer to a request of an earlier
-	// epoch says nothing about the search under way.
+	// Epoch is incremented whenever probing restarts. Responses to requests of an earlier epoch do not steer
+	// the current search.
 	Epoch int
 
 	// The search for the last common entry. ceiling is the highest index that
@@ -36,12 +42,12 @@ type Progress struct {
 	ceiling   uint64
 	step      uint64
 	Searching bool
-	climbed   bool // a refusal at match has sent the search upward once
+	climbed   bool // a rejection at Match has already redirected the search upward
 
-	SentCommit uint64 // the highest commit index that it was told
+	SentCommit uint64 // the highest commit index sent to the follower
 }
 
-// State is what a follower is sent.
+// State is the mode of replication to a follower: probes, a stream of entries, or a snapshot.
 type State int
 
 const (
@@ -62,18 +68,18 @@ const (
 	// windowBytes bounds the entries in unanswered requests to one follower.
 	windowBytes = 16 << 20
 
-	// searchSlack is how close the search for the last common entry comes
-	// before it just sends what may be missing.
+	// searchSlack ends the search for the last common entry early: within this many entries, resending them is
+	// cheaper than probing on.
 	searchSlack = 64
 )
 
-// New expects a follower to have everything up to last.
+// New returns a Progress that first probes whether the follower has the entry at last.
 func New(last uint64, window int) Progress {
 	return Progress{Next: last + 1, ceiling: last, Window: window}
 }
 
-// Wants reports whether a request should be sent now: entries up to last, or a
-// commit index that the follower has not been told.
+// Wants reports whether the leader should send a request now: a probe, entries up to last, or a new commit
+// index if tellCommit is set.
 func (p *Progress) Wants(last uint64, tellCommit bool) bool {
 	switch p.State {
 	case Probing:
@@ -85,14 +91,14 @@ func (p *Progress) Wants(last uint64, tellCommit bool) bool {
 	}
 }
 
-// ProbesEmpty reports whether the next request should carry no entries, because
-// where the logs part is still being searched.
+// ProbesEmpty reports whether the next request should carry no entries, because the leader is still searching
+// for the last common entry.
 func (p *Progress) ProbesEmpty() bool { return p.State == Probing && p.Searching && p.Next > 1 }
 
 // Unanswered is how many bytes of entries are in requests that have not been answered.
 func (p *Progress) Unanswered() int { return p.bytes }
 
-// Sent records a request with entries of so many bytes in all.
+// Sent records a new request in flight, with the number and total size of its entries and its commit index.
 func (p *Progress) Sent(entries, bytes int, commit uint64) {
 	p.Inflight++
 	p.bytes += bytes
@@ -102,7 +108,7 @@ func (p *Progress) Sent(entries, bytes int, commit uint64) {
 	}
 }
 
-// Fetched records that a request whose entries a lane had to read has so many.
+// Fetched records the number and size of a request's entries, once they have been read from the store.
 func (p *Progress) Fetched(entries, bytes int, commit uint64) {
 	p.Fetching = false
 	p.SentCommit = max(p.SentCommit, commit)
@@ -129,9 +135,8 @@ func (p *Progress) Acked(match uint64, bytes, epoch int) {
 	p.State, p.Searching, p.step, p.Next = Streaming, false, 0, p.Match+1
 }
 
-// Rejected records that the follower lacks the entry at prev, and has none above
-// hint. floor and last are the ends of the leader's log as far as it knows their terms. It
-// reports whether only a snapshot can help.
+// Rejected records that the follower lacks the entry at prev, and that its log ends at hint. floor and last
+// delimit the entries whose terms the leader knows. It reports whether the follower needs a snapshot.
 func (p *Progress) Rejected(prev, hint uint64, bytes, epoch int, floor, last uint64) (needsSnapshot bool) {
 	p.Replied(bytes)
 	if epoch != p.Epoch {
@@ -140,20 +145,21 @@ func (p *Progress) Rejected(prev, hint uint64, bytes, epoch int, floor, last uin
 	switch {
 	case prev > max(p.Match, floor):
 	case prev <= p.Match && hint > prev && !p.climbed:
-		// It has compacted what it acknowledged: it is further than we know.
+		// The follower has compacted the entry that it acknowledged, so its log is ahead of Match. Search
+		// upward.
 		p.Epoch++
 		p.State, p.Searching, p.step, p.climbed = Probing, true, 1, true
 		p.ceiling = min(hint, last)
 		p.probeAt(p.ceiling)
 		return false
 	case prev <= p.Match && hint < prev && prev > floor:
-		p.Match = 0 // this is not the disk that acknowledged it: nothing is known any more
+		p.Match = 0 // the follower has lost acknowledged entries, so nothing is known about its log
 	default:
-		return true // there is nothing lower to try
+		return true // the leader has no earlier entry to probe with
 	}
 	p.Epoch++
 	p.State = Probing
-	p.ceiling = min(prev-1, max(hint, p.Match)) // a peer's hint is not to be trusted
+	p.ceiling = min(prev-1, max(hint, p.Match)) // clamp the hint, which may be wrong
 	if p.Searching && p.step == 0 {
 		p.bisect()
 		return false
@@ -183,9 +189,9 @@ func (p *Progress) Failed() {
 	}
 }
 
-// Distrust records that what the follower has acknowledged counts no more, and begins to probe at an
-// index: it may still have most of it. The probes carry entries, as those may be what makes it right: a
-// server of hashicorp/raft has a dead leader's entries above a snapshot until it is sent others.
+// Distrust discards the follower's acknowledgements and probes again at prev, since it may still have most
+// entries. The probes carry entries, which may themselves repair its log: hashicorp/raft keeps a deposed
+// leader's entries after a snapshot until they are overwritten.
 func (p *Progress) Distrust(prev uint64) {
 	p.Match = 0
 	if p.State != Installing {
@@ -205,7 +211,7 @@ func (p *Progress) Installed(index uint64) {
 	p.Restart(p.Match)
 }
 
-// Restart begins to probe at an index.
+// Restart returns to probing, with prev as the previous index of the first probe.
 func (p *Progress) Restart(prev uint64) {
 	p.State = Probing
 	p.Epoch++

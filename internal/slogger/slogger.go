@@ -1,4 +1,4 @@
-// Package slogger has a logger of hclog that writes to one of log/slog.
+// Package slogger adapts a log/slog logger to the hclog.Logger interface.
 package slogger
 
 import (
@@ -19,8 +19,8 @@ import (
 func New(l *slog.Logger) hclog.Logger { return &logger{out: l} }
 
 type logger struct {
-	out     *slog.Logger  // adds the implied arguments
-	implied []interface{} // as With got them
+	out     *slog.Logger  // the destination, which already carries the implied arguments
+	implied []interface{} // the arguments passed to With, for ImpliedArgs
 	name    string
 }
 
@@ -32,7 +32,7 @@ var levels = map[hclog.Level]slog.Level{
 	hclog.Error: slog.LevelError,
 }
 
-// write logs a line as of the caller's caller.
+// write logs a record whose source location is the code that called the logging method.
 func (l *logger) write(level hclog.Level, msg string, args []interface{}) {
 	if !l.logs(level) {
 		return
@@ -44,10 +44,10 @@ func (l *logger) write(level hclog.Level, msg string, args []interface{}) {
 		r.Add("logger", l.name)
 	}
 	r.Add(formatted(args)...)
-	_ = l.out.Handler().Handle(context.Background(), r) // as slog does: there is nobody to tell
+	_ = l.out.Handler().Handle(context.Background(), r) // slog ignores handler errors too
 }
 
-// formatted returns args with the values that hclog formats as text.
+// formatted returns a copy of args in which each hclog.Format value is rendered as a string.
 func formatted(args []interface{}) []interface{} {
 	args = slices.Clone(args)
 	for i, arg := range args {
@@ -119,7 +119,7 @@ func (l *logger) StandardWriter(opts *hclog.StandardLoggerOptions) io.Writer {
 	return &lineWriter{l, *opts}
 }
 
-// lineWriter logs what it is given, a line each time, as package log writes.
+// lineWriter logs each Write as one message, which is how package log writes its lines.
 type lineWriter struct {
 	to   *logger
 	opts hclog.StandardLoggerOptions
@@ -137,7 +137,8 @@ func (w *lineWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// cutLevel takes a level like [WARN] from the beginning of a line, or from behind its timestamp.
+// cutLevel splits a level prefix like [WARN] off a line. If timestamp is set, the prefix may follow a
+// timestamp.
 func cutLevel(line string, timestamp bool) (text string, level hclog.Level) {
 	before, rest, _ := strings.Cut(line, "[")
 	name, text, found := strings.Cut(rest, "]")
