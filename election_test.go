@@ -108,7 +108,7 @@ func TestSender(t *testing.T) {
 }
 
 // A leader that has appended its own removal and crashed may have the only log from which the
-// others can go on: it stands (§4.2.2 of the dissertation), without counting its own vote.
+// others can go on: it campaigns (§4.2.2 of the dissertation), without counting its own vote.
 func TestLeaderThatRemovesItselfStillStands(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -137,7 +137,7 @@ func TestLeaderThatRemovesItselfStillStands(t *testing.T) {
 }
 
 // A server that was taken back to a version without pre-vote closes the connection on
-// one. That counts as a grant again once it stands without asking first: else neither is
+// one. That counts as a grant again once it campaigns without asking first: else neither is
 // elected when one needs the other's vote.
 func TestServerForgetsPreVote(t *testing.T) {
 	for _, tt := range []struct {
@@ -147,9 +147,9 @@ func TestServerForgetsPreVote(t *testing.T) {
 	}{
 		{"nothing is known of it", nil, true},
 		{"it asks", []string{"prevote term=5 last=1@1"}, false},
-		{"it asks, then stands", []string{"prevote term=5 last=1@1", "vote term=5 last=1@1"}, false},
-		{"it stands without asking", []string{"prevote term=5 last=1@1", "vote term=6 last=1@1"}, true},
-		{"it stands without asking, then asks", []string{"prevote term=5 last=1@1", "vote term=6 last=1@1", "prevote term=7 last=1@1"}, false},
+		{"it asks, then campaigns", []string{"prevote term=5 last=1@1", "vote term=5 last=1@1"}, false},
+		{"it campaigns without asking", []string{"prevote term=5 last=1@1", "vote term=6 last=1@1"}, true},
+		{"it campaigns without asking, then asks", []string{"prevote term=5 last=1@1", "vote term=6 last=1@1", "prevote term=7 last=1@1"}, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newStage(t)
@@ -391,7 +391,7 @@ func (o *staleConnection) preVote(to Server, req *RequestPreVoteRequest, c *camp
 	o.n.w.in(0, func() { o.n.step(preVoteAnsweredEvent{c, to.ID, req.Term, nil, syscall.ECONNRESET}) })
 }
 
-// A voter that has refused, as it still followed the leader when it was asked, is not held up when it stands itself: it may
+// A voter that has refused, as it still followed the leader when it was asked, is not held up when it campaigns itself: it may
 // be of hashicorp/raft, and is not asked again.
 func TestLoyalVoterMayStand(t *testing.T) {
 	s := newStage(t)

@@ -391,7 +391,7 @@ func (n *exploredNode) vote(to Server, req *RequestVoteRequest, c *campaign) {
 func (n *exploredNode) openReplicator(ln *replicator)         { n.sends = append(n.sends, ln) }
 func (n *exploredNode) heartbeats(*heartbeatMailbox)          {}
 func (n *exploredNode) sendSnapshot(*outgoingSnapshot)        { breakf("%s sends a snapshot", n.id) }
-func (n *exploredNode) timeoutNow(Server, *TimeoutNowRequest) { breakf("%s hands over", n.id) }
+func (n *exploredNode) timeoutNow(Server, *TimeoutNowRequest) { breakf("%s transfers leadership", n.id) }
 func (n *exploredNode) forward(*forwardCall)                  { breakf("%s passes a call on", n.id) }
 
 func (n *exploredNode) identify(_ Server, req *ForwardRequest, _ *memberSearch) {
@@ -419,7 +419,7 @@ func (n *exploredNode) request(to ServerID, cmd, event interface{}) {
 	n.sent = append(n.sent, id)
 }
 
-// sendEntries sends what waits in lanes, and reports whether there was anything.
+// sendEntries sends what waits in replicators, and reports whether there was anything.
 func (n *exploredNode) sendEntries() (any bool) {
 	n.sends = slices.DeleteFunc(n.sends, func(ln *replicator) bool { return closed(ln.done) })
 	for _, ln := range n.sends {

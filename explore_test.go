@@ -43,7 +43,7 @@ func init() {
 }
 
 // TestExplore takes a small cluster through every history within some bounds: messages arrive in any order
-// or never, disks write at any time, servers stand for election, crash and start whenever they like. It fails
+// or never, disks write at any time, servers campaign, crash and start whenever they like. It fails
 // with a shortest history that breaks a rule, as a script for testdata/scripts, or with one after which no
 // leader can be elected, or a client can't get its answer.
 //

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// A log store that fails to read a committed entry is given the same patience each time (R16).
+// A log store that fails to read a committed entry is given the same timeout each time (R16).
 func TestReadFailuresDoNotAddUp(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -481,7 +481,7 @@ func TestLogIsKeptForLazyFSM(t *testing.T) {
 // loseTail takes the entries from an index on from a disk that had said that it has them.
 func (d *simDisk) loseTail(from uint64) { d.entries = d.entries[:from-d.first] }
 
-// A voter whose log has lost entries that its FSM has neither votes nor stands until its leader has brought them
+// A voter whose log has lost entries that its FSM has neither votes nor campaigns until its leader has brought them
 // back. Then the FSM goes on where it was.
 func TestLostLogIsBroughtBack(t *testing.T) {
 	for _, by := range []string{"entries", "a snapshot of what the FSM has", "a newer snapshot"} {

@@ -187,7 +187,7 @@ func TestBestSuccessor(t *testing.T) {
 	}
 }
 
-// A leader whose disk hangs asks another server to stand if the first does nothing with it (R25).
+// A leader whose disk hangs asks another server to campaign if the first does nothing with it (R25).
 func TestNextSuccessor(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -209,7 +209,7 @@ func TestNextSuccessor(t *testing.T) {
 	}
 }
 
-// Calls wait while a leader hands over unasked, and go on if its successor does not stand.
+// Calls wait while a leader transfers leadership unasked, and go on if its successor does not campaign.
 func TestCallsWaitOutOwnTransfer(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -290,7 +290,7 @@ func TestStandsLast(t *testing.T) {
 	}
 }
 
-// A server that avoids leadership hands over more and more rarely only while its successors don't last.
+// A server that avoids leadership transfers leadership more and more rarely only while its successors don't last.
 func TestHandingOverStaysPrompt(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -316,7 +316,7 @@ func TestLateAnswerOfEarlierTransfer(t *testing.T) {
 	}
 }
 
-// Who asks for a transfer while the leader hands over by itself waits for that one.
+// Who asks for a transfer while the leader transfers leadership by itself waits for that one.
 func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -338,10 +338,10 @@ func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 	}
 }
 
-// disks is a cluster whose disks stand still now and then, while a client writes all the time.
+// disks is a cluster whose disks stall now and then, while a client writes all the time.
 type disks struct {
 	*world
-	still map[ServerID]func() time.Duration // for how long a disk stands still from now on
+	still map[ServerID]func() time.Duration // for how long a disk stalls from now on
 	led   ServerID
 }
 
@@ -367,7 +367,7 @@ func newDisks(t *testing.T, size int) *disks {
 	return d
 }
 
-// hiccup has a disk stand still for some time once in each period, at another time than those of other servers.
+// hiccup has a disk stall for some time once in each period, at another time than those of other servers.
 func (d *disks) hiccup(id ServerID, period, long time.Duration) {
 	first := d.now.Add(time.Duration(1+slices.Index(d.ids, id)) * period / time.Duration(len(d.ids)+1))
 	d.still[id] = func() time.Duration {
@@ -378,7 +378,7 @@ func (d *disks) hiccup(id ServerID, period, long time.Duration) {
 	}
 }
 
-// hang has the leader's disk stand still for a time from now on.
+// hang has the leader's disk stall for a time from now on.
 func (d *disks) hang(long time.Duration) {
 	until := d.now.Add(long)
 	d.still[d.led] = func() time.Duration { return until.Sub(d.now) }
@@ -454,7 +454,7 @@ func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 	}
 }
 
-// Two servers with bad disks do not hand over to each other for ever when there is one with a good disk (R25).
+// Two servers with bad disks do not transfer leadership to each other for ever when there is one with a good disk (R25).
 func TestGoodDiskLeadsInTheEnd(t *testing.T) {
 	d := newDisks(t, 3)
 	d.hiccup("n1", 100*time.Second, 3*time.Second)

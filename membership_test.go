@@ -151,7 +151,7 @@ func TestAdmissionIsOverruled(t *testing.T) {
 	}
 }
 
-// A server passes when it has kept up for as long as the leader's patience (R30).
+// A server passes when it has kept up for as long as the leader's timeout (R30).
 func TestTrial(t *testing.T) {
 	const patience = 10
 	type look struct {

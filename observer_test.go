@@ -299,7 +299,7 @@ func TestNotifierStop(t *testing.T) {
 	})
 }
 
-// A filter that does not return delays stop by no more than its patience.
+// A filter that does not return delays stop by no more than its timeout.
 func TestNotifierStopWithStuckFilter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leave := make(chan struct{})

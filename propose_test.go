@@ -75,7 +75,7 @@ func TestAwaitedEntries(t *testing.T) {
 
 var errPending = errors.New("pending")
 
-// A leader appends what members have passed on to it, in its own term (R22).
+// A leader appends what members have forwarded to it, in its own term (R22).
 func TestWhoseCommandsALeaderTakes(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 2", "lead n1"} {

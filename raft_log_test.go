@@ -358,7 +358,7 @@ func TestOpenLog(t *testing.T) {
 		{"a prefix through the snapshot may stay", "2@1", "1@1 2@1", "floor 1@1 last 2@1 durable 2"},
 		{"a gap at the snapshot", "3@2", "1@9 2@9 4@2 5@3", "floor 3@2 run 5@3 last 5@3 durable 5"},
 		{"a gap below the snapshot", "5@3", "1@1 3@2 4@2 5@3 6@3", "floor 3@2 run 5@3 last 6@3 durable 6"},
-		{"a gap within a term is left for the lane to find", "5@3", "1@1 3@1 4@2 5@3", "floor 1@1 run 4@2 run 5@3 last 5@3 durable 5"},
+		{"a gap within a term is left for the replicator to find", "5@3", "1@1 3@1 4@2 5@3", "floor 1@1 run 4@2 run 5@3 last 5@3 durable 5"},
 
 		{"a gap above the snapshot", "3@2", "5@2", "error: entry 4 is missing"},
 		{"a gap further above", "3@2", "3@2 4@2 6@2", "error: entry 5 is missing"},

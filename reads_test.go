@@ -206,7 +206,7 @@ func newLeaseStage(t *testing.T, servers string) *stage {
 	return s
 }
 
-// What a peer claims to promise makes a lease no longer than this leader's own patience,
+// What a peer claims to promise makes a lease no longer than this leader's own timeout,
 // and a nonsensical promise makes none (R17). Scripts have the rest: lease_reads.txt.
 func TestPromiseOfAPeerIsBounded(t *testing.T) {
 	const most = 900 * time.Millisecond // HeartbeatTimeout less a tenth

@@ -112,7 +112,7 @@ func TestWipedFollowerIsRepaired(t *testing.T) {
 			s.run(nil)
 		}
 		do("wipe", "n3")
-		n1.apply("y") // the lane notices that n3 is gone
+		n1.apply("y") // the replicator notices that n3 is gone
 		s.run(nil)
 		s.node("n3").start()
 		s.log.Reset()
@@ -534,7 +534,7 @@ func (a *oneAnswer) Start() time.Time                 { return time.Time{} }
 func (a *oneAnswer) Request() *AppendEntriesRequest   { return a.req }
 func (a *oneAnswer) Response() *AppendEntriesResponse { return a.resp }
 
-// An answer counts for the request that it names. One that comes before its turn ends the lane.
+// An answer counts for the request that it names. One that comes before its turn ends the replicator.
 func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	for _, order := range [][]int{{0, 1}, {1, 0}} {
 		r := &shared{events: make(chan interface{}, 3), ended: make(chan struct{}), stopping: make(chan struct{})}

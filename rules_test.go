@@ -146,7 +146,7 @@ func parseCandidate(s string) serverRef {
 }
 
 // A question is written as "candidate term last", with "transfer" behind it if the
-// leader asked the candidate to stand.
+// leader asked the candidate to campaign.
 func parseQuestion(t *testing.T, s string) voteQuestion {
 	t.Helper()
 	f := strings.Fields(s)
@@ -586,7 +586,7 @@ func TestIsAnswerOf(t *testing.T) {
 }
 
 // However large a leap, whoever insists is believed in the end: one refusal for each step.
-func TestCredit(t *testing.T) {
+func TestGrowthLimit(t *testing.T) {
 	const step = 100
 	for _, tt := range []struct {
 		name    string

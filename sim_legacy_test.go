@@ -47,12 +47,12 @@ type legacyPeer struct {
 	fsm       *simFSM
 	handled   entryID // the last entry that its FSM goroutine has seen
 	contact   time.Time
-	asked     bool // by TimeoutNow, to stand
+	asked     bool // by TimeoutNow, to campaign
 	round     int  // counts timers and campaigns: what an earlier one started is void
 	lead      *legacyLead
 
 	looked  func(*legacyPeer) // called when it has done something
-	patient func() bool       // whether it must not stand
+	patient func() bool       // whether it must not campaign
 }
 
 func (p *legacyPeer) start() {

@@ -28,7 +28,7 @@ import (
 var (
 	simSeeds = flag.Int("sim.seeds", 0, "how many seeds TestSim plays; 0 for as many as take half a minute")
 	simFirst = flag.Uint64("sim.first", 1, "the first seed of TestSim")
-	simSteps = flag.Int("sim.steps", 2000, "how many steps the nodes take before their troubles end")
+	simSteps = flag.Int("sim.steps", 2000, "how many steps the nodes take before their faults end")
 	simTrace = flag.Bool("sim.trace", false, "print what happens")
 )
 
@@ -144,7 +144,7 @@ func countsString(counts map[string]int) string {
 	return strings.Join(parts, ", ")
 }
 
-// sim is one cluster with its clients and its troubles.
+// sim is one cluster with its clients and its faults.
 type sim struct {
 	*world
 	seed    uint64
@@ -161,7 +161,7 @@ type sim struct {
 	moves   int
 	loss    float64 // share of messages that are lost
 	slow    float64 // share of messages that take long
-	late    float64 // share of votes that come when the candidate may stand again already
+	late    float64 // share of votes that come when the candidate may campaign again already
 }
 
 // simServer is a server of either kind.
@@ -192,7 +192,7 @@ type simServer struct {
 	inOutage bool
 
 	leaderGone bool
-	left       int       // how many servers it has asked to stand because its disk stalls
+	left       int       // how many servers it has asked to campaign because its disk stalls
 	yielded    time.Time // when it may do so again because it avoids leadership
 }
 
@@ -246,7 +246,7 @@ func newSim(t testing.TB, seed uint64, steps int) *sim {
 	return s
 }
 
-// drawPlan draws the cluster and its troubles.
+// drawPlan draws the cluster and its faults.
 func (s *sim) drawPlan() {
 	r := s.rng
 	p := &s.plan
@@ -518,7 +518,7 @@ func (s *sim) forget(sv *simServer) {
 	s.calls = kept
 }
 
-// beforeStep keeps a server that was wiped from standing before it has again what it
+// beforeStep keeps a server that was wiped from campaigning before it has again what it
 // once had: it may remember a configuration in which it was the only voter.
 func (s *sim) beforeStep(n *simNode) {
 	s.steps++
@@ -536,7 +536,7 @@ func (s *sim) afterStep(n *simNode) {
 		s.count("election")
 	}
 	sv.led = leads
-	s.checkSuspicion(sv, r)
+	s.checkFailureDetector(sv, r)
 	s.checkOwnTransfer(sv, r)
 	if r.log.last.index < sv.last {
 		s.count("truncation")
@@ -553,8 +553,8 @@ func (s *sim) afterStep(n *simNode) {
 	s.pollCalls(sv)
 }
 
-// checkSuspicion looks whether a follower that takes its leader for gone is right.
-func (s *sim) checkSuspicion(sv *simServer, r *node) {
+// checkFailureDetector looks whether a follower that takes its leader for gone is right.
+func (s *sim) checkFailureDetector(sv *simServer, r *node) {
 	if sv.leaderGone && r.state == Candidate {
 		s.count("fast failover")
 	}
@@ -570,7 +570,7 @@ func (s *sim) checkSuspicion(sv *simServer, r *node) {
 	sv.leaderGone = d != nil && d.gone
 }
 
-// checkOwnTransfer looks whether a leader that hands over by itself has a reason.
+// checkOwnTransfer looks whether a leader that transfers leadership by itself has a reason.
 func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 	left := 0
 	if r.leading != nil {
@@ -585,13 +585,13 @@ func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 			}
 		}
 		if working < quorumSize(len(r.leading.voters)) {
-			breakf("%s hands over because of its disk, but only %d others can write", sv.id, working)
+			breakf("%s transfers leadership because of its disk, but only %d others can write", sv.id, working)
 		}
 	}
 	if r.election.yieldAt.After(sv.yielded) {
 		s.count("handover by a server that avoids leadership")
 		if to := s.server(r.leading.transfer.target.ID); !sv.conf.AvoidLeadership || to.peer == nil && to.conf.AvoidLeadership && r.writer.drawbacks(sv.conf, r.now)&DiskStalls == 0 {
-			breakf("%s hands over to %s, which is no better", sv.id, to.id)
+			breakf("%s transfers leadership to %s, which is no better", sv.id, to.id)
 		}
 	}
 	sv.left, sv.yielded = left, r.election.yieldAt
@@ -682,7 +682,7 @@ func (s *sim) forgotten(to ServerID, cmd interface{}) bool {
 	return false
 }
 
-// heal ends all troubles.
+// heal ends all faults.
 func (s *sim) heal() {
 	s.tracef("# heal\n")
 	s.healed = true
@@ -815,7 +815,7 @@ func (s *sim) returnMoved() {
 
 // stuckByLegacy reports whether the cluster may be stuck because a server of
 // hashicorp/raft does not know the latest configuration: it refuses candidates that are
-// not in its own, and does not stand if an uncommitted one takes its vote away.
+// not in its own, and does not campaign if an uncommitted one takes its vote away.
 func (s *sim) stuckByLegacy() bool {
 	config := s.bestLog().config.index
 	for _, sv := range s.servers {
@@ -1405,7 +1405,7 @@ func (s *sim) wipe(sv *simServer) {
 	s.in(s.while(), func() { s.start(sv) })
 }
 
-// transfer asks a leader to hand over.
+// transfer asks a leader to transfer leadership.
 func (s *sim) transfer(sv *simServer) {
 	to := s.servers[s.rng.IntN(len(s.servers))]
 	if to == sv {
@@ -1568,7 +1568,7 @@ func (s *sim) addrOf(id ServerID) ServerAddress {
 	return addrOf(id)
 }
 
-// while draws how long a trouble lasts: usually about as long as an election takes.
+// while draws how long a fault lasts: usually about as long as an election takes.
 func (s *sim) while() time.Duration {
 	d := time.Duration(5+s.rng.IntN(300)) * time.Millisecond
 	if s.rng.IntN(6) == 0 {

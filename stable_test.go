@@ -267,7 +267,7 @@ func TestLoadHardStateDamagedID(t *testing.T) {
 	}
 }
 
-// A server that was told nonsense by its disk says so: it would not stand for ever.
+// A server that was told nonsense by its disk says so: it would never campaign.
 func TestLoadPromise(t *testing.T) {
 	failed := errors.New("failed")
 	saved := NewInmemStore()

@@ -26,8 +26,8 @@ func TestCompactionFails(t *testing.T) {
 	}
 }
 
-// A node whose log store fails while it asks for pre-votes does not stand any more (R16).
-func TestSickNodeIsNotElected(t *testing.T) {
+// A node whose log store fails while it asks for pre-votes does not campaign any more (R16).
+func TestNoElectionDuringStoreOutage(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
 	do("option", "prevote=on")
@@ -189,7 +189,7 @@ func TestSnapshotOvertakesProbe(t *testing.T) {
 		do("tick n3")
 	}
 	if n3.raft.storeOutage != nil {
-		t.Error("the store works, and n3 is sick for ever")
+		t.Error("the store works, and n3's store outage never ends")
 	}
 }
 

@@ -45,7 +45,7 @@ func TestMainWaits(t *testing.T) {
 		leave(end)
 		time.AfterFunc(20*time.Millisecond, func() { close(end) })
 		return 0
-	}), patience, &out)
+	}), gracePeriod, &out)
 	if code != 0 {
 		t.Errorf("code %d:\n%s", code, out.String())
 	}

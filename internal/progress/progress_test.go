@@ -22,7 +22,7 @@ func (p *Progress) do(t *testing.T, event string) {
 	switch fmt.Sprint(word, n) {
 	case "sent1": // so many entries of 10 bytes each
 		p.Sent(int(a), 10*int(a), 0)
-	case "reading0": // a request whose entries a lane has to read
+	case "reading0": // a request whose entries a replicator has to read
 		p.Fetching = true
 		p.Sent(0, 0, 0)
 	case "read1":
@@ -128,14 +128,14 @@ func TestProgress(t *testing.T) {
 			{"sent 0", "probing match=0 next=9 inflight=1", false},
 			{"late acked 4 1", "probing match=4 next=9 inflight=0", true},
 		}},
-		{"a broken lane forgets what was in flight", []step{
+		{"a broken replicator forgets what was in flight", []step{
 			{"restart 9", "probing match=0 next=10 inflight=0", true},
 			{"sent 0", "probing match=0 next=10 inflight=1", false},
 			{"acked 9 0", "streaming match=9 next=10 inflight=0", true},
 			{"sent 3", "streaming match=9 next=13 inflight=1", true},
 			{"failed", "probing match=9 next=10 inflight=0", true},
 		}},
-		{"a broken lane does not end a search", []step{
+		{"a broken replicator does not end a search", []step{
 			{"sent 0", "probing match=0 next=21 inflight=1", false},
 			{"rejected 20 99", "probing match=0 next=20 inflight=0", true},
 			{"sent 0", "probing match=0 next=20 inflight=1", false},
@@ -151,7 +151,7 @@ func TestProgress(t *testing.T) {
 			{"read 4", "streaming match=9 next=14 inflight=1", true},
 			{"acked 13 4", "streaming match=13 next=14 inflight=0", true},
 		}},
-		{"a lane that breaks while it reads", []step{
+		{"a replicator that breaks while it reads", []step{
 			{"reading", "probing match=0 next=21 inflight=1", false},
 			{"failed", "probing match=0 next=21 inflight=0", true},
 		}},
