@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// Bytes decodes values from a byte slice, one after the other. What it allocates
-// is never more than its input, whatever lengths the input claims. After an
-// error its position is undefined.
+// Bytes decodes consecutive values from a byte slice. It never allocates more than the size of its input,
+// whatever lengths the input claims. After an error its position is undefined.
 //
 // Where a number, a boolean, a time or bytes are asked for, nil is read as zero.
 type Bytes struct{ rest []byte }
@@ -107,7 +106,8 @@ func (d *Bytes) readRaw() ([]byte, error) {
 	return d.take(n)
 }
 
-// readNumbers reads n numbers as bytes, unless their header could not be read.
+// readNumbers reads n integers as bytes. err is the result of reading their header, and is returned if not
+// nil.
 func (d *Bytes) readNumbers(n int, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
@@ -235,12 +235,12 @@ func (d *Bytes) readExt() (tag byte, payload []byte, err error) {
 	return b[0], b[1:], nil
 }
 
-// maxDepth is how deep containers may lie in each other.
+// maxDepth limits the nesting of containers.
 const maxDepth = 1024
 
 var errDepth = errors.New("msgpack: nested too deep")
 
-// Skip reads one value of any kind, with all that lies in it.
+// Skip discards one value of any kind, including nested values.
 func (d *Bytes) Skip() error { return d.skip(maxDepth) }
 
 func (d *Bytes) skip(depth int) error {
@@ -285,8 +285,7 @@ func (d *Bytes) expect(kind Kind) error {
 	return nil
 }
 
-// readLength reads the first byte of a string, a container or an extension, and
-// the length in or behind it.
+// readLength reads the header of a string, a container or an extension, and returns its length.
 func (d *Bytes) readLength() (uint64, error) {
 	c := d.rest[0]
 	d.rest = d.rest[1:]

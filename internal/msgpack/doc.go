@@ -1,10 +1,8 @@
-// Package msgpack reads and writes the subset of msgpack that log entries and
-// messages are made of, without reflection. It writes the bytes that
-// github.com/hashicorp/go-msgpack writes with the settings the format was born
-// with: the raw family for strings and byte slices alike (never str 8 or bin),
-// the shortest form of unsigned numbers, signed forms for signed ones. It reads
-// whatever that library reads for the same fields.
+// Package msgpack reads and writes the subset of msgpack used by log entries and messages, without
+// reflection. It writes the same bytes as github.com/hashicorp/go-msgpack with hashicorp/raft's settings: the
+// raw family for both strings and byte slices (never str 8 or bin), the shortest form for unsigned integers,
+// and signed forms for signed ones. It accepts everything that go-msgpack accepts for the same fields.
 //
-// The Append functions extend a buffer and return it; lengths are below 2^32.
-// [Bytes] decodes from a byte slice. Nothing here knows a Raft type.
+// The Append functions extend a buffer and return it; lengths must be below 2^32. [Bytes] decodes from a byte
+// slice and [Stream] from a connection. The package does not depend on any Raft type.
 package msgpack

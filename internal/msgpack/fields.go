@@ -1,28 +1,9 @@
 package msgpack
 
-import "slices"
-
-// Names are the names of a struct's fields.
-type Names struct {
-	declared []string
-	usual    []usualName // in ascending byte order, as go-msgpack writes them
-}
-
-type usualName struct{ name, encoded string }
-
-// NewNames returns the names of a struct's fields in Go's order of declaration.
-func NewNames(declared ...string) *Names {
-	n := &Names{declared: declared}
-	for _, name := range slices.Sorted(slices.Values(declared)) {
-		n.usual = append(n.usual, usualName{name, string(AppendString(nil, name))})
-	}
-	return n
-}
-
-// Struct begins to read a struct, which may come as a map of names to values or
-// as an array of values in the order of declaration.
-func (d *Stream) Struct(names *Names) Fields {
-	f := Fields{d: d, names: names}
+// Struct begins to read a struct, which may be encoded as a map of names to values or as an array of values in
+// declaration order.
+func (d *Stream) Struct() Fields {
+	f := Fields{d: d}
 	c := d.next()
 	switch kinds[c] {
 	case KindNil:
@@ -30,92 +11,82 @@ func (d *Stream) Struct(names *Names) Fields {
 	case KindMap:
 		f.left = d.length(c)
 	case KindArray:
-		f.left, f.array = d.length(c), true
+		f.left, f.isArray = d.length(c), true
 	default:
 		d.Fail(errKind(KindMap, c))
 	}
 	return f
 }
 
-// Fields walks over the fields of a struct:
+// Fields matches the fields of an encoded struct against those that the caller knows. In each pass of the loop
+// the caller offers all of its fields:
 //
-//	for f := d.Struct(names); f.Next(); {
-//		switch f.Name {
-//		case "Term":
+//	for f := d.Struct(); f.More(); {
+//		if f.Is("Index", 0) {
+//			v.Index = d.Uint()
+//		}
+//		if f.Is("Term", 1) {
 //			v.Term = d.Uint()
+//		}
+//	}
 //
-// The value of every field that Next stops at must be read. Fields with other
-// names are skipped.
+// Fields may arrive in any order, and unknown ones are skipped. One pass suffices if they arrive in the order
+// offered; go-msgpack writes them sorted by name.
 type Fields struct {
-	// Nil says that there is nil in place of the struct.
+	// Nil is true if the input has nil in place of the struct.
 	Nil bool
 
-	// Name is the field whose value is next, one of the struct's names.
-	Name string
+	isArray bool
+	pending bool // the next field has been identified, but its value has not been read
+	matched bool // Is has returned true in this pass
 
 	d     *Stream
-	names *Names
-	left  uint64 // fields that have not been visited
-	array bool
-	at    int // where the next field is likely to be: in names.usual, for an array in names.declared
+	left  uint64 // fields that have not been identified
+	begun uint64 // fields that have
+	name  []byte // of the pending field of a map; points into the stream's buffer
 }
 
-// Next goes to the next field. It returns false at the end and after an error.
-func (f *Fields) Next() bool {
-	for f.left > 0 && f.d.err == nil {
-		f.left--
-		if f.find() && f.d.err == nil {
-			return true
-		}
+// More reports whether another pass is needed. It returns false after an error.
+func (f *Fields) More() bool {
+	if f.pending && !f.matched {
 		f.d.Skip()
+		f.pending = false
+	}
+	f.matched = false
+	return (f.pending || f.left > 0) && f.d.err == nil
+}
+
+// Is reports whether the next field is the one with this name and this position in the struct's declaration.
+// If so, the caller must read its value.
+func (f *Fields) Is(name string, position uint64) bool {
+	if !f.pending {
+		if f.left == 0 {
+			return false
+		}
+		f.left, f.begun, f.pending = f.left-1, f.begun+1, true
+		if !f.isArray {
+			f.name = f.d.key()
+		}
+	}
+	if string(f.name) == name || f.isArray && f.begun-1 == position {
+		f.pending, f.matched = false, true
+		return true
 	}
 	return false
 }
 
-// find reads the name of the field that comes next, and reports whether it is one of the
-// struct's.
-func (f *Fields) find() bool {
-	if f.array {
-		return f.findInArray()
-	}
-	usual := f.names.usual
-	if f.at == len(usual) || !f.d.has(usual[f.at].encoded) {
-		i := f.d.key(usual)
-		if i < 0 {
-			return false
-		}
-		f.at = i
-	}
-	f.Name = usual[f.at].name
-	f.at++
-	return true
-}
-
-func (f *Fields) findInArray() bool {
-	if f.at == len(f.names.declared) {
-		return false
-	}
-	f.Name = f.names.declared[f.at]
-	f.at++
-	return true
-}
-
-// key reads the name of a field and returns its position in names, or -1.
-func (d *Stream) key(names []usualName) int {
+// key reads the name of a field. The result is valid until the next read.
+func (d *Stream) key() []byte {
 	c := d.next()
 	switch kinds[c] {
 	case KindNil: // an empty name
-		return -1
+		return nil
 	case KindRaw:
-		return position(names, d.short(d.length(c)))
+		return d.short(d.length(c))
 	case KindArray:
-		return position(names, d.byteArray(d.length(c), maxRaw))
+		return d.byteArray(d.length(c), MaxBytes)
 	default:
 		d.Fail(errKind(KindRaw, c))
-		return -1
+		return nil
 	}
-}
-
-func position(names []usualName, name []byte) int {
-	return slices.IndexFunc(names, func(n usualName) bool { return n.name == string(name) })
 }

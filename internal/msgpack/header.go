@@ -2,15 +2,14 @@ package msgpack
 
 import "fmt"
 
-// A value begins with a byte that says its kind. A number or a length lies in that byte, or
-// behind it. Bytes, which copies nothing, and Stream, which must not read ahead, fetch the bytes
-// each in its own way, and learn here what they mean.
+// This file interprets the first byte of a value, for both Bytes and Stream. That byte gives the value's
+// kind. A small integer or length is part of the byte; a larger one follows it.
 
-// A Kind is what the next value is.
+// A Kind is the type of an encoded value.
 type Kind uint8
 
 const (
-	KindInvalid Kind = iota // nothing left, or a byte that starts no value
+	KindInvalid Kind = iota // end of input, or an invalid first byte
 	KindNil
 	KindBool
 	KindInt
@@ -21,7 +20,7 @@ const (
 	KindExt
 )
 
-// kinds has the kind of a value for its first byte.
+// kinds maps a value's first byte to its kind.
 var kinds = func() (all [256]Kind) {
 	for c := range all {
 		all[c] = kindOf(byte(c))
@@ -59,7 +58,7 @@ func errKind(want Kind, c byte) error {
 	return fmt.Errorf("msgpack: want %v, have a value that starts with %#x", want, c)
 }
 
-// widths has for the first byte of a value how many bytes of a number or a length lie behind it.
+// widths maps a value's first byte to the size of the integer or length that follows it.
 var widths = [256]uint8{
 	uint8Byte: 1, int8Byte: 1, raw8: 1, bin8: 1, ext8: 1,
 	uint16Byte: 2, int16Byte: 2, raw16: 2, bin16: 2, ext16: 2, array16: 2, map16: 2,
@@ -67,10 +66,11 @@ var widths = [256]uint8{
 	uint64Byte: 8, int64Byte: 8,
 }
 
-// integerIn returns the number that lies in c, as 64 bits in two's complement.
+// integerIn returns the integer contained in the first byte c, as 64 bits in two's complement.
 func integerIn(c byte) (v uint64, negative bool) { return uint64(int8(c)), int8(c) < 0 }
 
-// integerBehind returns the number that lies behind c, likewise, given its bytes as an unsigned v.
+// integerBehind interprets the bytes v that follow the first byte c, and sign-extends them if c is a signed
+// form.
 func integerBehind(c byte, v uint64) (_ uint64, negative bool) {
 	if c <= uint64Byte {
 		return v, false
@@ -80,7 +80,7 @@ func integerBehind(c byte, v uint64) (_ uint64, negative bool) {
 	return uint64(signed), signed < 0
 }
 
-// lengthIn returns the length of a string, container or extension that lies in c.
+// lengthIn returns the length contained in the first byte of a string, container or extension.
 func lengthIn(c byte) uint64 {
 	switch {
 	case c >= fixExt1:

@@ -121,7 +121,6 @@ func TestStreamValues(t *testing.T) {
 }
 
 func TestStreamStruct(t *testing.T) {
-	names := NewNames("A", "C", "B")
 	for _, tt := range []struct{ name, hex, want string }{
 		{"map", "82 a142 02 a141 01", "B=2 A=1"},
 		{"map in the usual order", "83 a141 01 a142 02 a143 03", "A=1 B=2 C=3"},
@@ -145,12 +144,16 @@ func TestStreamStruct(t *testing.T) {
 		for _, src := range []io.Reader{bytes.NewReader(b), iotest.OneByteReader(bytes.NewReader(b))} {
 			d, r := newTestStreamFrom(src)
 			var got []string
-			f := d.Struct(names)
+			f := d.Struct()
 			if f.Nil {
 				got = append(got, "nil")
 			}
-			for f.Next() {
-				got = append(got, fmt.Sprintf("%s=%d", f.Name, d.Uint()))
+			for f.More() {
+				for position, name := range []string{"A", "C", "B"} {
+					if f.Is(name, uint64(position)) {
+						got = append(got, fmt.Sprintf("%s=%d", name, d.Uint()))
+					}
+				}
 			}
 			if d.Err() != nil {
 				got = []string{"error"}
@@ -174,9 +177,9 @@ func TestStreamErrorSticks(t *testing.T) {
 	}
 	d.Bytes()
 	d.Fail(errors.New("later"))
-	f := d.Struct(NewNames("A"))
+	f := d.Struct()
 	n, _ := d.Array()
-	if d.Err() != broken || f.Next() || n != 0 || d.Uint() != 0 || d.Bytes() != nil || !d.Time().IsZero() {
+	if d.Err() != broken || f.More() || n != 0 || d.Uint() != 0 || d.Bytes() != nil || !d.Time().IsZero() {
 		t.Errorf("after the error %v there are values", d.Err())
 	}
 }

@@ -50,9 +50,8 @@ func parseTime(p []byte, short bool) (time.Time, error) {
 	return parseTimestamp(p)
 }
 
-// wellFormed returns the instant t with less than a second of nanoseconds and without
-// a monotonic clock. UnmarshalBinary takes any number of nanoseconds, and a negative
-// one makes a time that seems to have that clock.
+// wellFormed normalizes a decoded time: nanoseconds below one second, and no monotonic clock reading.
+// UnmarshalBinary accepts any number of nanoseconds, and a negative one looks like a monotonic reading.
 func wellFormed(t time.Time) time.Time {
 	return time.Unix(t.Unix(), int64(t.Nanosecond())).In(t.Location())
 }

@@ -1,0 +1,168 @@
+package raft
+
+import (
+	"io"
+
+	"github.com/hashicorp/raft/internal/msgpack"
+)
+
+// A wireCodec encodes or decodes the fields that a message shows it; see wire_fields.go.
+type wireCodec struct {
+	// For encoding.
+	out         []byte
+	count       int  // fields encoded so far
+	omitEntries bool // the caller sends the entries itself, between out[:entriesAt] and the rest
+	entriesAt   int
+
+	// For decoding.
+	in          *msgpack.Stream // nil when encoding
+	input       msgpack.Fields
+	isFirstPass bool
+}
+
+// appendMessage appends the encoding of m to b.
+func appendMessage(b []byte, m wireMessage) []byte {
+	c := wireCodec{out: b}
+	c.encode(m)
+	return c.out
+}
+
+// encode appends m to c.out. It fills in the map header last, when the number of fields is known. The one byte
+// reserved for the header suffices for 15 fields.
+func (c *wireCodec) encode(m wireMessage) {
+	start := len(c.out)
+	c.out = append(c.out, 0)
+	*c = m.fields(*c)
+	_ = msgpack.AppendMapHeader(c.out[:start], c.count)
+}
+
+// readMessage decodes a message into m. A missing field keeps its value, unless it is optional. A nil in place
+// of the message sets all fields to zero.
+func readMessage(d *msgpack.Stream, m wireMessage) {
+	c := wireCodec{in: d, input: d.Struct(), isFirstPass: true}
+	if c.input.Nil {
+		c.in = new(msgpack.Stream)
+		c.in.Fail(io.EOF) // a failed stream reads every value as zero
+	}
+	for c = m.fields(c); c.input.More(); c = m.fields(c) {
+		c.isFirstPass = false
+	}
+}
+
+// key counts a field and returns the output with the field's name appended.
+func (c *wireCodec) key(name string) []byte {
+	c.count++
+	return msgpack.AppendKey(c.out, name)
+}
+
+// isNext reports whether the next value of the input belongs to the given field.
+func (c *wireCodec) isNext(name string, position uint64) bool {
+	return c.input.Nil || c.input.Is(name, position)
+}
+
+func (c *wireCodec) uint64(name string, position uint64, v *uint64) {
+	if c.in == nil {
+		c.out = msgpack.AppendUint(c.key(name), *v)
+	} else if c.isNext(name, position) {
+		*v = c.in.Uint()
+	}
+}
+
+func (c *wireCodec) int64(name string, position uint64, v *int64) {
+	if c.in == nil {
+		c.out = msgpack.AppendInt(c.key(name), *v)
+	} else if c.isNext(name, position) {
+		*v = c.in.Int64()
+	}
+}
+
+func (c *wireCodec) int(name string, position uint64, v *int) {
+	if c.in == nil {
+		c.out = msgpack.AppendInt(c.key(name), int64(*v))
+	} else if c.isNext(name, position) {
+		*v = c.in.Int()
+	}
+}
+
+func (c *wireCodec) bool(name string, position uint64, v *bool) {
+	if c.in == nil {
+		c.out = msgpack.AppendBool(c.key(name), *v)
+	} else if c.isNext(name, position) {
+		*v = c.in.Bool()
+	}
+}
+
+func (c *wireCodec) bytes(name string, position uint64, v *[]byte, limit int) {
+	if c.in == nil {
+		c.out = msgpack.AppendBytes(c.key(name), *v)
+	} else if c.isNext(name, position) {
+		*v = c.in.BytesUpTo(limit)
+	}
+}
+
+func (c *wireCodec) uint64s(name string, position uint64, v *[]uint64) {
+	if c.in == nil {
+		c.out = appendList(c.key(name), *v, msgpack.AppendUint)
+	} else if c.isNext(name, position) {
+		*v = readList(c.in, errTooManyEntries, (*msgpack.Stream).Uint)
+	}
+}
+
+func (c *wireCodec) byteSlices(name string, position uint64, v *[][]byte) {
+	if c.in == nil {
+		c.out = appendList(c.key(name), *v, msgpack.AppendBytes)
+	} else if c.isNext(name, position) {
+		*v = readList(c.in, errTooManyEntries, (*msgpack.Stream).Bytes)
+	}
+}
+
+func (c *wireCodec) entries(name string, position uint64, v *[]*Log) {
+	switch {
+	case c.omitEntries:
+		c.out = msgpack.AppendArrayHeader(c.key(name), len(*v))
+		c.entriesAt = len(c.out)
+	case c.in == nil:
+		c.out = appendList(c.key(name), *v, func(b []byte, e *Log) []byte { return appendLog(b, e, false) })
+	case c.isNext(name, position):
+		*v = decodeLogs(c.in)
+	}
+}
+
+// visitsOptional reports whether c handles an optional field: always when decoding, and when encoding unless the
+// field is zero. Before decoding it clears the field, because the struct may still hold an earlier message.
+func visitsOptional[T comparable](c *wireCodec, v *T) bool {
+	var zero T
+	if c.isFirstPass {
+		*v = zero
+	}
+	return c.in != nil || *v != zero
+}
+
+func (c *wireCodec) optionalUint64(name string, position uint64, v *uint64) {
+	if visitsOptional(c, v) {
+		c.uint64(name, position, v)
+	}
+}
+
+func (c *wireCodec) optionalInt64(name string, position uint64, v *int64) {
+	if visitsOptional(c, v) {
+		c.int64(name, position, v)
+	}
+}
+
+func (c *wireCodec) optionalBool(name string, position uint64, v *bool) {
+	if visitsOptional(c, v) {
+		c.bool(name, position, v)
+	}
+}
+
+func appendList[T any](b []byte, list []T, appendValue func([]byte, T) []byte) []byte {
+	if list == nil {
+		return msgpack.AppendNil(b)
+	}
+	b = msgpack.AppendArrayHeader(b, len(list))
+	for _, v := range list {
+		b = appendValue(b, v)
+	}
+	return b
+}
