@@ -413,7 +413,7 @@ func TestLoyalVoterMayStand(t *testing.T) {
 	}
 }
 
-// Who refuses its vote to a candidate with less of the log stands no later for that.
+// Rejecting a candidate with a shorter log does not delay the voter's own campaign.
 func TestRefusedVotePutsNobodyOff(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 3", "lead n1", "crash n1"} {

@@ -388,11 +388,13 @@ func (n *exploredNode) vote(to Server, req *RequestVoteRequest, c *campaign) {
 	n.request(to.ID, req, voteAnsweredEvent{campaign: c, from: to.ID})
 }
 
-func (n *exploredNode) openReplicator(ln *replicator)         { n.sends = append(n.sends, ln) }
-func (n *exploredNode) heartbeats(*heartbeatMailbox)          {}
-func (n *exploredNode) sendSnapshot(*outgoingSnapshot)        { breakf("%s sends a snapshot", n.id) }
-func (n *exploredNode) timeoutNow(Server, *TimeoutNowRequest) { breakf("%s transfers leadership", n.id) }
-func (n *exploredNode) forward(*forwardCall)                  { breakf("%s passes a call on", n.id) }
+func (n *exploredNode) openReplicator(ln *replicator)  { n.sends = append(n.sends, ln) }
+func (n *exploredNode) heartbeats(*heartbeatMailbox)   {}
+func (n *exploredNode) sendSnapshot(*outgoingSnapshot) { breakf("%s sends a snapshot", n.id) }
+func (n *exploredNode) timeoutNow(Server, *TimeoutNowRequest) {
+	breakf("%s transfers leadership", n.id)
+}
+func (n *exploredNode) forward(*forwardCall) { breakf("%s passes a call on", n.id) }
 
 func (n *exploredNode) identify(_ Server, req *ForwardRequest, _ *memberSearch) {
 	if req.Kind != ForwardMembership { // the answer to which changes nothing that the others notice
