@@ -227,7 +227,7 @@ func (l *groupLink) send(group string, t rpcType, req, resp wireMessage) *groupC
 		if a, ok := req.(*AppendEntriesRequest); ok {
 			writeAppendEntries(w, a, l.net.newTimeFormat)
 		} else {
-			writeRequest(w, t, req.(outgoing))
+			writeRequest(w, t, req)
 		}
 	})
 	f.Owner, f.Urgent = c, isUrgent(req)
