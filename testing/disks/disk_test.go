@@ -13,9 +13,9 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// A disk is a file that FUSE serves, for a block device to lie on. As real ones do it keeps what is written in a cache until it
+// A Disk is a file that FUSE serves, for a block device to lie on. As real ones do it keeps what is written in a cache until it
 // is told to flush, of which a power cut leaves some. Its reads, writes and flushes fail as told.
-type disk struct {
+type Disk struct {
 	fs.Inode
 	file *os.File // what survives
 
@@ -47,8 +47,8 @@ const (
 // errnos are what the block layer makes of the ways in which devices fail.
 var errnos = []syscall.Errno{syscall.EIO, syscall.EIO, syscall.ENODATA, syscall.EREMOTEIO, syscall.ETIMEDOUT, syscall.ENOLINK, syscall.ENOSPC}
 
-// breakSomewhere lets something fail from now on: a place that was written lately, or everything, some times or until repair.
-func (d *disk) breakSomewhere() {
+// Break lets something fail from now on: a place that was written lately, or everything, some times or until Repair.
+func (d *Disk) Break(none, *none) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f := &fault{reads: d.rng.IntN(4) == 0, number: errnos[d.rng.IntN(len(errnos))], to: math.MaxInt64, after: d.rng.IntN(12), times: forGood}
@@ -61,49 +61,56 @@ func (d *disk) breakSomewhere() {
 		f.times = 1 + d.rng.IntN(4)
 	}
 	d.faults = append(d.faults, f)
+	return nil
 }
 
-func (d *disk) repair() {
+// Repair ends all faults.
+func (d *Disk) Repair(none, *none) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.faults = nil
+	return nil
 }
 
-// failed is how many calls have failed so far.
-func (d *disk) failed() int {
+// DiskState is what has happened to a disk.
+type DiskState struct {
+	Failures int  // calls that have failed so far
+	PowerCut bool // the power is off, or CutPowerAfter has scheduled a cut
+}
+
+// State replies with the state of the disk.
+func (d *Disk) State(_ none, state *DiskState) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.failures
+	*state = DiskState{Failures: d.failures, PowerCut: d.off || d.cutAfter > 0}
+	return nil
 }
 
-// cutPowerAfter cuts the power in the middle of what comes: after so many writes and flushes.
-func (d *disk) cutPowerAfter(calls int) {
+// CutPowerAfter schedules a power cut after a number of writes and flushes.
+func (d *Disk) CutPowerAfter(calls int, _ *none) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cutAfter = calls
+	return nil
 }
 
-// cutPower loses some of the sectors that were not flushed. All calls fail until the power is back.
-func (d *disk) cutPower() {
+// CutPower loses some of the sectors that were not flushed. All calls fail until PowerOn.
+func (d *Disk) CutPower(none, *none) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lose()
+	return nil
 }
 
-// willCut reports whether the power goes as planned by cutPowerAfter, or has gone.
-func (d *disk) willCut() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.off || d.cutAfter > 0
-}
-
-func (d *disk) powerOn() {
+// PowerOn ends a power cut.
+func (d *Disk) PowerOn(none, *none) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.off = false
+	return nil
 }
 
-func (d *disk) lose() {
+func (d *Disk) lose() {
 	if d.off {
 		return
 	}
@@ -119,7 +126,7 @@ func (d *disk) lose() {
 }
 
 // fail returns the error of a call that touches a place, if it has one.
-func (d *disk) fail(reads bool, from, to int64) syscall.Errno {
+func (d *Disk) fail(reads bool, from, to int64) syscall.Errno {
 	if !reads && d.cutAfter > 0 {
 		if d.cutAfter--; d.cutAfter == 0 {
 			d.lose()
@@ -146,7 +153,7 @@ func (d *disk) fail(reads bool, from, to int64) syscall.Errno {
 	return 0
 }
 
-func (d *disk) Read(_ context.Context, _ fs.FileHandle, b []byte, at int64) (fuse.ReadResult, syscall.Errno) {
+func (d *Disk) Read(_ context.Context, _ fs.FileHandle, b []byte, at int64) (fuse.ReadResult, syscall.Errno) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if number := d.fail(true, at, at+int64(len(b))); number != 0 {
@@ -159,7 +166,7 @@ func (d *disk) Read(_ context.Context, _ fs.FileHandle, b []byte, at int64) (fus
 	return fuse.ReadResultData(b[:n]), 0
 }
 
-func (d *disk) Write(_ context.Context, _ fs.FileHandle, b []byte, at int64) (uint32, syscall.Errno) {
+func (d *Disk) Write(_ context.Context, _ fs.FileHandle, b []byte, at int64) (uint32, syscall.Errno) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if number := d.fail(false, at, at+int64(len(b))); number != 0 {
@@ -179,7 +186,7 @@ func (d *disk) Write(_ context.Context, _ fs.FileHandle, b []byte, at int64) (ui
 	return uint32(n), fs.ToErrno(err)
 }
 
-func (d *disk) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
+func (d *Disk) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if number := d.fail(false, math.MaxInt64-1, math.MaxInt64); number != 0 {
@@ -189,24 +196,24 @@ func (d *disk) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 	return 0
 }
 
-func (d *disk) Open(context.Context, uint32) (fs.FileHandle, uint32, syscall.Errno) {
+func (d *Disk) Open(context.Context, uint32) (fs.FileHandle, uint32, syscall.Errno) {
 	return nil, fuse.FOPEN_DIRECT_IO, 0
 }
 
-func (d *disk) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
+func (d *Disk) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
 	out.Mode, out.Size = syscall.S_IFREG|0o600, diskSize
 	return 0
 }
 
 // Setattr changes nothing: a device has its size.
-func (d *disk) Setattr(ctx context.Context, f fs.FileHandle, _ *fuse.SetAttrIn, out *fuse.AttrOut) syscall.Errno {
+func (d *Disk) Setattr(ctx context.Context, f fs.FileHandle, _ *fuse.SetAttrIn, out *fuse.AttrOut) syscall.Errno {
 	return d.Getattr(ctx, f, out)
 }
 
 // A directory is the root of a file system that holds a disk alone.
 type directory struct {
 	fs.Inode
-	disk *disk
+	disk *Disk
 }
 
 func (d *directory) OnAdd(ctx context.Context) {

@@ -1,25 +1,24 @@
 package disks
 
 import (
+	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
-
-	"github.com/hanwen/go-fuse/v2/fs"
-	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// A machine has a disk with a file system.
+// A machine has a disk with a file system, and runs at most one process.
 type machine struct {
-	t      *testing.T
-	disk   *disk
-	device string // the file that holds the disk
-	dir    string // where the file system is mounted
+	t       *testing.T
+	system  string // the type of the file system
+	image   string // the name of the disk in the rack
+	device  string // the file that the rack serves
+	dir     string // where the file system is mounted
+	mounted bool
+	process *process // nil if none runs
 }
 
 const diskSize = 320 << 20 // xfs wants 300 MiB
@@ -31,79 +30,79 @@ var fileSystems = map[string][]string{
 }
 
 // newMachine starts a machine with an empty file system.
-func newMachine(t *testing.T, system string, rng *rand.Rand) *machine {
+func newMachine(t *testing.T, system string, seed uint64) *machine {
 	t.Helper()
-	base := t.TempDir()
-	file, err := os.Create(filepath.Join(base, "image"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { file.Close() })
-	if err := file.Truncate(diskSize); err != nil {
-		t.Fatal(err)
-	}
-	if err := command(append(fileSystems[system], file.Name())...); err != nil {
-		t.Fatal(err)
-	}
-	m := &machine{t: t, dir: filepath.Join(base, "files"), device: filepath.Join(base, "device", "disk")}
-	m.disk = &disk{file: file, cached: map[int64][]byte{}, rng: rng}
-	for _, dir := range []string{m.dir, filepath.Dir(m.device)} {
-		if err := os.Mkdir(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
-	}
-	server, err := fs.Mount(filepath.Dir(m.device), &directory{disk: m.disk}, &fs.Options{
-		MountOptions: fuse.MountOptions{DirectMountStrict: true, FsName: "disk", MaxWrite: 512 << 10},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := keepToOurselves("/dev/fuse"); err != nil {
-		t.Fatal(err)
-	}
+	m := &machine{t: t, system: system, image: filepath.Join(t.TempDir(), "image"), dir: t.TempDir()}
+	must(t, errors.Join(os.WriteFile(m.image, nil, 0o600), os.Truncate(m.image, diskSize)))
+	must(t, command(append(fileSystems[system], m.image)...))
+	must(t, rack.Call("Rack.Add", NewDisk{Image: m.image, Seed: seed}, &m.device))
 	t.Cleanup(func() {
-		if err := server.Unmount(); err != nil {
-			t.Error(err)
-		}
+		m.tellDisk("Repair")
+		m.halt()
+		must(t, rack.Call("Rack.Remove", m.image, nil))
 	})
-	if err := m.boot(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(m.halt)
+	must(t, m.boot())
 	return m
 }
 
-// keepToOurselves has child processes not inherit a file that is open. One that has the other end of the disk that it reads
-// would wait for itself when this process is killed.
-func keepToOurselves(name string) error {
-	const dir = "/proc/self/fd"
-	open, err := os.ReadDir(dir)
-	for _, f := range open {
-		if target, _ := os.Readlink(filepath.Join(dir, f.Name())); target == name {
-			var fd int
-			if _, err := fmt.Sscan(f.Name(), &fd); err != nil {
-				return err
-			}
-			syscall.CloseOnExec(fd)
-		}
-	}
+// tellDisk calls a method of Disk that has neither argument nor reply.
+func (m *machine) tellDisk(method string) {
+	must(m.t, rack.Call(m.image+"."+method, none{}, nil))
+}
+
+func (m *machine) cutPowerAfter(calls int) {
+	must(m.t, rack.Call(m.image+".CutPowerAfter", calls, nil))
+}
+
+func (m *machine) diskState() (state DiskState) {
+	must(m.t, rack.Call(m.image+".State", none{}, &state))
+	return state
+}
+
+// boot mounts the file system.
+func (m *machine) boot() error {
+	err := mount(m.device, m.dir, m.system)
+	m.mounted = err == nil
 	return err
 }
 
-// boot mounts the file system. The block device goes when it is unmounted.
-func (m *machine) boot() error {
-	return command("mount", "-o", "loop", m.device, m.dir)
-}
-
-// halt ends the machine in good order: the system writes what it has in its memory, if the disk lets it.
+// halt kills the process and unmounts the file system. The kernel writes back its cache, if the disk allows it.
 func (m *machine) halt() {
-	if err := command("umount", m.dir); err != nil {
-		m.t.Error(err)
+	m.kill()
+	if m.mounted {
+		must(m.t, unmount(m.dir))
+		m.mounted = false
 	}
 }
 
-// canWrite reports whether the file system still takes files: after some errors it does not until it is mounted anew. Another
-// process asks: one that serves a disk and waits for it could not even be killed.
+// reboot mounts the file system anew. It repairs the disk only if the mount fails otherwise.
+func (m *machine) reboot() {
+	m.t.Helper()
+	m.halt()
+	m.tellDisk("PowerOn")
+	if m.boot() != nil {
+		m.tellDisk("Repair")
+		must(m.t, m.boot())
+	}
+}
+
+// start starts the machine's process.
+func (m *machine) start() *process {
+	var err error
+	m.process, err = startProcess()
+	must(m.t, err)
+	return m.process
+}
+
+// kill ends the machine's process, if one runs.
+func (m *machine) kill() {
+	if m.process != nil {
+		m.process.kill()
+		m.process = nil
+	}
+}
+
+// canWrite reports whether the file system still accepts writes: after some errors it must be mounted anew first.
 func (m *machine) canWrite() bool {
 	return command("dd", "if=/dev/zero", "of="+filepath.Join(m.dir, "probe"), "bs=4096", "count=1", "conv=fsync") == nil
 }
@@ -113,4 +112,11 @@ func command(args ...string) error {
 		return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)
 	}
 	return nil
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }

@@ -1,102 +1,103 @@
-// Package disks runs the stores of this library, and clusters, on file systems whose disks fail and lose their power. The disks
-// are block devices on files that FUSE serves, which needs Linux, root and loop devices.
+// Package disks runs the stores of this library, alone and in clusters, on file systems whose disks fail and lose
+// power. A disk is a loop device on a file that FUSE serves, which needs Linux and root.
+//
+// A FUSE server that holds the last reference to a file system on its own disk deadlocks as it exits: the kernel
+// unmounts that file system and waits for the server to answer. From then on sync(2) hangs on the whole machine
+// until a reboot. The processes are arranged so that this cannot happen, whichever of them is killed:
+//
+//   - The rack serves all disks. It has its own mount namespace, in which no disk is ever mounted, opens no loop
+//     device and starts no process. It exits only after the kernel has released every disk. If it is killed, requests
+//     to its disks fail instead of waiting.
+//   - The tests mount the disks in another namespace. When the last process there exits, the kernel unmounts the file
+//     systems and then detaches their loop devices.
+//   - Each store or node runs in a child of the tests, and dies with them.
 package disks
 
 import (
 	"errors"
 	"flag"
 	"fmt"
+	"net/rpc"
 	"os"
 	"os/exec"
 	"syscall"
 	"testing"
-
-	"golang.org/x/sys/unix"
 )
 
 var (
-	runs = flag.Int("runs", 0, "random histories of each store on each file system")
-	seed = flag.Uint64("seed", 1, "seed of the first one")
+	runs     = flag.Int("runs", 0, "random histories of each store on each file system")
+	clusters = flag.Int("clusters", 0, "random histories of a cluster, for each store on each file system")
+	seed     = flag.Uint64("seed", 1, "seed of the first history")
 )
 
-// roleVariable says in the environment what a process of this program is.
+// roleVariable is the environment variable that tells a process of this program which part it plays.
 const (
 	roleVariable = "DISKS_ROLE"
+	roleRack     = "rack"
+	roleTests    = "tests"
 	roleStore    = "store"
-	roleTests    = "tests" // with mounts of its own
-	roleKeeper   = "keeper"
 )
+
+// rack is the tests' connection to the Rack.
+var rack *rpc.Client
 
 func TestMain(m *testing.M) {
 	switch os.Getenv(roleVariable) {
+	case roleRack:
+		serveRack(os.Stdin)
+	case roleTests:
+		rack = rpc.NewClient(os.Stdin)
+		m.Run()
 	case roleStore:
 		serve()
-	case roleTests:
-		if err := startKeeper(); err != nil {
-			os.Exit(skip(err))
-		}
-		os.Exit(m.Run())
-	case roleKeeper:
-		keep()
 	default:
 		flag.Parse()
-		if *runs == 0 {
-			fmt.Println("skipped: -runs says how many histories there shall be, make soak has some")
+		if *runs == 0 && *clusters == 0 {
+			fmt.Println("skipped: -runs and -clusters set the number of histories; make soak sets both")
 			return
 		}
-		os.Exit(runWithOwnMounts())
+		err := runRackAndTests()
+		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+			fmt.Println(err)
+			os.Exit(1)
+		} else if err != nil {
+			fmt.Println("skipped: disks that fail need root, FUSE and loop devices:", err)
+		}
 	}
 }
 
-// runWithOwnMounts runs the tests in a process whose mounts nobody else sees, and which are gone with it, however it ends.
-func runWithOwnMounts() int {
-	for _, file := range []string{"/dev/fuse", "/dev/loop-control"} {
-		f, err := os.OpenFile(file, os.O_RDWR, 0)
+// runRackAndTests starts both processes, connected by their standard input, and waits for them.
+func runRackAndTests() error {
+	for _, device := range []string{"/dev/fuse", loopControl} {
+		f, err := os.OpenFile(device, os.O_RDWR, 0)
 		if err != nil {
-			return skip(err)
+			return err
 		}
 		f.Close()
 	}
+	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	server, err := startWithOwnMounts(roleRack, ends[0], syscall.SysProcAttr{Setsid: true})
+	if err != nil {
+		return err
+	}
+	tests, err := startWithOwnMounts(roleTests, ends[1], syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL})
+	if err == nil {
+		err = tests.Wait()
+	}
+	return errors.Join(err, server.Wait())
+}
+
+// startWithOwnMounts starts this program in a new mount namespace. The new process takes over the socket.
+func startWithOwnMounts(role string, socket int, attributes syscall.SysProcAttr) (*exec.Cmd, error) {
+	conn := os.NewFile(uintptr(socket), role)
+	defer conn.Close()
+	attributes.Unshareflags = syscall.CLONE_NEWNS
 	cmd := exec.Command(os.Args[0], os.Args[1:]...)
-	cmd.Env = append(os.Environ(), roleVariable+"="+roleTests)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
-	err := cmd.Run()
-	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
-		return exit.ExitCode()
-	} else if err != nil {
-		return skip(err)
-	}
-	return 0
-}
-
-func skip(err error) int {
-	fmt.Println("skipped: disks that fail need root, FUSE and loop devices:", err)
-	return 0
-}
-
-// startKeeper starts a process that has the mounts of this one, and outlives it. The last process that has them unmounts all as it
-// exits: if that was the one that serves the disk the kernel would wait for it for ever, and with it whoever needs a loop device.
-func startKeeper() error {
-	cmd := exec.Command(os.Args[0], fmt.Sprint(os.Getpid()))
-	cmd.Env = append(os.Environ(), roleVariable+"="+roleKeeper)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	return cmd.Start()
-}
-
-// keep waits for the end of the process whose number is the argument.
-func keep() {
-	var pid int
-	if _, err := fmt.Sscan(os.Args[1], &pid); err != nil {
-		panic(err)
-	}
-	fd, err := unix.PidfdOpen(pid, 0)
-	for err == nil {
-		if _, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1); err == nil {
-			return
-		}
-		if err == unix.EINTR {
-			err = nil
-		}
-	}
+	cmd.Env = append(os.Environ(), roleVariable+"="+role)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = conn, os.Stdout, os.Stderr
+	cmd.SysProcAttr = &attributes
+	return cmd, cmd.Start()
 }

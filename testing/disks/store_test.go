@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -32,8 +33,12 @@ var stores = map[string]func(dir string) (store, error){
 	},
 }
 
-// Server is a store in a process of its own, which others call by net/rpc.
-type Server struct{ store store }
+// Server is a store, and optionally a node on it, in a process of its own, which others call by net/rpc.
+type Server struct {
+	store  store
+	node   *raft.Raft // nil until Start
+	ledger ledger
+}
 
 // Where says what to open.
 type Where struct{ Kind, Dir string }
@@ -100,7 +105,7 @@ func content(index, term uint64) []byte {
 }
 
 // Append stores entries.
-func (s *Server) Append(r Range, _ *struct{}) error {
+func (s *Server) Append(r Range, _ *none) error {
 	var entries []*raft.Log
 	for i, term := range r.Terms {
 		index := r.First + uint64(i)
@@ -110,13 +115,16 @@ func (s *Server) Append(r Range, _ *struct{}) error {
 }
 
 // Delete deletes entries.
-func (s *Server) Delete(r Range, _ *struct{}) error { return s.store.DeleteRange(r.First, r.Last) }
+func (s *Server) Delete(r Range, _ *none) error { return s.store.DeleteRange(r.First, r.Last) }
 
 // Vote stores a number.
-func (s *Server) Vote(n uint64, _ *struct{}) error { return s.store.SetUint64(voteKey, n) }
+func (s *Server) Vote(n uint64, _ *none) error { return s.store.SetUint64(voteKey, n) }
 
-// Close closes the store, if it is open.
-func (s *Server) Close(struct{}, *struct{}) error {
+// Close closes the node and the store, if they are open.
+func (s *Server) Close(none, *none) error {
+	if s.node != nil {
+		_ = s.node.Shutdown().Error() // the store is closed in any case
+	}
 	if s.store == nil {
 		return nil
 	}
@@ -141,9 +149,10 @@ type process struct {
 	client *rpc.Client
 }
 
-func start() (*process, error) {
+func startProcess() (*process, error) {
 	p := &process{Cmd: exec.Command(os.Args[0])}
 	p.Env = append(os.Environ(), roleVariable+"="+roleStore)
+	p.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	in, err1 := p.StdinPipe()
 	out, err2 := p.StdoutPipe()
 	if err := errors.Join(err1, err2, p.Start()); err != nil {
@@ -160,12 +169,12 @@ var errHangs = errors.New("the store does not answer")
 
 // call calls a method of Server.
 func (p *process) call(method string, arg, reply any) error {
-	const patience = time.Minute
+	const timeout = time.Minute
 	call := p.client.Go("Server."+method, arg, reply, make(chan *rpc.Call, 1))
 	select {
 	case <-call.Done:
 		return call.Error
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		return errHangs
 	}
 }

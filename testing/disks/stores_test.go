@@ -9,7 +9,10 @@ import (
 
 // Whatever the disk does: a store has all that it has acknowledged, or it does not open, which is right for as long as the disk
 // fails. On a disk that works again it has everything.
-func TestStores(t *testing.T) {
+func TestStores(t *testing.T) { runHistories(t, *runs, live) }
+
+// runHistories runs count random histories for each kind of store on each file system.
+func runHistories(t *testing.T, count int, run func(t *testing.T, kind, system string, seed uint64, sum *tally)) {
 	for system, tool := range fileSystems {
 		for kind := range stores {
 			t.Run(kind+"/"+system, func(t *testing.T) {
@@ -17,9 +20,9 @@ func TestStores(t *testing.T) {
 					t.Skip(err)
 				}
 				var sum tally
-				for i := range *runs {
+				for i := range count {
 					seed := *seed + uint64(i)
-					t.Run(fmt.Sprint(seed), func(t *testing.T) { live(t, kind, system, seed, &sum) })
+					t.Run(fmt.Sprint(seed), func(t *testing.T) { run(t, kind, system, seed, &sum) })
 				}
 				t.Logf("%+v", sum)
 			})
@@ -34,42 +37,38 @@ type tally struct{ Acknowledged, FailedCalls, Refusals, PowerCuts, Reboots, Kill
 func live(t *testing.T, kind, system string, seed uint64, sum *tally) {
 	const lives = 10
 	rng := rand.New(rand.NewPCG(seed, 0))
-	m := newMachine(t, system, rand.New(rand.NewPCG(seed, 1)))
+	m := newMachine(t, system, seed)
 	h := newHistory(rng)
 	for range lives {
 		if rng.IntN(2) == 0 {
-			m.disk.repair()
+			m.tellDisk("Repair")
 		}
 		if h.done > 0 && rng.IntN(3) > 0 {
-			m.disk.breakSomewhere()
+			m.tellDisk("Break")
 		}
 		if rng.IntN(5) == 0 {
-			m.disk.cutPowerAfter(1 + rng.IntN(100))
+			m.cutPowerAfter(1 + rng.IntN(100))
 		}
-		p := m.use(kind, h, sum)
-		m.end(p, rng, sum)
+		m.use(kind, h, sum)
+		m.end(rng, sum)
 	}
-	m.disk.repair()
+	m.tellDisk("Repair")
 	m.reboot()
-	m.use(kind, h, sum).kill()
+	m.use(kind, h, sum)
 	sum.Acknowledged += h.done
-	sum.FailedCalls += m.disk.failed()
+	sum.FailedCalls += m.diskState().Failures
 }
 
 // use starts a process with the store, compares what that has, and goes on with it for a while. Whatever is refused must have
 // to do with a disk that fails.
-func (m *machine) use(kind string, h *history, sum *tally) *process {
+func (m *machine) use(kind string, h *history, sum *tally) {
 	m.t.Helper()
-	before := m.disk.failed()
-	p, err := start()
-	if err != nil {
-		m.t.Fatal(err)
-	}
+	before := m.diskState().Failures
+	p := m.start()
 	var held Held
-	err = p.call("Open", Where{Kind: kind, Dir: m.dir}, &held)
+	err := p.call("Open", Where{Kind: kind, Dir: m.dir}, &held)
 	if err == nil {
 		if err := h.check(held); err != nil {
-			p.kill()
 			m.t.Fatal("the store is wrong, and does not say so: ", err)
 		}
 		for actions := 1 + h.rng.IntN(40); actions > 0 && err == nil; actions-- {
@@ -80,26 +79,24 @@ func (m *machine) use(kind string, h *history, sum *tally) *process {
 		}
 	}
 	if err == nil {
-		return p
+		return
 	}
 	sum.Refusals++
-	if m.disk.failed() == before && m.canWrite() {
-		p.kill()
+	if m.diskState().Failures == before && m.canWrite() {
 		m.t.Fatal("the store refuses, and the disk works: ", err)
 	}
-	return p
 }
 
 // end ends the process, and at times the machine.
-func (m *machine) end(p *process, rng *rand.Rand, sum *tally) {
+func (m *machine) end(rng *rand.Rand, sum *tally) {
 	m.t.Helper()
-	cut := m.disk.willCut() || rng.IntN(8) == 0
+	cut := m.diskState().PowerCut || rng.IntN(8) == 0
 	if cut {
-		m.disk.cutPower()
+		m.tellDisk("CutPower")
 	} else if rng.IntN(2) == 0 {
-		_ = p.call("Close", struct{}{}, nil)
+		_ = m.process.call("Close", none{}, nil)
 	}
-	p.kill()
+	m.kill()
 	switch {
 	case cut:
 		sum.PowerCuts++
@@ -109,19 +106,5 @@ func (m *machine) end(p *process, rng *rand.Rand, sum *tally) {
 		m.reboot()
 	default:
 		sum.Kills++
-	}
-}
-
-// reboot mounts the file system anew, with a new disk controller if need be.
-func (m *machine) reboot() {
-	m.t.Helper()
-	m.halt()
-	m.disk.powerOn()
-	if m.boot() == nil {
-		return
-	}
-	m.disk.repair()
-	if err := m.boot(); err != nil {
-		m.t.Fatal(err)
 	}
 }
