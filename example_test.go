@@ -296,11 +296,7 @@ func TestNodeBackup(t *testing.T) {
 			if err := n.Raft().Backup(t.Context(), &backup); err != nil {
 				t.Fatal(err)
 			}
-			contents, err := archive.Check(bytes.NewReader(backup.Bytes()))
-			if err != nil {
-				t.Fatal(err)
-			}
-			state, err := contents.State(&backup)
+			state, err := archive.NewReader(&backup)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,35 +1,41 @@
-// Package archive is the format of backups, that of github.com/hashicorp/raft-snapshot: a compressed tar file with the
-// metadata of a snapshot, its state, and the checksums of both.
+// Package archive writes and reads backups in the format of github.com/hashicorp/raft-snapshot: a gzipped tar
+// file with a snapshot's metadata, its state, and the checksums of both. Both directions stream the state.
 package archive
 
 import (
 	"archive/tar"
-	"bufio"
 	"bytes"
+	"compress/flate"
 	"compress/gzip"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash"
+	"hash/crc32"
 	"io"
 	"time"
 )
 
-// The files of an archive, in this order. Others, like a seal of the checksums, are passed over.
+// The files of an archive, in the order in which they are written. Readers skip any other file, such as a
+// sealed copy of the checksums.
 const (
 	metaName  = "meta.json"
 	stateName = "state.bin"
 	sumsName  = "SHA256SUMS"
 )
 
-// maxMeta bounds what is read into memory. A configuration may have many servers.
+// maxMeta limits the files that are read into memory. It allows for a configuration with very many servers.
 const maxMeta = 64 << 20
 
-// Write writes an archive of a state of which the size is known.
+// Write writes an archive to w. state must yield exactly size bytes.
 func Write(w io.Writer, meta []byte, state io.Reader, size int64) error {
-	z := gzip.NewWriter(w)
+	z, err := newGzipWriter(w)
+	if err != nil {
+		return err
+	}
 	t := tar.NewWriter(z)
-	var sums bytes.Buffer
+	var sums []byte
 	add := func(name string, content io.Reader, size int64) error {
 		sum := sha256.New()
 		if err := t.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: size, ModTime: time.Now()}); err != nil {
@@ -40,7 +46,7 @@ func Write(w io.Writer, meta []byte, state io.Reader, size int64) error {
 		} else if n != size {
 			return fmt.Errorf("%s has %d bytes, and should have %d", name, n, size)
 		}
-		fmt.Fprintf(&sums, "%x  %s\n", sum.Sum(nil), name)
+		sums = append(sums, sumLine(name, sum.Sum(nil))...)
 		return nil
 	}
 	if err := add(metaName, bytes.NewReader(meta), int64(len(meta))); err != nil {
@@ -49,8 +55,7 @@ func Write(w io.Writer, meta []byte, state io.Reader, size int64) error {
 	if err := add(stateName, state, size); err != nil {
 		return err
 	}
-	list := bytes.Clone(sums.Bytes())
-	if err := add(sumsName, bytes.NewReader(list), int64(len(list))); err != nil {
+	if err := add(sumsName, bytes.NewReader(sums), int64(len(sums))); err != nil {
 		return err
 	}
 	if err := t.Close(); err != nil {
@@ -59,115 +64,127 @@ func Write(w io.Writer, meta []byte, state io.Reader, size int64) error {
 	return z.Close()
 }
 
-// Contents are what an archive holds.
-type Contents struct {
-	Meta  []byte
-	Size  int64 // of the state
-	state []byte
+// sumLine returns the line of SHA256SUMS for a file.
+func sumLine(name string, sum []byte) []byte { return fmt.Appendf(nil, "%x  %s\n", sum, name) }
+
+// gzipWriter writes a gzip stream with the optional header checksum, which compress/gzip verifies but cannot
+// write. Without it, damage to six bytes of the header would go unnoticed.
+type gzipWriter struct {
+	w         io.Writer
+	deflate   *flate.Writer
+	crc, size uint32 // of the uncompressed data; the size wraps around
 }
 
-// Check reads an archive to its end. It returns an error if any of it is missing, or is not what was written.
-func Check(r io.Reader) (*Contents, error) {
-	c := new(Contents)
-	t, end, err := open(r)
-	if err != nil {
+func newGzipWriter(w io.Writer) (*gzipWriter, error) {
+	const methodDeflate, flagHeaderCRC, unknownOS = 8, 2, 255
+	header := []byte{0x1f, 0x8b, methodDeflate, flagHeaderCRC, 0, 0, 0, 0, 0, unknownOS}
+	if _, err := w.Write(binary.LittleEndian.AppendUint16(header, uint16(crc32.ChecksumIEEE(header)))); err != nil {
 		return nil, err
 	}
-	sums := map[string]hash.Hash{}
-	var list []byte
-	for {
-		head, err := t.Next()
-		if err == io.EOF {
-			break
-		}
-		if err != nil {
-			return nil, noArchive(err)
-		}
-		sum := sha256.New()
-		content := io.TeeReader(t, sum)
-		switch head.Name {
-		case metaName:
-			c.Meta, err = readSmall(content, head.Size)
-		case stateName:
-			c.Size, err = io.Copy(io.Discard, content)
-		case sumsName:
-			list, err = readSmall(content, head.Size)
-		default:
-			continue
-		}
-		if err != nil {
-			return nil, noArchive(err)
-		}
-		if head.Name != sumsName {
-			sums[head.Name] = sum
-		}
-	}
-	if err := end(); err != nil {
-		return nil, noArchive(err)
-	}
-	if sums[metaName] == nil || sums[stateName] == nil || list == nil {
-		return nil, errors.New("the archive is no backup: it lacks one of meta.json, state.bin and SHA256SUMS")
-	}
-	for name, sum := range sums {
-		if !bytes.Contains(append([]byte("\n"), list...), fmt.Appendf(nil, "\n%x  %s\n", sum.Sum(nil), name)) {
-			return nil, fmt.Errorf("the archive is damaged: %s is not what SHA256SUMS says", name)
-		}
-	}
-	c.state = sums[stateName].Sum(nil)
-	return c, nil
+	deflate, err := flate.NewWriter(w, flate.DefaultCompression)
+	return &gzipWriter{w: w, deflate: deflate}, err
 }
 
-// State returns a reader of the state, given a reader of the archive that has been checked. It fails at its end if the state
-// is another one by now.
-func (c *Contents) State(r io.Reader) (io.Reader, error) {
-	t, _, err := open(r)
-	if err != nil {
-		return nil, err
-	}
-	for {
-		head, err := t.Next()
-		if err != nil {
-			return nil, noArchive(err)
-		}
-		if head.Name == stateName {
-			sum := sha256.New()
-			return &stateReader{io.TeeReader(t, sum), sum, c.state}, nil
-		}
-	}
+func (z *gzipWriter) Write(p []byte) (int, error) {
+	z.crc, z.size = crc32.Update(z.crc, crc32.IEEETable, p), z.size+uint32(len(p))
+	return z.deflate.Write(p)
 }
 
-type stateReader struct {
-	io.Reader
-	sum  hash.Hash
-	want []byte
-}
-
-func (s *stateReader) Read(p []byte) (int, error) {
-	n, err := s.Reader.Read(p)
-	if err == io.EOF && !bytes.Equal(s.sum.Sum(nil), s.want) {
-		err = errors.New("the archive has changed since it was checked")
-	}
-	return n, err
-}
-
-// open returns the files of an archive, and a function that reads what is behind them to the end.
-func open(r io.Reader) (t *tar.Reader, end func() error, err error) {
-	buffered := bufio.NewReader(r)
-	z, err := gzip.NewReader(buffered)
-	if err != nil {
-		return nil, nil, noArchive(err)
-	}
-	return tar.NewReader(z), func() error {
-		_, err := io.Copy(io.Discard, z) // its checksum is at its end
+func (z *gzipWriter) Close() error {
+	if err := z.deflate.Close(); err != nil {
 		return err
-	}, nil
+	}
+	return binary.Write(z.w, binary.LittleEndian, [2]uint32{z.crc, z.size})
 }
 
-func noArchive(err error) error {
-	if errors.Is(err, io.ErrUnexpectedEOF) || err == io.EOF {
-		return fmt.Errorf("the archive is cut off: %w", err)
+// Reader reads the state from an archive. The checksums come last, so neither the fields nor the state are
+// verified until Read has returned io.EOF.
+type Reader struct {
+	Meta []byte // the content of meta.json
+	Size int64  // the length of the state
+
+	unzipped io.Reader
+	files    *tar.Reader
+	stateSum hash.Hash
+	sums     []byte // the content of SHA256SUMS, once it has been read
+	err      error  // returned by all further calls of Read
+}
+
+var errIncomplete = errors.New("the archive is no backup: it needs meta.json, state.bin and SHA256SUMS, once each and in this order")
+
+// NewReader reads an archive up to the start of the state.
+func NewReader(archive io.Reader) (*Reader, error) {
+	unzipped, err := gzip.NewReader(archive)
+	if err != nil {
+		return nil, unreadable(err)
 	}
-	return fmt.Errorf("this is no archive of a backup, or it is damaged: %w", err)
+	r := &Reader{unzipped: unzipped, files: tar.NewReader(unzipped), stateSum: sha256.New()}
+	state, err := r.nextState()
+	if err != nil {
+		return nil, unreadable(err)
+	}
+	if state == nil || r.Meta == nil {
+		return nil, errIncomplete
+	}
+	r.Size = state.Size
+	return r, nil
+}
+
+// Read reads the state. It returns io.EOF only after it has read the whole archive and found it intact.
+func (r *Reader) Read(p []byte) (int, error) {
+	if r.err != nil {
+		return 0, r.err
+	}
+	n, err := r.files.Read(p)
+	r.stateSum.Write(p[:n])
+	if err == io.EOF {
+		r.err = r.verify()
+	} else if err != nil {
+		r.err = unreadable(err)
+	}
+	return n, r.err
+}
+
+// verify reads the rest of the archive, and returns io.EOF if all checksums match.
+func (r *Reader) verify() error {
+	metaSum := sha256.Sum256(r.Meta)
+	second, err := r.nextState()
+	if err == nil {
+		_, err = io.Copy(io.Discard, r.unzipped) // gzip verifies its own checksum at the end
+	}
+	switch {
+	case err != nil:
+		return unreadable(err)
+	case second != nil || r.sums == nil:
+		return errIncomplete
+	case !bytes.Contains(r.sums, sumLine(metaName, metaSum[:])):
+		return mismatch(metaName)
+	case !bytes.Contains(r.sums, sumLine(stateName, r.stateSum.Sum(nil))):
+		return mismatch(stateName)
+	default:
+		return io.EOF
+	}
+}
+
+// nextState advances to the next state file and returns its header, or nil at the end of the archive. It keeps
+// the metadata and the checksums that it passes.
+func (r *Reader) nextState() (*tar.Header, error) {
+	for {
+		head, err := r.files.Next()
+		switch {
+		case err == io.EOF:
+			return nil, nil
+		case err != nil || head.Name == stateName:
+			return head, err
+		case head.Name == metaName && r.Meta == nil:
+			r.Meta, err = readSmall(r.files, head.Size)
+		case head.Name == sumsName:
+			r.sums, err = readSmall(r.files, head.Size)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
 }
 
 func readSmall(r io.Reader, size int64) ([]byte, error) {
@@ -175,4 +192,21 @@ func readSmall(r io.Reader, size int64) ([]byte, error) {
 		return nil, fmt.Errorf("%d bytes of metadata", size)
 	}
 	return io.ReadAll(r)
+}
+
+func mismatch(name string) error {
+	return fmt.Errorf("the archive is damaged: %s is not what %s says", name, sumsName)
+}
+
+// unreadable explains an error from gzip, tar or the underlying reader. The result never matches io.EOF.
+func unreadable(err error) error {
+	var corrupt flate.CorruptInputError
+	switch {
+	case errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF):
+		return fmt.Errorf("the archive is cut off: %w", io.ErrUnexpectedEOF)
+	case err == gzip.ErrHeader || err == gzip.ErrChecksum || err == tar.ErrHeader || errors.As(err, &corrupt):
+		return fmt.Errorf("this is no archive of a backup, or it is damaged: %w", err)
+	default:
+		return fmt.Errorf("reading the archive: %w", err)
+	}
 }
