@@ -8,35 +8,35 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file keeps a note on disk of the snapshots in the store that the FSM has not got: received ones
-// and a user's, until it is restored from them. Without it a start could take such a snapshot for the
-// state of an FSM that keeps its state itself, or give up for one that the FSM refuses.
+// This file keeps a durable record of the stored snapshots that the FSM has not restored yet: those received
+// from a leader and those passed to Restore. Without the record, a start could assume that an FSM which keeps
+// its own state includes such a snapshot, or could fail because the FSM refuses it.
 
-// unrestored is that note. Snapshots are known by their IDs, as a store that lists the present state of
-// the FSM lists it under another one. While its sink is being closed a snapshot has no ID yet, and is
-// known by closingID.
+// unrestored is the record in the StableStore. It identifies snapshots by ID, not by index and term, because
+// some stores list the FSM's live state at the same position under another ID. A snapshot whose sink is being
+// closed has no final ID yet, and is recorded under its closingID.
 type unrestored struct {
-	base      string   // the snapshot on which the log stands, empty if there is none
-	snapshots []string // the FSM may have refused them
+	base      string   // the ID of the log's base snapshot, or empty
+	snapshots []string // the IDs of snapshots that are not restored yet, or were refused
 }
 
-// maxUnrestored bounds the note: no store keeps so many snapshots.
+// maxUnrestored limits the size of the record. No store retains that many snapshots.
 const maxUnrestored = 16
 
 const closingPrefix = "closing "
 
 func closingID(id entryID) string { return closingPrefix + id.String() }
 
-// has reports whether the FSM lacks a snapshot.
+// has reports whether a snapshot is recorded as not restored.
 func (u *unrestored) has(listed *SnapshotMeta) bool {
 	return slices.Contains(u.snapshots, listed.ID) || slices.Contains(u.snapshots, closingID(entryID{listed.Index, listed.Term}))
 }
 
-// save makes the note durable, an ID a line.
+// save stores the record, with one ID per line.
 func (u *unrestored) save(s StableStore) error {
 	rec := strings.Join(append([]string{u.base}, u.snapshots...), "\n")
 	if rec == "" {
-		rec = "\n" // some stores take no empty value
+		rec = "\n" // some stores reject empty values
 	}
 	if err := s.Set(keyUnrestored, []byte(rec)); err != nil {
 		return fmt.Errorf("%s: %w", keyUnrestored, err)
@@ -44,7 +44,7 @@ func (u *unrestored) save(s StableStore) error {
 	return nil
 }
 
-// loadUnrestored returns the note that was made durable last.
+// loadUnrestored reads the record from the StableStore.
 func loadUnrestored(s StableStore) (unrestored, error) {
 	rec, err := stableBytes(s, keyUnrestored)
 	if err != nil {
@@ -54,10 +54,10 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 	return unrestored{ids[0], slices.DeleteFunc(ids[1:], func(id string) bool { return id == "" })}, nil
 }
 
-// noteUnrestored replaces an ID in the note; an empty one stands for none.
+// noteUnrestored removes old from the record, adds id, and queues the record for writing. Either may be empty.
 func (n *node) noteUnrestored(old, id string) {
 	snapshots := slices.Clone(n.unrestored)
-	if i := slices.Index(snapshots, old); i >= 0 { // one alone: two snapshots of one state may be closed at a time
+	if i := slices.Index(snapshots, old); i >= 0 { // only the first: two sinks with the same closingID may be closing
 		snapshots = slices.Delete(snapshots, i, i+1)
 	}
 	if id != "" && (id != old && strings.HasPrefix(id, closingPrefix) || !slices.Contains(snapshots, id)) {
@@ -67,18 +67,18 @@ func (n *node) noteUnrestored(old, id string) {
 	n.writer.setUnrestored(unrestored{n.base, n.unrestored})
 }
 
-// snapshotClosedEvent is the event of a snapshot that is visible, or could not be made so.
+// snapshotClosedEvent reports the result of closing a sink, which makes its snapshot visible.
 type snapshotClosedEvent struct {
 	snapshot string
 	id       entryID
 	err      error
-	isBroken bool // it is visible, and may be gone after the next boot
+	isBroken bool // the snapshot is listed, but the disk failed and a reboot may lose it
 	done     func(snapshot string, err error)
 }
 
-// closeUnrestored makes a snapshot visible that the FSM is to get next, and calls done on main with
-// its ID. The disk has a note of that before. If the FSM refuses the snapshot the note stays, as the
-// snapshot does.
+// closeUnrestored durably records a snapshot as not restored, then closes its sink, and calls done on the main
+// goroutine with its ID. If the FSM refuses the snapshot it stays in the record, since it may stay in the
+// store.
 func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot string, err error)) {
 	n.noteUnrestored("", closingID(id))
 	w := &n.work
@@ -93,8 +93,9 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 			isBroken := false
 			if err == nil {
 				if err = closeOnTrial(sink); err != nil && n.isListed(sink.ID()) {
-					// Others may say so because they could not remove an old one. It must not lie there unheeded: the
-					// entries that follow have the same place in the log as a user's snapshot.
+					// A third-party store may return an error because it failed to remove an old snapshot. The
+					// new one cannot be ignored: the next start would use it in place of the entries appended
+					// meanwhile.
 					if isBroken = vfs.IsBroken(err); !isBroken {
 						n.logger.Warn("the snapshot store reports an error and has the snapshot, which is used", "snapshot", sink.ID(), "error", err)
 						err = nil
@@ -106,7 +107,7 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 			if err != nil {
 				err = fmt.Errorf("failed to close snapshot: %w", err)
 			}
-			n.deliver(snapshotClosedEvent{sink.ID(), id, err, isBroken, closed}) // a store may name it by its content
+			n.deliver(snapshotClosedEvent{sink.ID(), id, err, isBroken, closed}) // the ID is final only now: a store may derive it from the content
 		})
 	})
 }
@@ -117,10 +118,11 @@ func (s *shared) isListed(id string) bool {
 	return err == nil && slices.ContainsFunc(list, func(meta *SnapshotMeta) bool { return meta.ID == id })
 }
 
-// handleSnapshotClosed goes on when the note has the snapshot's ID, or the disk can't have it.
+// handleSnapshotClosed records the snapshot's final ID, and calls e.done when that write has succeeded or
+// failed.
 //
-// If the disk is broken, and the store can't take the snapshot back, the node stops, as for any store: neither going on
-// with the snapshot nor without it is right after the next boot, which finds out.
+// If the disk is broken and the snapshot is still listed, the node stops (R16). Only the next start can tell
+// whether the snapshot survived, so it is not safe to continue either with it or without it.
 func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	if e.isBroken {
 		e.done(e.snapshot, e.err)
@@ -136,28 +138,29 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	n.writer.whenHardSynced(func(error) { e.done(e.snapshot, nil) })
 }
 
-// The FSM may refuse such a snapshot. It can only be
-// given what the store has, and a store removes old snapshots when it gets a new one. If that was the one
-// on which the log stands, an FSM that refuses the new one has nothing to go back to.
+// The FSM can only restore a snapshot that is in the store, and a store removes old snapshots when it gets a
+// new one. If it removed the log's base, an FSM that refuses the new snapshot would have nothing to roll back
+// to. So the new snapshot is "on trial", and the old ones stay, until the FSM has accepted or refused it.
 
-// trialSink is a sink of a store that can remove old snapshots later. Each one of this library is.
+// trialSink is a sink whose store can defer the removal of old snapshots. The file and in-memory sinks
+// implement it.
 type trialSink interface {
 	// closeOnTrial is Close, but all older snapshots stay.
 	closeOnTrial() error
 
-	// endTrial removes the snapshots that the store no longer keeps, or this one if it is not good.
+	// endTrial removes the snapshots beyond the store's retention if good is set, and otherwise this snapshot.
 	endTrial(good bool)
 
-	// reconfigure gives a snapshot that is not closed yet another configuration than that with which it was begun. It does
-	// not wait; the transport is asked when the snapshot is closed.
+	// reconfigure replaces the configuration of a snapshot that is not closed yet. It does not block: trans is
+	// called only when the sink is closed.
 	reconfigure(config configEntry, trans Transport)
 
-	// triesSnapshotOf returns the sink itself. A type that embeds one and has another Write or Close inherits what is
-	// not itself.
+	// triesSnapshotOf returns the receiver. This exposes a wrapper that inherits these methods by embedding,
+	// and whose own Write and Close must not be bypassed.
 	triesSnapshotOf() SnapshotSink
 }
 
-// trialOf returns a sink as one that has trials, if it is one.
+// trialOf returns sink as a trialSink, if it implements that interface itself and not by embedding.
 func trialOf(sink SnapshotSink) (trial trialSink, ok bool) {
 	trial, ok = sink.(trialSink)
 	if !ok || trial.triesSnapshotOf() != sink {
@@ -166,7 +169,7 @@ func trialOf(sink SnapshotSink) (trial trialSink, ok bool) {
 	return trial, true
 }
 
-// closeOnTrial closes a sink whose snapshot the FSM is to get next.
+// closeOnTrial closes a sink, and keeps the older snapshots if the store supports that.
 func closeOnTrial(sink SnapshotSink) error {
 	if s, ok := trialOf(sink); ok {
 		return s.closeOnTrial()
@@ -174,8 +177,8 @@ func closeOnTrial(sink SnapshotSink) error {
 	return sink.Close()
 }
 
-// endTrial tells the store whether the FSM has taken a snapshot; err is why not. Whether it will is not known when the
-// node ends: the next start finds out, as after a crash.
+// endTrial passes the result of restoring a snapshot to its store. After a shutdown the result is unknown, so
+// all snapshots stay and the next start decides, as after a crash.
 func (e *environment) endTrial(sink SnapshotSink, err error) {
 	if s, ok := trialOf(sink); ok && err != ErrRaftShutdown {
 		e.spawn(func() { s.endTrial(err == nil) })
