@@ -51,9 +51,10 @@ type Options struct {
 // after Close, and after a disk error: only reopening the file shows what the disk holds then.
 type BoltStore struct {
 	// Immutable.
-	db      *bbolt.DB
-	path    string
-	newTime bool
+	db       *bbolt.DB
+	path     string
+	pageSize int
+	newTime  bool
 
 	// writing is held during a write transaction. It protects reserve.
 	writing sync.Mutex
@@ -99,7 +100,7 @@ func New(options Options) (*BoltStore, error) {
 	}
 	db.AllocSize = growStep
 	s := &BoltStore{
-		db: db, path: options.Path, newTime: options.MsgpackUseNewTimeFormat,
+		db: db, path: options.Path, pageSize: db.Info().PageSize, newTime: options.MsgpackUseNewTimeFormat,
 		reserve: reserve.New(vfs.OS{FilePerm: fileMode}, options.Path+reserved, reserveSize),
 	}
 	if err := s.prepare(); err != nil {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/vfs"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
@@ -36,25 +37,33 @@ func (s *BoltStore) update(do func(*bbolt.Tx) error) error {
 }
 
 // updateLog is like update for a transaction that stores logs, but never uses the reserve.
-func (s *BoltStore) updateLog(do func(*bbolt.Tx) error) error {
+func (s *BoltStore) updateLog(logs []*raft.Log, do func(*bbolt.Tx) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	if err := s.keepRoom(); err != nil {
+	if err := s.ensureReserve(logs); err != nil {
 		return err
 	}
 	return s.transact(do)
 }
 
-// keepRoom returns an error if there is no room to spare, neither on the disk nor in the file.
-func (s *BoltStore) keepRoom() error {
+// ensureReserve returns an error unless space for term and vote remains after logs are stored, either in the file's
+// free pages or in the reserve. It looks at the free pages first: on a full disk each attempt to reserve is slow.
+func (s *BoltStore) ensureReserve(logs []*raft.Log) error {
 	if s.reserve.IsKept() || s.db.IsReadOnly() || s.failure.Load() != nil {
 		return nil
 	}
-	err := s.reserve.Keep()
-	if !isFull(err) || s.db.Stats().FreeAlloc >= reserveSize {
-		return nil // whatever else is wrong will keep the entries out as well
+	needed := reserveSize
+	for _, l := range logs {
+		needed += len(l.Data) + len(l.Extensions)
 	}
-	return fmt.Errorf("raftboltdb: no entries are stored while there is no room to spare for term and vote: %w", err)
+	// Stats.FreeAlloc would be 0 until the first write transaction.
+	if stats := s.db.Stats(); stats.FreePageN+stats.PendingPageN > needed/s.pageSize {
+		return nil
+	}
+	if err := s.reserve.Keep(); isFull(err) {
+		return fmt.Errorf("raftboltdb: no entries are stored while there is no room to spare for term and vote: %w", err)
+	}
+	return nil // any other problem of the disk fails the transaction as well
 }
 
 // transact runs a write transaction. The caller holds s.writing.

@@ -10,6 +10,7 @@ import (
 	"runtime/debug"
 	"syscall"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -32,39 +33,37 @@ func (s *MDBStore) write(f func(txn) error) error {
 }
 
 // writeEntries is like write for a transaction that stores logs, but never uses the reserve.
-func (s *MDBStore) writeEntries(f func(txn) error) error {
+func (s *MDBStore) writeEntries(logs []*raft.Log, f func(txn) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	if err := s.keepRoom(); err != nil {
+	if err := s.ensureReserve(logs); err != nil {
 		return err
 	}
 	return s.transact(f)
 }
 
-// keepRoom returns an error if there is no room to spare, neither on the disk nor in the file.
-func (s *MDBStore) keepRoom() error {
+// ensureReserve returns an error unless space for term and vote remains after logs are stored, either in the file's
+// free pages or in the reserve. It looks at the free pages first: on a full disk each attempt to reserve is slow.
+func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 	if s.reserve.IsKept() {
 		return nil
 	}
-	s.mapped.RLock()
-	err := s.unusable
-	s.mapped.RUnlock()
-	if err != nil {
-		return err
+	needed := reserveSize
+	for _, l := range logs {
+		needed += len(l.Data) + len(l.Extensions)
 	}
-	full := s.reserve.Keep()
-	if !isFull(full) {
-		return nil // whatever else is wrong keeps the entries out as well
-	}
-	var free uint64
-	err = s.read(func(tx txn) (err error) {
-		free, err = tx.freePages()
+	var enough bool
+	err := s.read(func(tx txn) (err error) {
+		enough, err = tx.hasFreePages(uint64(needed/os.Getpagesize() + 1))
 		return err
 	})
-	if err == nil && free*uint64(os.Getpagesize()) < reserveSize {
-		err = fmt.Errorf("raftmdb: no entries are stored while there is no room to spare for term and vote: %w", full)
+	if err != nil || enough {
+		return err
 	}
-	return err
+	if err := s.reserve.Keep(); isFull(err) {
+		return fmt.Errorf("raftmdb: no entries are stored while there is no room to spare for term and vote: %w", err)
+	}
+	return nil // any other problem of the disk fails the transaction as well
 }
 
 // transact runs a write transaction, and marks the store as unusable if the disk is broken. The caller holds

@@ -150,3 +150,26 @@ func TestRoomForDeleting(t *testing.T) {
 	}
 	must(t, s.DeleteRange(1, last-10), store())
 }
+
+// A store without a reserve uses its free pages, and creates the reserve only when entries could use them up.
+func TestFreePagesServeAsReserve(t *testing.T) {
+	path := t.TempDir()
+	s, err := NewMDBStore(path)
+	must(t, err)
+	store := func(index uint64, size int) error {
+		return s.StoreLog(&raft.Log{Index: index, Data: make([]byte, size)})
+	}
+	must(t, store(1, 2*reserveSize), s.DeleteRange(1, 1))
+	s.reserve.Give()
+	must(t, s.Close())
+
+	s, err = NewMDBStore(path)
+	must(t, err)
+	defer s.Close()
+	if must(t, store(2, 100)); s.reserve.IsKept() {
+		t.Error("space was reserved although the file has enough free pages")
+	}
+	if must(t, store(3, 3*reserveSize/2)); !s.reserve.IsKept() {
+		t.Error("an entry took the free pages, and no space was reserved")
+	}
+}

@@ -216,10 +216,24 @@ func (tx txn) each(db database, f func(key, val []byte)) error {
 	return nil
 }
 
-// freePages returns how many pages of the file are free.
-func (tx txn) freePages() (count uint64, err error) {
-	err = tx.each(freeList, func(_, pages []byte) { count += order.Uint64(pages) }) // their number stands before them
-	return count, err
+// hasFreePages reports whether at least n pages of the file are free.
+func (tx txn) hasFreePages(n uint64) (bool, error) {
+	c, err := tx.cursor(freeList)
+	if err != nil {
+		return false, err
+	}
+	defer c.close()
+	var free uint64
+	_, pages, err := c.first()
+	for ; err == nil; _, pages, err = c.next() {
+		if free += order.Uint64(pages); free >= n { // each list of pages begins with its length
+			return true, nil
+		}
+	}
+	if err != errNotFound {
+		return false, err
+	}
+	return false, nil
 }
 
 // cursor is a position in a database. It must be closed before its transaction ends.
