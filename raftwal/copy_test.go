@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -192,7 +193,7 @@ func TestMoveAgain(t *testing.T) {
 	}
 	must(t, s.Close())
 	if _, err := Open(dir + ".new"); err == nil {
-		if left, _ := filepath.Glob(dir + ".new/*" + suffix); len(left) > 0 {
+		if left, _ := filepath.Glob(dir + ".new/*" + wal.Suffix); len(left) > 0 {
 			t.Errorf("an unfinished copy is left: %v", left)
 		}
 	}

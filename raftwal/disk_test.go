@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/crashtest"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // This file tests what a store does when its disk fails, and what later processes find then.
@@ -196,9 +197,9 @@ func TestDamagedEntriesCarriedOver(t *testing.T) {
 	if !s.carryOver() || len(s.segments) != 1 {
 		t.Fatalf("%d segments", len(s.segments))
 	}
-	f, err := d.OpenReadWrite(s.segments[0].name)
+	f, err := d.OpenReadWrite(s.segments[0].Name)
 	must(t, err)
-	_, err = f.WriteAt([]byte{1}, s.segments[0].end-100)
+	_, err = f.WriteAt([]byte{1}, s.segments[0].End-100)
 	must(t, errors.Join(err, f.Close()))
 	if _, err := openStore(small, d); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("opening: %v", err)
@@ -230,19 +231,19 @@ func TestSettledSegmentsAreNotReloaded(t *testing.T) {
 	}
 	must(t, s.Close())
 	for i, g := range s.segments { // as earlier versions began them
-		f, err := d.OpenReadWrite(g.name)
+		f, err := d.OpenReadWrite(g.Name)
 		must(t, err)
-		b := make([]byte, headSize)
-		_, err = f.ReadAt(b, headerSize)
+		b := make([]byte, wal.HeadSize)
+		_, err = f.ReadAt(b, wal.HeaderSize)
 		must(t, err)
-		h, err := parseHead(b, g.salt, headerSize)
+		h, err := wal.ParseHead(b, g.Salt, wal.HeaderSize)
 		must(t, err)
-		if !h.settled {
+		if !h.Settled {
 			t.Errorf("segment %d does not say that the others are on the disk", i)
 		}
-		h.settled = false
-		h.put(b, g.salt, headerSize)
-		_, err = f.WriteAt(b, headerSize)
+		h.Settled = false
+		h.Put(b, g.Salt, wal.HeaderSize)
+		_, err = f.WriteAt(b, wal.HeaderSize)
 		must(t, errors.Join(err, f.Sync(), f.Close()))
 	}
 	for _, all := range []bool{true, false} {
@@ -264,7 +265,7 @@ type reloads struct {
 }
 
 func (r *reloads) Reload(name string) error {
-	if filepath.Ext(name) == suffix {
+	if filepath.Ext(name) == wal.Suffix {
 		r.count++
 	}
 	return r.FS.Reload(name)

@@ -2,15 +2,16 @@ package raftwal
 
 import (
 	"fmt"
+	"io"
 	"slices"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // This file reads entries.
 
-// GetLog implements [raft.LogStore]. Data and Extensions are the caller's own. If it
-// fails, log is as it was.
+// GetLog implements [raft.LogStore]. The caller owns Data and Extensions. On an error log is unchanged.
 func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	p, err := s.readPiece(index, index, piece{})
 	if err != nil {
@@ -19,7 +20,7 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	return p.entry(0, log)
 }
 
-// ReadLogs implements [raft.RangeLogStore]. Writing does not wait for visit.
+// ReadLogs implements [raft.RangeLogStore]. A slow visit does not block writes.
 func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 	var p piece
 	var e raft.Log
@@ -44,19 +45,18 @@ func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 // ReadsLogsOf implements [raft.RangeLogStore].
 func (s *Store) ReadsLogsOf() raft.LogStore { return s }
 
-// piece is what is read of a segment at a time: a few entries, and what lies between.
+// piece is the result of one read from a segment: consecutive entries and the bytes between them.
 type piece struct {
 	g      *segment // for its name and salt, the file may be closed
 	index  uint64   // of the first entry
-	frames []place
+	frames []wal.Place
 	buf    []byte // from the first frame on
 }
 
 // pieceSize bounds a piece, unless an entry is larger.
 const pieceSize = 256 << 10
 
-// readPiece reads the entry at an index and some that follow it, up to last. It uses the
-// memory of an earlier piece.
+// readPiece reads the entry at index and some that follow, up to last. It reuses the memory of old.
 func (s *Store) readPiece(index, last uint64, old piece) (piece, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -69,25 +69,24 @@ func (s *Store) readPiece(index, last uint64, old piece) (piece, error) {
 	g := s.holder(index)
 	frames := g.frames[index-g.base : min(last, g.next()-1)-g.base+1]
 	n := 1
-	for n < len(frames) && frames[n].end()-frames[0].at <= pieceSize {
+	for n < len(frames) && frames[n].End()-frames[0].At <= pieceSize {
 		n++
 	}
 	p := piece{g: g, index: index, frames: append(old.frames[:0], frames[:n]...)}
-	size := int(frames[n-1].end() - frames[0].at)
+	size := int(frames[n-1].End() - frames[0].At)
 	p.buf = slices.Grow(old.buf[:0], size)[:size]
-	if _, err := g.f.ReadAt(p.buf, int64(frames[0].at)); err != nil {
-		return piece{}, fmt.Errorf("raftwal: reading entry %d: %w", index, err)
+	err := g.Read(func(f io.ReaderAt) error {
+		_, err := f.ReadAt(p.buf, int64(frames[0].At))
+		return err
+	})
+	if err != nil {
+		return piece{}, g.UnlessRecycled(fmt.Errorf("raftwal: reading entry %d: %w", index, err))
 	}
 	return p, nil
 }
 
-// entry decodes an entry of the piece, which aliases it.
+// entry decodes the i-th entry of the piece into log, which then aliases the piece.
 func (p *piece) entry(i int, log *raft.Log) error {
 	index, at := p.index+uint64(i), p.frames[i]
-	b := p.buf[at.at-p.frames[0].at:][:at.size]
-	content, _, err := frame(b, index, p.g.salt)
-	if err != nil {
-		return fmt.Errorf("%w: entry %d, in %s at %d, is not what was written", ErrCorrupt, index, p.g.name, at.at)
-	}
-	return parseEntry(content, index, log)
+	return p.g.Decode(p.buf[at.At-p.frames[0].At:], at, index, p.g.Salt, log)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 // countedReads counts the reads of the files.
@@ -43,7 +44,7 @@ func numbered(first uint64, n, size int) []*raft.Log {
 // Entries that lie together are read together, also those of several records.
 func TestReadLogsReadsPieces(t *testing.T) {
 	const batches, n, size = 8, 500, 256 // 1 MiB
-	fs := &countedReads{FS: osFiles}
+	fs := &countedReads{FS: wal.OS}
 	s, err := openStore(Options{Dir: t.TempDir(), SegmentSize: 700 << 10}, fs)
 	must(t, err)
 	defer s.Close()
@@ -79,7 +80,7 @@ func TestReadLogsChecks(t *testing.T) {
 	f, err := os.OpenFile(filepath.Join(dir, "0000000000000001.wal"), os.O_RDWR, 0)
 	must(t, err)
 	defer f.Close()
-	at := s.segments[0].frames[5].end() - 1
+	at := s.segments[0].frames[5].End() - 1
 	_, err = f.WriteAt([]byte{77}, int64(at))
 	must(t, err)
 	visited := 0

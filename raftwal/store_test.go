@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/crashtest"
 	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
 func open1(t testing.TB, o Options) *Store {
@@ -109,7 +110,7 @@ func TestSegments(t *testing.T) {
 			must(t, s.DeleteRange(1, i-200))
 		}
 	}
-	files, err := filepath.Glob(filepath.Join(dir, "*"+suffix))
+	files, err := filepath.Glob(filepath.Join(dir, "*"+wal.Suffix))
 	must(t, err)
 	if len(files) < 4 || len(files) > 6 {
 		t.Errorf("%d files for 200 entries of 1000 bytes", len(files))
@@ -130,7 +131,7 @@ func written(t testing.TB) (dir string, ends []int64) {
 	must(t, s.SetAll([]raft.StableValue{{Key: []byte("k"), Bytes: []byte("v")}}))
 	for i := range uint64(5) {
 		must(t, s.StoreLogs([]*raft.Log{{Index: 2*i + 1, Term: 1, Data: []byte("x")}, {Index: 2*i + 2, Term: 1, Data: make([]byte, 100)}}))
-		ends = append(ends, s.segments[0].end)
+		ends = append(ends, s.segments[0].End)
 	}
 	must(t, s.Close())
 	return dir, ends
@@ -140,7 +141,7 @@ func written(t testing.TB) (dir string, ends []int64) {
 // looks as if it was never finished.
 func TestDamage(t *testing.T) {
 	dir, ends := written(t)
-	name, mark := segmentName(dir, 1), filepath.Join(dir, markName)
+	name, mark := wal.SegmentName(dir, 1), filepath.Join(dir, wal.MarkName)
 	good, err := os.ReadFile(name)
 	must(t, err)
 	opened := func(at int64) (last uint64, err error) {
@@ -181,7 +182,7 @@ func TestDamage(t *testing.T) {
 // after it, and one that is cut before is refused when another follows it.
 func TestCut(t *testing.T) {
 	dir, ends := written(t)
-	name := segmentName(dir, 1)
+	name := wal.SegmentName(dir, 1)
 	good, err := os.ReadFile(name)
 	must(t, err)
 	for _, at := range ends {
@@ -190,7 +191,7 @@ func TestCut(t *testing.T) {
 			t.Errorf("cut at %d after it was closed: %v", at-1, err)
 		}
 	}
-	mark := filepath.Join(dir, markName)
+	mark := filepath.Join(dir, wal.MarkName)
 	must(t, os.Remove(mark))
 	for at := ends[0]; at <= ends[4]; at++ {
 		must(t, os.WriteFile(name, good[:at], 0o600))
@@ -332,7 +333,7 @@ func TestOptions(t *testing.T) {
 		"not a directory":       {Dir: filepath.Join(dir, "file")},
 		"no such file":          {Dir: filepath.Join(dir, "missing", "log")},
 		"a segment size of -1":  {Dir: filepath.Join(dir, "log"), SegmentSize: -1},
-		"is not between 0 and":  {Dir: filepath.Join(dir, "log"), SegmentSize: maxSegment + 1},
+		"is not between 0 and":  {Dir: filepath.Join(dir, "log"), SegmentSize: wal.MaxSegmentSize + 1},
 	} {
 		if s, err := New(o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, %v, want %q", o, s, err, want)
@@ -377,13 +378,13 @@ func TestDamagedState(t *testing.T) {
 	s, err := openStore(small, d)
 	must(t, err)
 	must(t, s.roll(nil))
-	f, err := d.OpenReadWrite(segmentName("d", 1))
+	f, err := d.OpenReadWrite(wal.SegmentName("d", 1))
 	must(t, err)
 	b := make([]byte, 1)
-	_, err = f.ReadAt(b, headerSize+20)
+	_, err = f.ReadAt(b, wal.HeaderSize+20)
 	must(t, err)
 	b[0] ^= 1
-	_, err = f.WriteAt(b, headerSize+20)
+	_, err = f.WriteAt(b, wal.HeaderSize+20)
 	must(t, errors.Join(err, f.Close()))
 	if _, err := openStore(small, d); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("opening: %v", err)
@@ -395,7 +396,7 @@ func TestUnknownKind(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
 	must(t, err)
-	must(t, s.write(head{kind: recordTruncate + 1}, true, 0, nil, nil))
+	must(t, s.write(wal.Head{Kind: wal.KindTruncate + 1}, true, 0, nil, nil))
 	if _, err := openStore(small, d); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "kind 5") {
 		t.Errorf("opening: %v", err)
 	}
@@ -412,7 +413,7 @@ func TestReadsNoMore(t *testing.T) {
 	if n := testing.AllocsPerRun(10, func() { must(t, s.GetLog(1, new(raft.Log))) }); n > 10 {
 		t.Errorf("%v allocations", n)
 	}
-	if size := s.segments[0].frames[0].size; size > 100 {
+	if size := s.segments[0].frames[0].Size; size > 100 {
 		t.Errorf("%d bytes are read for an entry of none", size)
 	}
 }
@@ -529,16 +530,16 @@ func TestMissingFiles(t *testing.T) {
 		must(t, s.roll(nil))
 		must(t, s.StoreLog(&raft.Log{Index: 11}))
 		must(t, s.Close())
-		mark := filepath.Join(dir, markName)
+		mark := filepath.Join(dir, wal.MarkName)
 		switch what {
 		case "all":
-			must(t, os.Remove(segmentName(dir, 1)))
-			must(t, os.Remove(segmentName(dir, 2)))
+			must(t, os.Remove(wal.SegmentName(dir, 1)))
+			must(t, os.Remove(wal.SegmentName(dir, 2)))
 		case "last":
-			must(t, os.Remove(segmentName(dir, 2)))
+			must(t, os.Remove(wal.SegmentName(dir, 2)))
 		case "swapped":
-			must(t, os.Remove(segmentName(dir, 2)))
-			must(t, os.Rename(filepath.Join(other, markName), mark))
+			must(t, os.Remove(wal.SegmentName(dir, 2)))
+			must(t, os.Rename(filepath.Join(other, wal.MarkName), mark))
 		case "mark":
 			must(t, os.Remove(mark))
 		case "damaged mark":
@@ -567,7 +568,7 @@ func TestFailedRoll(t *testing.T) {
 		files, err := d.ReadDir("d")
 		must(t, err)
 		for _, f := range files {
-			if filepath.Ext(f.Name()) == tmpSuffix && f.Name() != reserveName {
+			if filepath.Ext(f.Name()) == wal.TmpSuffix && f.Name() != reserveName {
 				t.Errorf("call %d fails, and %s is left", call, f.Name())
 			}
 		}
@@ -579,9 +580,9 @@ func TestFailedRoll(t *testing.T) {
 // has its own checksum, so both would look whole.
 func TestNoMixture(t *testing.T) {
 	write := func(s *Store, term uint64) error {
-		at := s.segments[0].end + headSize
+		at := s.segments[0].End + wal.HeadSize
 		pad := func(to int64) []byte { // an entry's data that makes its frame end there
-			empty, err := appendFrame(nil, &raft.Log{}, 0)
+			empty, err := wal.AppendFrame(nil, &raft.Log{}, 0)
 			must(t, err)
 			return bytes.Repeat([]byte{byte(term)}, int(to-at)-len(empty))
 		}
@@ -641,8 +642,8 @@ func (s *syncedDirs) SyncDir(dir string) error {
 func TestDirectoryIsDurable(t *testing.T) {
 	parent := t.TempDir()
 	for _, found := range []bool{false, true} {
-		disk := &syncedDirs{FS: osFiles}
-		must(t, makeDir(disk, filepath.Join(parent, "wal"), true))
+		disk := &syncedDirs{FS: wal.OS}
+		must(t, wal.MakeDir(disk, filepath.Join(parent, "wal"), true))
 		if !slices.Contains(disk.names, parent) {
 			t.Errorf("found %t: the name of the directory is not durable: only %q were synced", found, disk.names)
 		}
@@ -667,14 +668,14 @@ func TestStartsTakeLittleRoom(t *testing.T) {
 		must(t, s.StoreLog(&raft.Log{Index: i + 1, Term: 1}))
 		must(t, s.Close())
 	}
-	files, _ := filepath.Glob(filepath.Join(dir, "*"+suffix))
+	files, _ := filepath.Glob(filepath.Join(dir, "*"+wal.Suffix))
 	var size int64
 	for _, f := range files {
 		info, err := os.Stat(f)
 		must(t, err)
 		size += info.Size()
 	}
-	if len(files) > 1 || size > 2*growStep {
+	if len(files) > 1 || size > 2*wal.GrowStep {
 		t.Errorf("%d files have %d bytes", len(files), size)
 	}
 }

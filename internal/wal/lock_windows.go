@@ -1,4 +1,4 @@
-package raftwal
+package wal
 
 import (
 	"fmt"
@@ -6,12 +6,12 @@ import (
 	"syscall"
 )
 
-// sharingViolation is ERROR_SHARING_VIOLATION: somebody has the file open.
+// sharingViolation is ERROR_SHARING_VIOLATION: the file is open elsewhere.
 const sharingViolation = syscall.Errno(32)
 
-// lock keeps other processes, and other stores of this one, from a directory: it opens a
-// file that it shares with nobody.
-func lock(name string) (unlock func() error, err error) {
+// lock locks a file against other processes and other callers in this one, by opening it without sharing. The error
+// wraps errLocked if it is taken.
+func lock(name string, errLocked error) (unlock func() error, err error) {
 	path, err := syscall.UTF16PtrFromString(name)
 	if err != nil {
 		return nil, err
@@ -19,7 +19,7 @@ func lock(name string) (unlock func() error, err error) {
 	h, err := syscall.CreateFile(path, syscall.GENERIC_READ|syscall.GENERIC_WRITE, 0, nil,
 		syscall.OPEN_ALWAYS, syscall.FILE_ATTRIBUTE_NORMAL, 0)
 	if err == sharingViolation {
-		return nil, fmt.Errorf("%w: %s", ErrLocked, name)
+		return nil, fmt.Errorf("%w: %s", errLocked, name)
 	}
 	if err != nil {
 		return nil, &os.PathError{Op: "lock", Path: name, Err: err}

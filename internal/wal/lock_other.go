@@ -1,11 +1,11 @@
 //go:build !(darwin || dragonfly || freebsd || linux || netbsd || openbsd || windows)
 
-package raftwal
+package wal
 
 import "os"
 
-// lock makes the file of the lock. On this system nobody is kept from the directory.
-func lock(name string) (unlock func() error, err error) {
+// lock only creates the lock file: this system has no lock that would keep other processes out.
+func lock(name string, _ error) (unlock func() error, err error) {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err

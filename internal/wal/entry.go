@@ -1,0 +1,135 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// CheckFollows returns an error unless logs, which is not empty, has consecutive indexes that begin with next. A next of 0
+// stands for an empty log, which may begin anywhere.
+func CheckFollows(logs []*raft.Log, next uint64) error {
+	if next > 0 && logs[0].Index != next {
+		return fmt.Errorf("entry %d does not follow the last one, %d; delete what is to be overwritten first", logs[0].Index, next-1)
+	}
+	for i, e := range logs {
+		if e.Index == 0 || e.Index == math.MaxUint64 || e.Index != logs[0].Index+uint64(i) {
+			return fmt.Errorf("entry %d is number %d of a batch that begins with %d", e.Index, i+1, logs[0].Index)
+		}
+	}
+	return nil
+}
+
+// IsVital reports whether entries may use the disk space that is reserved for votes. No-ops may, because a new leader
+// commits nothing, and so nothing is compacted, until its no-op is stored. Configurations may, so that a server with a
+// full disk can be removed.
+func IsVital(logs []*raft.Log) bool {
+	for _, e := range logs {
+		if e.Type != raft.LogNoop && e.Type != raft.LogConfiguration {
+			return false
+		}
+	}
+	return true
+}
+
+// FrameSize returns an upper bound for the size of an entry's frame.
+func FrameSize(e *raft.Log) int { return FrameHead + 40 + len(e.Extensions) + len(e.Data) }
+
+// Fitting returns how many of the first entries fit into limit bytes, at least one, and the sum of their FrameSize.
+func Fitting(logs []*raft.Log, limit int) (n, size int) {
+	for n < len(logs) && (n == 0 || size+FrameSize(logs[n]) <= limit) {
+		size += FrameSize(logs[n])
+		n++
+	}
+	return n, size
+}
+
+// AppendFrame appends the frame of an entry: its length, its checksum and its fields, except for the index.
+func AppendFrame(b []byte, e *raft.Log, salt uint64) ([]byte, error) {
+	at := len(b)
+	b = append(b, make([]byte, FrameHead)...)
+	b = binary.LittleEndian.AppendUint64(b, e.Term)
+	b = append(b, byte(e.Type))
+	b = binary.AppendUvarint(b, uint64(len(e.Extensions)))
+	b = append(b, e.Extensions...)
+	stamp := len(b)
+	b = append(b, 0)
+	b, err := e.AppendedAt.AppendBinary(b)
+	if err != nil { // an offset from UTC that is out of range
+		b, _ = e.AppendedAt.UTC().AppendBinary(b[:stamp+1])
+	}
+	b[stamp] = byte(len(b) - stamp - 1)
+	b = append(b, e.Data...)
+	content := b[at+FrameHead:]
+	if uint64(len(content)) > maxFrame {
+		return nil, fmt.Errorf("entry %d has %d bytes, more than %d", e.Index, len(content), uint64(maxFrame))
+	}
+	binary.LittleEndian.PutUint32(b[at:], uint32(len(content)))
+	binary.LittleEndian.PutUint32(b[at+4:], FrameSum(content, e.Index, salt))
+	return b, nil
+}
+
+// FrameSum returns the checksum of an encoded entry.
+func FrameSum(content []byte, index, salt uint64) uint32 {
+	return crc32.Update(seed(salt, index), table, content)
+}
+
+// maxFrame bounds an entry, so that offsets and lengths fit into 32 bits.
+const maxFrame = 2 << 30
+
+// CutFrame verifies the frame at the start of b, and returns the encoded entry and the bytes after the frame.
+func CutFrame(b []byte, index, salt uint64) (content, rest []byte, err error) {
+	if len(b) < FrameHead {
+		return nil, nil, ErrTorn
+	}
+	n := uint64(binary.LittleEndian.Uint32(b))
+	if n > uint64(len(b)-FrameHead) {
+		return nil, nil, ErrTorn
+	}
+	content, rest = b[FrameHead:FrameHead+n], b[FrameHead+n:]
+	if FrameSum(content, index, salt) != binary.LittleEndian.Uint32(b[4:]) {
+		return nil, nil, ErrTorn
+	}
+	return content, rest, nil
+}
+
+// ErrBadEntry reports an entry that cannot be decoded.
+var ErrBadEntry = errors.New("the entry is malformed although its checksum is right")
+
+// ParseEntry decodes b into e, whose Data and Extensions then alias b.
+func ParseEntry(b []byte, index uint64, e *raft.Log) error {
+	if len(b) < 9 {
+		return ErrBadEntry
+	}
+	l := raft.Log{Index: index, Term: binary.LittleEndian.Uint64(b), Type: raft.LogType(b[8])}
+	b = b[9:]
+	n, k := binary.Uvarint(b)
+	if k <= 0 || n >= uint64(len(b)-k) { // a byte follows at least
+		return ErrBadEntry
+	}
+	b = b[k:]
+	if n > 0 {
+		l.Extensions = b[:n:n]
+	}
+	b = b[n:]
+	stamp := int(b[0])
+	if stamp > len(b)-1 {
+		return ErrBadEntry
+	}
+	if err := l.AppendedAt.UnmarshalBinary(b[1 : 1+stamp]); err != nil {
+		return fmt.Errorf("%w: %w", ErrBadEntry, err)
+	}
+	if b = b[1+stamp:]; len(b) > 0 {
+		l.Data = b[:len(b):len(b)]
+	}
+	if l.AppendedAt.IsZero() {
+		l.AppendedAt = time.Time{}
+	}
+	*e = l
+	return nil
+}

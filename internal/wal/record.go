@@ -1,0 +1,118 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+)
+
+// Kind says what the body of a record holds.
+type Kind byte
+
+// The kinds of records. All but the last are described as raftwal uses them.
+const (
+	KindState      Kind = iota + 1 // begins every segment: all stable values; the log is [First, Index)
+	KindEntries                    // one frame for each entry from Index on
+	KindValues                     // some stable values
+	KindTruncate                   // deletes the entries from Index on
+	KindOperations                 // changes to the groups of a shared log
+)
+
+// Sizes in bytes.
+const (
+	HeadSize  = 48 // of an encoded Head
+	FrameHead = 8  // of the length and the checksum that precede an entry
+	ValueHead = 32 // the most that a stable value takes besides its key and its bytes
+	Alignment = 8  // records begin at multiples of this
+)
+
+// Head is the fixed part at the start of every record.
+type Head struct {
+	Kind   Kind
+	Length uint32 // of the body, without padding
+	Sum    uint32 // checksum of the body; for KindEntries, whose frames have their own, the number of frames
+
+	// Flags of KindState. Versions that predate a flag ignore it.
+	Settled  bool // all earlier segments were durable when this one was created
+	Complete bool // the segment was created with two more records, which therefore cannot be torn
+
+	// The log that writes the record defines what these mean.
+	Index, First, Commit uint64
+}
+
+// ErrTorn reports an incomplete record or a wrong checksum. A crash may leave one at the end of the last segment.
+var ErrTorn = errors.New("no valid record")
+
+var table = crc32.MakeTable(crc32.Castagnoli)
+
+// seed returns the initial checksum for a salt and a position, so that bytes from another position or from an earlier
+// use of the file do not verify. It is the finalizer of splitmix64.
+func seed(salt, place uint64) uint32 {
+	x := salt + (place+1)*0x9e3779b97f4a7c15
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return uint32(x ^ x>>31)
+}
+
+// Seal sets Length and Sum for the body that follows the first HeadSize bytes of record.
+func (h *Head) Seal(record []byte) {
+	h.Length = uint32(len(record) - HeadSize)
+	h.Sum = crc32.Checksum(record[HeadSize:], table)
+}
+
+// Finish encodes h into the first HeadSize bytes of record and returns the record with its padding.
+func (h Head) Finish(record []byte, salt uint64, offset int64) []byte {
+	h.Length = uint32(len(record) - HeadSize)
+	h.Put(record, salt, offset)
+	return append(record, make([]byte, int(h.Size())-len(record))...)
+}
+
+// Put encodes h into the first HeadSize bytes of b, for a record at an offset of the segment with that salt.
+func (h Head) Put(b []byte, salt uint64, offset int64) {
+	clear(b[:HeadSize])
+	binary.LittleEndian.PutUint64(b[40:], salt)
+	b[4] = byte(h.Kind)
+	if h.Settled {
+		b[5] |= flagSettled
+	}
+	if h.Complete {
+		b[5] |= flagComplete
+	}
+	binary.LittleEndian.PutUint32(b[8:], h.Length)
+	binary.LittleEndian.PutUint32(b[12:], h.Sum)
+	binary.LittleEndian.PutUint64(b[16:], h.Index)
+	binary.LittleEndian.PutUint64(b[24:], h.First)
+	binary.LittleEndian.PutUint64(b[32:], h.Commit)
+	binary.LittleEndian.PutUint32(b, crc32.Update(seed(salt, uint64(offset)), table, b[4:HeadSize]))
+}
+
+const (
+	flagSettled = 1 << iota
+	flagComplete
+)
+
+// ParseHead decodes and verifies the head of the record at an offset.
+func ParseHead(b []byte, salt uint64, offset int64) (Head, error) {
+	if len(b) < HeadSize || binary.LittleEndian.Uint64(b[40:]) != salt {
+		return Head{}, ErrTorn // comparing the salt first saves most checksums in checkTorn
+	}
+	if crc32.Update(seed(salt, uint64(offset)), table, b[4:HeadSize]) != binary.LittleEndian.Uint32(b) {
+		return Head{}, ErrTorn
+	}
+	return Head{
+		Kind:   Kind(b[4]),
+		Length: binary.LittleEndian.Uint32(b[8:]),
+		Sum:    binary.LittleEndian.Uint32(b[12:]),
+		Index:  binary.LittleEndian.Uint64(b[16:]),
+		First:  binary.LittleEndian.Uint64(b[24:]),
+		Commit: binary.LittleEndian.Uint64(b[32:]),
+
+		Settled:  b[5]&flagSettled != 0,
+		Complete: b[5]&flagComplete != 0,
+	}, nil
+}
+
+// Size returns the bytes that the record takes in its segment.
+func (h Head) Size() int64 { return aligned(HeadSize + int64(h.Length)) }
+
+func aligned(n int64) int64 { return (n + Alignment - 1) &^ (Alignment - 1) }

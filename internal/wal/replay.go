@@ -1,0 +1,138 @@
+package wal
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"slices"
+)
+
+// Apply receives the record at g.End while a directory is opened. body is valid until it returns. It returns ErrTorn if
+// a frame does not verify; any other error means that the log is damaged.
+type Apply func(g *Segment, h Head, body []byte) error
+
+// ErrMisplaced reports a record that verifies but contradicts itself or the records before it.
+var ErrMisplaced = errors.New("a record that does not belong there")
+
+// replay passes the records of all segments to apply.
+func (d *Dir) replay(apply Apply) error {
+	r := scanner{buffered: bufio.NewReaderSize(nil, int(min(readSize, d.SegmentSize+HeadSize)))}
+	for i, g := range d.segments {
+		end := int64(-1)
+		if i+1 < len(d.segments) {
+			end = int64(d.segments[i+1].PrevEnd)
+		}
+		err := g.Read(func(f io.ReaderAt) error {
+			r.g, r.f = g, f
+			return r.replay(end, apply)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// scanner reads the records of a segment in order.
+type scanner struct {
+	g        *Segment
+	f        io.ReaderAt
+	buffered *bufio.Reader
+	body     []byte // reused for the next record
+}
+
+const readSize = 1 << 20
+
+// replay applies the records up to end or, if end is negative, up to the first torn one.
+func (r *scanner) replay(end int64, apply Apply) error {
+	g, d := r.g, r.g.dir
+	initial := 1       // records that were durable when the file got its name
+	reread := int64(0) // offset of the last record that was read twice
+	g.End = HeaderSize
+	r.seek(g.End)
+	for n := 0; g.End != end; {
+		h, body, err := r.record()
+		switch {
+		case err == nil && (h.Kind == KindState) != (n == 0):
+			err = ErrMisplaced
+		case err == nil:
+			err = apply(g, h, body)
+		case err != ErrTorn:
+			return fmt.Errorf("%s: reading %s: %w", d.Name, g.Name, err)
+		}
+		if err == ErrTorn && end < 0 && n >= initial {
+			if err := r.checkTorn(); err == nil || reread == g.End {
+				return err
+			}
+			// A running server may have written both records just now. If so, the first is complete by now.
+			reread = g.End
+			r.seek(g.End)
+			continue
+		}
+		if err != nil {
+			return fmt.Errorf("%w: %s at %d: %w", d.ErrCorrupt, g.Name, g.End, err)
+		}
+		if h.Complete {
+			initial = 3
+		}
+		n++
+		g.End += h.Size()
+		if end >= 0 && g.End > end {
+			return fmt.Errorf("%w: %s: a record reaches to %d, but the segment ends at %d", d.ErrCorrupt, g.Name, g.End, end)
+		}
+	}
+	return nil
+}
+
+func (r *scanner) seek(at int64) { r.buffered.Reset(io.NewSectionReader(r.f, at, r.g.written-at)) }
+
+// record reads the record at g.End. The body is valid until the next call. The error is ErrTorn if there is no valid
+// record, or else that of a read.
+func (r *scanner) record() (Head, []byte, error) {
+	var b [HeadSize]byte
+	if _, err := io.ReadFull(r.buffered, b[:]); err != nil {
+		return Head{}, nil, tornAtEOF(err)
+	}
+	h, err := ParseHead(b[:], r.g.Salt, r.g.End)
+	if err != nil || h.Size() > r.g.written-r.g.End {
+		return Head{}, nil, ErrTorn
+	}
+	n := int(h.Size() - HeadSize)
+	r.body = slices.Grow(r.body[:0], n)[:n]
+	if _, err := io.ReadFull(r.buffered, r.body); err != nil {
+		return Head{}, nil, tornAtEOF(err)
+	}
+	body := r.body[:h.Length]
+	if h.Kind != KindEntries && crc32.Checksum(body, table) != h.Sum {
+		return Head{}, nil, ErrTorn
+	}
+	return h, body, nil
+}
+
+func tornAtEOF(err error) error {
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		return ErrTorn
+	}
+	return err
+}
+
+// checkTorn returns an error if a record follows the invalid one at g.End, which was therefore acknowledged.
+func (r *scanner) checkTorn() error {
+	g := r.g
+	at := g.End + Alignment
+	for r.seek(at); ; at += Alignment {
+		b, err := r.buffered.Peek(HeadSize)
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("%s: reading %s: %w", g.dir.Name, g.Name, err)
+		}
+		if _, err := ParseHead(b, g.Salt, at); err == nil {
+			return fmt.Errorf("%w: %s at %d: what was written there is gone, but what follows it at %d is not", g.dir.ErrCorrupt, g.Name, g.End, at)
+		}
+		_, _ = r.buffered.Discard(Alignment) // cannot fail after Peek
+	}
+}

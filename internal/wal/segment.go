@@ -1,0 +1,183 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"path/filepath"
+	"sync"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// Segment is one file of a log. Its exported methods are safe for concurrent use.
+type Segment struct {
+	Header        // immutable
+	Name   string // path of the file
+	dir    *Dir
+
+	// Owned by the writer.
+	End     int64 // of the last record
+	written int64 // size of the file; the bytes after End have no meaning
+	settled bool  // see Head.Settled
+
+	// Readers hold mu while they use the file. Only the writer changes the fields below.
+	mu      sync.RWMutex
+	f       vfs.File // nil if each reader opens the file itself
+	retired bool
+}
+
+// Place is the position of a frame in its segment. MaxSegmentSize and maxFrame keep it within 32 bits.
+type Place struct{ At, Size uint32 }
+
+// End returns the offset after the frame.
+func (p Place) End() uint32 { return p.At + p.Size }
+
+// Header identifies a segment and says where the previous one ends.
+type Header struct{ Number, Salt, PrevEnd uint64 }
+
+// HeaderSize is the size of an encoded Header.
+const HeaderSize = 40
+
+// Append appends the encoded header to b.
+func (h Header) Append(b []byte, magic string) []byte {
+	at := len(b)
+	b = append(b, magic...)
+	b = binary.LittleEndian.AppendUint64(b, h.Number)
+	b = binary.LittleEndian.AppendUint64(b, h.Salt)
+	b = binary.LittleEndian.AppendUint64(b, h.PrevEnd)
+	b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b[at:], table))
+	return append(b, 0, 0, 0, 0)
+}
+
+// ParseHeader decodes and verifies the header at the start of b.
+func ParseHeader(b []byte, magic string) (h Header, ok bool) {
+	if len(b) < HeaderSize || string(b[:8]) != magic || crc32.Checksum(b[:32], table) != binary.LittleEndian.Uint32(b[32:]) {
+		return Header{}, false
+	}
+	return Header{
+		Number:  binary.LittleEndian.Uint64(b[8:]),
+		Salt:    binary.LittleEndian.Uint64(b[16:]),
+		PrevEnd: binary.LittleEndian.Uint64(b[24:]),
+	}, true
+}
+
+// SegmentName returns the path of the segment with a number.
+func SegmentName(dir string, number uint64) string {
+	return filepath.Join(dir, fmt.Sprintf("%016x%s", number, Suffix))
+}
+
+// ErrRetired is returned by Read after the segment was removed or its directory closed.
+var ErrRetired = errors.New("the segment is no longer in use")
+
+// Read calls read with the file, which is neither removed nor reused until read returns.
+func (g *Segment) Read(read func(io.ReaderAt) error) error {
+	g.mu.RLock()
+	if g.f != nil {
+		defer g.mu.RUnlock()
+		return read(g.f)
+	}
+	g.mu.RUnlock() // the writer must not wait for readers that only queue for a descriptor
+	g.dir.readers <- struct{}{}
+	defer func() { <-g.dir.readers }()
+	return g.ReadNow(read)
+}
+
+// ReadNow is Read by a descriptor of its own, for the writer, which must not queue behind other readers.
+func (g *Segment) ReadNow(read func(io.ReaderAt) error) error {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	if g.retired {
+		return ErrRetired
+	}
+	f, err := g.dir.FS.Open(g.Name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return read(f)
+}
+
+// Decode verifies the frame at the start of b, which was read from p, and decodes it into e, which then aliases b.
+func (g *Segment) Decode(b []byte, p Place, index, salt uint64, e *raft.Log) error {
+	content, _, err := CutFrame(b[:p.Size], index, salt)
+	if err != nil {
+		return g.UnlessRecycled(fmt.Errorf("%w: entry %d, in %s at %d, is not what was written", g.dir.ErrCorrupt, index, g.Name, p.At))
+	}
+	if err := ParseEntry(content, index, e); err != nil {
+		return fmt.Errorf("%s: %w", g.dir.Name, err)
+	}
+	return nil
+}
+
+// UnlessRecycled returns err, the error of a read, or ErrChanged if another process has reused the open file for a later
+// segment.
+func (g *Segment) UnlessRecycled(err error) error {
+	b := make([]byte, HeaderSize)
+	_ = g.Read(func(f io.ReaderAt) error { // a failure leaves no valid header
+		_, err := f.ReadAt(b, 0)
+		return err
+	})
+	if h, ok := ParseHeader(b, g.dir.Magic); ok && h.Number > g.Number {
+		return g.dir.changed()
+	}
+	return err
+}
+
+// close waits for readers and closes the file. Later readers open it themselves, unless the segment is retired.
+func (g *Segment) close(retire bool) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	f := g.f
+	g.f, g.retired = nil, retire
+	if f == nil {
+		return nil
+	}
+	return f.Close()
+}
+
+// GrowStep is how much space a segment preallocates at a time: an fsync that extends a file takes twice as long as one
+// that does not.
+const GrowStep = 1 << 20
+
+var zeros [GrowStep]byte
+
+// write writes buf at an offset and makes it durable. The caller advances End.
+func (g *Segment) write(at int64, buf []byte) error {
+	if _, err := g.f.WriteAt(buf, at); err != nil {
+		return err
+	}
+	if end := at + int64(len(buf)); end > g.written {
+		g.written = end
+		g.grow(int64(len(buf)))
+	}
+	if !g.dir.Sync {
+		return nil
+	}
+	return g.f.Sync()
+}
+
+// grow preallocates space after a record of the given size, unless the record is large or the disk is full.
+func (g *Segment) grow(size int64) {
+	step := min(GrowStep, g.dir.SegmentSize)
+	if size >= step {
+		return
+	}
+	if _, err := g.f.WriteAt(zeros[:step], g.written); err != nil {
+		_ = g.f.Truncate(g.written) // other files may need the remaining space
+		return
+	}
+	g.written += step
+}
+
+// cut removes everything after the last record: preallocated space and the remains of a failed write.
+func (g *Segment) cut() error {
+	err := g.f.Truncate(g.End)
+	if err == nil {
+		g.written = g.End
+	}
+	return err
+}
