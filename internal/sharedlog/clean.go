@@ -1,0 +1,202 @@
+package sharedlog
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+// This file empties and removes the oldest segment. The flusher reads, writes and applies each step itself, so no
+// truncation or vote can come between reading live data and writing it again.
+
+const (
+	minSegments   = 4  // nothing is copied while the log is smaller than this many segments
+	graceSegments = 2  // by how much the log may grow while groups take the snapshots that they were asked for
+	largeShare    = 64 // a group that holds more than 1/largeShare of a segment is asked for a snapshot
+
+	// readCost is what a separate read counts against the budget of a step, in bytes. Scattered entries would otherwise
+	// hold up all groups for tens of thousands of reads.
+	readCost = 1 << 10
+)
+
+// cleaning is the progress of emptying a segment.
+type cleaning struct {
+	of     *segment
+	groups []*group // those that may still have live data in it
+	asked  bool     // some of them were asked for a snapshot
+	failed bool     // a failure was logged
+}
+
+// oldestNeeded returns the number of the first segment with live data, or else of the last one.
+func (l *Log) oldestNeeded() uint64 {
+	for _, s := range l.segments {
+		if s.live > 0 {
+			return s.Number
+		}
+	}
+	return l.active().Number
+}
+
+// removeOld removes the segments that the last record says are not needed.
+func (l *Log) removeOld() {
+	for l.segments[0].Number < l.needed {
+		l.mu.Lock()
+		l.segments = l.segments[1:]
+		l.mu.Unlock()
+		l.dir.RetireOldest(!l.space.isFull)
+	}
+}
+
+// needsCleaning reports whether the oldest segment should be emptied or removed now.
+func (l *Log) needsCleaning() bool {
+	if len(l.segments) < 2 {
+		return false
+	}
+	size, live := l.usage()
+	limit := max(minSegments*l.options.SegmentSize, 2*live)
+	if l.cleaning.of == l.segments[0] && l.cleaning.asked {
+		limit += graceSegments * l.options.SegmentSize
+	}
+	return size > limit || l.segments[0].live == 0
+}
+
+// clean does one step of cleaning if one is due. The step grows with the bytes that the groups have just written, so that
+// cleaning keeps up with them.
+func (l *Log) clean(written int64) error {
+	if !l.needsCleaning() {
+		return nil
+	}
+	if l.planCleaning(); !l.needsCleaning() {
+		return nil
+	}
+	err := l.cleanStep(min(2*written, maxFlush))
+	if vfs.IsFull(err) && l.reclaim() {
+		return nil
+	}
+	if err != nil && l.dir.Err() == nil && !l.cleaning.failed {
+		l.cleaning.failed = true
+		l.options.Logger.Warn("failed to empty the oldest segment of the shared log, which grows until that succeeds", "error", err)
+	}
+	return err
+}
+
+// planCleaning lists the groups with live data in the oldest segment and asks the large ones for a snapshot, once for each
+// segment.
+func (l *Log) planCleaning() {
+	oldest := l.segments[0]
+	if l.cleaning.of == oldest {
+		return
+	}
+	l.cleaning = cleaning{of: oldest}
+	var large []string
+	l.mu.Lock()
+	for _, g := range l.groups {
+		var size int64
+		for _, r := range g.runs {
+			if r.in == oldest {
+				size += totalSize(r.frames)
+			}
+		}
+		if size > 0 || g.home == oldest {
+			l.cleaning.groups = append(l.cleaning.groups, g)
+		}
+		if size > l.options.SegmentSize/largeShare && g.open && l.options.NeedsSnapshot != nil {
+			large = append(large, g.name)
+		}
+	}
+	l.mu.Unlock()
+	l.cleaning.asked = len(large) > 0
+	for _, name := range large {
+		l.options.NeedsSnapshot(name)
+	}
+}
+
+// cleanStep writes one record with live data of the segment that planCleaning chose, about budget bytes but no less than
+// a minimum. If none is left the record is empty, and removes the segment.
+func (l *Log) cleanStep(budget int64) error {
+	m := mover{from: l.cleaning.of, record: l.newRecord(), budget: max(budget, min(maxShare, l.options.SegmentSize/2))}
+	groups := l.cleaning.groups
+	if m.from.live == 0 {
+		return l.writeRecord(m.record)
+	}
+	err := m.from.ReadNow(func(f io.ReaderAt) error {
+		for ; len(groups) > 0; groups = groups[1:] {
+			l.mu.Lock()
+			g := *groups[0] // only the flusher changes the runs that the copy shares
+			l.mu.Unlock()
+			if err := m.move(f, &g); err != nil || m.budget <= 0 {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("shared log: reading %s: %w", m.from.Name, err)
+	}
+	if err := l.writeRecord(m.record); err != nil {
+		return err
+	}
+	l.cleaning.groups = groups
+	return nil
+}
+
+// mover builds the record of one step of cleaning.
+type mover struct {
+	from   *segment
+	record []byte
+	budget int64 // bytes that may still be added
+}
+
+// move appends the live data that a group has in the segment, until the budget is used up.
+func (m *mover) move(f io.ReaderAt, g *group) error {
+	if g.home == m.from {
+		op := operation{kind: opValues, bounds: g.bounds, payload: g.values}
+		if g.removed {
+			op.kind = opRemoved
+		}
+		m.record = op.append(m.record, g.name)
+		m.budget -= g.overhead() + int64(len(g.values))
+	}
+	for _, r := range g.runs {
+		switch {
+		case r.in != m.from || m.budget <= 0:
+		case r.next() <= g.first: // deleted, but not durably
+			m.record = operation{kind: opBounds, bounds: g.bounds}.append(m.record, g.name)
+		default:
+			index := max(r.index, g.first)
+			m.record = operation{kind: opEntries, bounds: g.bounds, index: index}.append(m.record, g.name)
+			if err := m.copyFrames(f, r.frames[index-r.index:]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// copyFrames appends as many frames as the budget allows, at least one, as the payload of the last operation.
+//
+// Frames keep their checksums, so an entry that was damaged on the disk remains an error for its own group and does not
+// stop the cleaning. Their lengths come from the index, because a damaged one would make the whole record malformed.
+func (m *mover) copyFrames(f io.ReaderAt, frames []wal.Place) (err error) {
+	n := 0
+	for ; n < len(frames) && m.budget > 0; n++ {
+		m.budget -= int64(frames[n].Size)
+		if n == 0 || !isNear(frames[n-1], frames[n]) {
+			m.budget -= readCost
+		}
+	}
+	start := len(m.record)
+	if m.record, err = appendFrames(m.record, f, frames[:n]); err != nil {
+		return err
+	}
+	b := m.record[start:]
+	for _, p := range frames[:n] {
+		binary.LittleEndian.PutUint32(b, p.Size-wal.FrameHead)
+		b = b[p.Size:]
+	}
+	sealPayload(m.record, start)
+	return nil
+}

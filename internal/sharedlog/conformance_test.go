@@ -1,0 +1,39 @@
+package sharedlog
+
+import (
+	"errors"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/wal"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// owner is a store that closes its log.
+type owner struct{ *Store }
+
+func (o owner) Close() error                { return errors.Join(o.Store.Close(), o.log.Close()) }
+func (o owner) ReadsLogsOf() raft.LogStore  { return o }
+func (o owner) SetsAllOf() raft.StableStore { return o }
+
+func TestConformance(t *testing.T) {
+	for name, size := range map[string]int64{"one segment": 0, "many segments": 16 << 10} {
+		open := func(dir string) (owner, error) {
+			l, err := Open(filepath.Join(dir, "log"), Options{SegmentSize: size, FS: &quickFS{FS: wal.OS}})
+			if err != nil {
+				return owner{}, err
+			}
+			s, err := l.Store("group")
+			return owner{s}, err
+		}
+		t.Run(name, func(t *testing.T) {
+			t.Run("LogStore", func(t *testing.T) {
+				rafttest.CheckLogStore(t, func(dir string) (raft.LogStore, error) { return open(dir) })
+			})
+			t.Run("StableStore", func(t *testing.T) {
+				rafttest.CheckStableStore(t, func(dir string) (raft.StableStore, error) { return open(dir) })
+			})
+		})
+	}
+}

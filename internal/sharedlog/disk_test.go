@@ -1,0 +1,137 @@
+package sharedlog
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+func readFile(t testing.TB, d *crashtest.Disk, name string) []byte {
+	f, err := d.Open(name)
+	must(t, err)
+	b, err := io.ReadAll(f)
+	must(t, errors.Join(err, f.Close()))
+	return b
+}
+
+func overwrite(t testing.TB, d *crashtest.Disk, name string, at int, b ...byte) {
+	f, err := d.OpenReadWrite(name)
+	must(t, err)
+	must(t, errors.Join(errOf(f.WriteAt(b, int64(at))), f.Close()))
+}
+
+// written returns the disk of a closed log of three segments, of which the first holds only a vote.
+func written(t testing.TB) *crashtest.Disk {
+	d := crashtest.NewDisk()
+	l := open(t, "d", small(d))
+	a, b := storeOf(t, l, "a"), storeOf(t, l, "b")
+	must(t, errors.Join(a.Set([]byte("k"), []byte("vote")), l.roll(), add(b, 10), l.roll(), add(b, 10), add(b, 10), l.Close()))
+	return d
+}
+
+// A damaged byte is refused unless it is padding, and so is a missing or foreign segment.
+func TestDamage(t *testing.T) {
+	good, other := written(t), written(t)
+	for number := range uint64(3) {
+		name := wal.SegmentName("d", number+1)
+		whole := readFile(t, good, name)
+		for at, b := range whole {
+			d := good.Crash(crashtest.Everything)
+			overwrite(t, d, name, at, b^0x10)
+			l, err := Open("d", small(d))
+			if err != nil || b != 0 {
+				wantErr(t, err, ErrCorrupt)
+				continue
+			}
+			checkLog(t, storeOf(t, l, "b"), 3)
+		}
+		d := good.Crash(crashtest.Everything)
+		overwrite(t, d, name, 0, readFile(t, other, name)...)
+		wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
+		must(t, d.Remove(name))
+		wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
+	}
+	// Without the mark of Close, a later record shows that the damaged one was acknowledged.
+	must(t, good.Remove(filepath.Join("d", wal.MarkName)))
+	last := wal.SegmentName("d", 3)
+	overwrite(t, good, last, bytes.Index(readFile(t, good, last), []byte("b/2.")), 0)
+	wantErr(t, errOf(Open("d", small(good))), ErrCorrupt)
+}
+
+// An entry that is damaged while the log is open stays damaged when it is moved, and harms no other group.
+func TestDamagedEntryIsMoved(t *testing.T) {
+	d := crashtest.NewDisk()
+	l := open(t, "d", small(d))
+	s := storeOf(t, l, "quiet")
+	must(t, add(s, 100))
+	overwrite(t, d, l.active().Name, int(s.group.runs[0].frames[0].At), bytes.Repeat([]byte{0xff}, 20)...)
+	wantErr(t, s.GetLog(1, new(raft.Log)), ErrCorrupt)
+	churn(t, storeOf(t, l, "busy"), 10)
+	must(t, l.Close())
+	l = open(t, "d", small(d))
+	wantErr(t, storeOf(t, l, "quiet").GetLog(1, new(raft.Log)), ErrCorrupt)
+	checkLog(t, storeOf(t, l, "busy"), 40)
+}
+
+// A full disk takes votes and no-ops. It takes commands again after compaction, although every segment has live data
+// and votes have used up their reserve.
+func TestFullDisk(t *testing.T) {
+	for room := 20 << 10; room < 100<<10; room += 7001 {
+		t.Run(fmt.Sprint(room), func(t *testing.T) {
+			d := crashtest.NewDisk()
+			d.Room = room
+			var quietLast uint64
+			for round := range 3 {
+				l := open(t, "d", Options{FS: d, SegmentSize: 16 << 10})
+				quiet, busy := storeOf(t, l, "quiet"), storeOf(t, l, "busy")
+				var err error
+				for err == nil {
+					if err = add(quiet, 20); err == nil {
+						quietLast++
+						err = add(busy, 1000)
+					}
+				}
+				wantErr(t, err, syscall.ENOSPC)
+				l.waitIdle()
+				taken := d.Room - 1 // by another program
+				d.Room = 1
+				quietLast++
+				must(t, errors.Join(quiet.SetUint64([]byte("term"), 1), quiet.StoreLog(&raft.Log{Index: quietLast, Type: raft.LogNoop})))
+				for n := 0; round == 1 && n < 200 && quiet.SetUint64([]byte("term"), 2) == nil; n++ {
+				}
+				must(t, compact(busy))
+				must(t, add(busy, 100))
+				checkLog(t, quiet, quietLast)
+				must(t, l.Close())
+				d.Room += taken
+			}
+		})
+	}
+}
+
+// A command that does not fit fails neither the vote that shares its flush nor smaller commands after it.
+func TestCommandThatDoesNotFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := crashtest.NewDisk()
+		d.Room = 60 << 10
+		fsys := &quickFS{FS: d}
+		l := open(t, "d", Options{FS: fsys, SegmentSize: 64 << 10})
+		a, b, c := storeOf(t, l, "a"), storeOf(t, l, "b"), storeOf(t, l, "c")
+		gate := fsys.hold()
+		start(t, func() error { return add(a, 10) })
+		start(t, func() error { wantErr(t, add(b, 30<<10), syscall.ENOSPC); return nil })
+		voted := start(t, func() error { return c.SetUint64([]byte("term"), 1) })
+		close(gate)
+		voted()
+		must(t, add(b, 6<<10))
+	})
+}

@@ -1,0 +1,39 @@
+// Package sharedlog stores the logs and stable values of many Raft groups in one write-ahead log. All writes that arrive
+// during one fsync share the next. An idle group costs no goroutine and no descriptor, a few hundred bytes of memory, and
+// 8 to 16 bytes for each of its entries. The log holds two descriptors, and up to three more for moments.
+//
+// # Format
+//
+// Segments, records, and the handling of crashes, damage and failed disks are those of package wal. The magic is
+// "raftgrp1". In the head of every record First is the number of the oldest segment that is still needed. The first
+// record of a segment is empty, and its Index is the salt of the previous segment. Each later record is one flush, and
+// its body is a sequence of operations:
+//
+//	kind                 1 byte
+//	group                length as a varint, and the name
+//	first, next, commit  varints: from now on the group's log is [first, next); all 0 if it is empty
+//	index                varint: of the first entry in the payload
+//	payload              length in 4 bytes, little-endian, and the bytes
+//
+//	kind       payload
+//	1 bounds   none: the operation only deletes the entries outside [first, next)
+//	2 entries  frames of consecutive entries, new or moved, salted with the FNV-1a hash (64 bits) of the name
+//	3 values   all stable values of the group
+//	4 removed  none: the group is deleted, and its name is refused from now on
+//
+// No operation depends on an earlier one, so replay can begin with any segment and no checkpoint of all groups is needed.
+// The same code applies a record after its fsync and when the log is opened.
+//
+// # Cleaning
+//
+// The entries within a group's bounds are live, and so is its latest operation of kind 3 or 4. Segments are removed oldest
+// first, so a deletion outlives the data that it deletes, and only after a durable record says that they are not needed,
+// so a lost file is noticed. When the log is larger than four segments and than twice its live data, the live data of
+// the oldest segment is written again at the end, in small steps between the flushes of the groups (clean.go).
+//
+// # Full disks
+//
+// Commands are refused. Votes, no-ops, configurations and deletions go on with the space of reserve.tmp, and
+// reserve-cleaning.tmp holds enough to empty any one segment, so the log recovers by itself once groups have deleted
+// entries (space.go).
+package sharedlog

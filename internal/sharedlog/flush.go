@@ -1,0 +1,241 @@
+package sharedlog
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+// This file is the group commit. One goroutine at a time, the flusher, writes to the directory and changes the index. A
+// caller that finds no flusher writes one record itself, which spares a lone writer two goroutine switches. If work
+// remains it starts a goroutine, which ends when there is none.
+
+const (
+	maxShare = 1 << 20 // bytes of one group in a flush, unless a single entry is larger
+	maxFlush = 4 << 20 // bytes of all groups in a flush; vital requests may double it
+)
+
+// request is an operation that waits for a flush. A group has at most one at a time.
+type request struct {
+	encoded []byte
+	vital   bool // it may overtake others, and use the reserve on a full disk
+	err     error
+	done    chan struct{} // nil if the caller is the flusher
+}
+
+// requests recycles requests with their buffers, so that an idle group holds none.
+var requests = sync.Pool{New: func() any { return new(request) }}
+
+func newRequest(vital bool) *request {
+	r := requests.Get().(*request)
+	*r = request{encoded: r.encoded[:0], vital: vital}
+	return r
+}
+
+// submit returns when r is durable and applied, or has failed. It takes ownership of r.
+func (l *Log) submit(r *request) error {
+	if cap(r.encoded) <= 2*maxShare {
+		defer requests.Put(r)
+	}
+	l.mu.Lock()
+	if l.closed {
+		l.mu.Unlock()
+		return ErrClosed
+	}
+	l.queue = append(l.queue, r)
+	if !l.becomeFlusher() {
+		r.done = make(chan struct{})
+		l.mu.Unlock()
+		<-r.done
+		return r.err
+	}
+	l.mu.Unlock()
+	l.flushQueue() // r is first in the queue
+	if l.keepFlushing(r.err == nil) {
+		go l.runFlusher()
+	}
+	return r.err
+}
+
+// becomeFlusher takes the role of the flusher if it is free. The caller holds l.mu.
+func (l *Log) becomeFlusher() bool {
+	if l.flushing {
+		return false
+	}
+	l.flushing, l.busySince = true, time.Now()
+	return true
+}
+
+// keepFlushing reports whether work remains, and gives up the role of the flusher if not. After a failure only requests
+// count, so that the flusher does not spin on a disk that refuses its own work.
+func (l *Log) keepFlushing(succeeded bool) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.queue) > 0 || succeeded && !l.closed && (len(l.trimmed) > 0 || l.needsCleaning()) {
+		l.busySince = time.Now()
+		return true
+	}
+	l.flushing = false
+	l.idle.Broadcast()
+	return false
+}
+
+// waitIdle waits until there is no flusher.
+func (l *Log) waitIdle() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for l.flushing {
+		l.idle.Wait()
+	}
+}
+
+// runFlusher alternates between the requests of groups and cleaning until neither has work.
+func (l *Log) runFlusher() {
+	for {
+		var err error
+		written := l.flushQueue()
+		if written == 0 {
+			err = l.writeTrimmed()
+		}
+		if err == nil {
+			err = l.clean(written)
+		}
+		l.noteBroken()
+		if !l.keepFlushing(err == nil) {
+			return
+		}
+	}
+}
+
+// flushQueue writes and answers the next batch of requests, and returns their size.
+func (l *Log) flushQueue() int64 {
+	batch, size := l.takeBatch()
+	if len(batch) == 0 {
+		return 0
+	}
+	l.writeBatch(batch, size)
+	l.noteBroken()
+	for _, r := range batch {
+		if r.done != nil {
+			close(r.done)
+		}
+	}
+	return size
+}
+
+// takeBatch removes the requests for one flush from the queue: the oldest that fit, at least one, and vital ones behind
+// them, so that an election does not wait for a backlog of entries.
+func (l *Log) takeBatch() (batch []*request, size int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	limit := min(maxFlush, l.options.SegmentSize/4)
+	batch = make([]*request, 0, len(l.queue))
+	waiting := l.queue[:0]
+	for i, r := range l.queue {
+		if with := size + int64(len(r.encoded)); i == 0 || len(waiting) == 0 && with <= limit || r.vital && with <= 2*limit {
+			batch, size = append(batch, r), with
+		} else {
+			waiting = append(waiting, r)
+		}
+	}
+	clear(l.queue[len(waiting):])
+	l.queue = waiting
+	return batch, size
+}
+
+// noteBroken publishes the failure of the disk, once.
+func (l *Log) noteBroken() {
+	if err := l.dir.Err(); err != nil && l.broken == nil {
+		l.mu.Lock()
+		l.broken = err
+		l.mu.Unlock()
+		l.options.Logger.Error("the disk of the shared log has failed: no group can write until the host is started again", "error", err)
+	}
+}
+
+// writeRequests writes one record with the pending deletions of prefixes and a batch, which may be empty. The deletions
+// come first, because a request of the same group has later bounds.
+func (l *Log) writeRequests(batch []*request) error {
+	record := l.newRecord()
+	var trimmed []*group
+	l.mu.Lock()
+	for g := range l.trimmed {
+		record = operation{kind: opBounds, bounds: g.bounds}.append(record, g.name)
+		trimmed = append(trimmed, g)
+	}
+	clear(l.trimmed)
+	l.mu.Unlock()
+	for _, r := range batch {
+		record = append(record, r.encoded...)
+	}
+	err := l.writeRecord(record)
+	if err != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		for _, g := range trimmed {
+			l.trimmed[g] = true
+		}
+	}
+	return err
+}
+
+// newRecord returns a buffer for writeRecord, to which the caller appends operations.
+func (l *Log) newRecord() []byte { return slices.Grow(l.buf[:0], wal.HeadSize)[:wal.HeadSize] }
+
+// writeRecord makes a record durable, applies it, and removes the segments that were not needed even before it.
+func (l *Log) writeRecord(record []byte) error {
+	if err := l.dir.Err(); err != nil {
+		return err
+	}
+	if cap(record) <= 2*maxFlush {
+		l.buf = record
+	}
+	h := wal.Head{Kind: wal.KindOperations}
+	h.Seal(record)
+	ready, err := l.dir.Prepare(h.Size(), len(l.segments) > 0 && l.active().live == 0)
+	if err == nil && !ready {
+		err = l.roll()
+	}
+	if err != nil {
+		return err
+	}
+	h.First = l.oldestNeeded()
+	start := time.Now()
+	if err := l.dir.Append(h, record); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	l.busySince = time.Now()
+	took := l.busySince.Sub(start)
+	l.usualFlush = (7*cmp.Or(l.usualFlush, took) + took) / 8
+	l.flushes++
+	err = l.apply(h, record[wal.HeadSize:])
+	l.mu.Unlock()
+	if err != nil { // the index no longer matches the disk
+		return l.dir.Fail(vfs.Broken(err))
+	}
+	l.needed = h.First
+	l.removeOld()
+	return nil
+}
+
+// roll starts a new segment.
+func (l *Log) roll() error {
+	state := wal.Head{First: 1}
+	if len(l.segments) > 0 {
+		state = wal.Head{First: l.oldestNeeded(), Index: l.active().Salt}
+	}
+	file, content := l.dir.NextSegment(state, nil)
+	if err := l.dir.Install(file, content); err != nil {
+		return fmt.Errorf("shared log: beginning a segment: %w", err)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.segments = append(l.segments, &segment{Segment: file, size: file.End})
+	return nil
+}

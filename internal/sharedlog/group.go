@@ -1,0 +1,125 @@
+package sharedlog
+
+import (
+	"hash/fnv"
+	"slices"
+	"sort"
+
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+// This file is the index in memory: where the live data of each group is. Log.mu guards all of it.
+
+// segment is a file of the log. Only the flusher changes its counters.
+type segment struct {
+	*wal.Segment
+	size int64 // bytes up to the end of the last applied record
+
+	// live is an upper bound for the bytes that emptying the segment would write. It includes the heads of operations:
+	// if they counted as garbage, a log of tiny groups would be cleaned for ever.
+	live int64
+}
+
+// group is the state of one group.
+type group struct {
+	name string
+	salt uint64 // of its frames
+
+	bounds       // as readers see them: first is ahead of the disk while the group is in Log.trimmed
+	runs   []run // by index; changed only by durable operations
+
+	values  []byte   // encoded; replaced, never modified
+	home    *segment // holds the values or the removal; nil if there are neither
+	removed bool
+	open    bool // a Store exists
+}
+
+// run is a sequence of consecutive entries in one segment, in ascending positions.
+type run struct {
+	in     *segment
+	index  uint64 // of the first entry
+	frames []wal.Place
+}
+
+func (r run) next() uint64 { return r.index + uint64(len(r.frames)) }
+
+func totalSize(frames []wal.Place) (size int64) {
+	for _, p := range frames {
+		size += int64(p.Size)
+	}
+	return size
+}
+
+func newGroup(name string) *group {
+	hash := fnv.New64a()
+	hash.Write([]byte(name))
+	return &group{name: name, salt: hash.Sum64()}
+}
+
+// isEmpty reports whether the log holds nothing live of the group.
+func (g *group) isEmpty() bool { return g.next == 0 && g.home == nil }
+
+// overhead returns the most that an operation of the group takes besides its payload.
+func (g *group) overhead() int64 { return int64(maxOpHead + len(g.name)) }
+
+// find returns the position of the first run that ends after index.
+func (g *group) find(index uint64) int {
+	return sort.Search(len(g.runs), func(i int) bool { return g.runs[i].next() > index })
+}
+
+// split returns the position of the first run that begins at or after index, dividing a run if necessary.
+func (g *group) split(index uint64) int {
+	i := g.find(index)
+	if i == len(g.runs) || g.runs[i].index >= index {
+		return i
+	}
+	r := g.runs[i]
+	n := index - r.index
+	g.runs[i].frames = r.frames[:n:n]
+	g.runs = slices.Insert(g.runs, i+1, run{r.in, index, r.frames[n:]})
+	r.in.live += g.overhead()
+	return i + 1
+}
+
+// drop forgets the entries [from, to) and returns the position in runs where they were.
+func (g *group) drop(from, to uint64) int {
+	i := g.split(from)
+	j := g.split(to)
+	for _, r := range g.runs[i:j] {
+		r.in.live -= g.overhead() + totalSize(r.frames)
+	}
+	g.runs = slices.Delete(g.runs, i, j)
+	return i
+}
+
+// put records the positions of entries in the last segment, replacing earlier positions. It copies r.frames.
+func (g *group) put(r run) {
+	i := g.drop(r.index, r.next())
+	r.in.live += totalSize(r.frames)
+	if i > 0 && g.runs[i-1].in == r.in && g.runs[i-1].next() == r.index {
+		g.runs[i-1].frames = append(g.runs[i-1].frames, r.frames...)
+		return
+	}
+	r.in.live += g.overhead()
+	g.runs = slices.Insert(g.runs, i, run{r.in, r.index, slices.Clone(r.frames)})
+}
+
+// setValues replaces the values by a copy of those that a segment holds.
+func (g *group) setValues(in *segment, values []byte) {
+	if g.home != nil {
+		g.home.live -= g.overhead() + int64(len(g.values))
+	}
+	g.home, g.values = in, append([]byte(nil), values...)
+	in.live += g.overhead() + int64(len(values))
+}
+
+// firstMissing returns the first index of the log that is in no run, or g.next if none is missing.
+func (g *group) firstMissing() uint64 {
+	next := g.first
+	for _, r := range g.runs {
+		if r.index <= next {
+			next = max(next, r.next())
+		}
+	}
+	return next
+}

@@ -1,0 +1,232 @@
+package sharedlog
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+// Options configure Open. The zero value is valid.
+type Options struct {
+	// Logger is told when the disk is full or fails. Nil discards the messages.
+	Logger hclog.Logger
+
+	// FS replaces the file system of the operating system. The directory is locked only if FS is nil.
+	FS vfs.FS
+
+	// SegmentSize is the size in bytes at which a new file is started: 4 KiB to 1 GiB, or 0 for 64 MiB.
+	SegmentSize int64
+
+	// NeedsSnapshot, if not nil, is called for an open group that has many entries in the segment to be emptied next. If
+	// the group does not delete them soon they are copied. No group can write until the function returns, so it must not
+	// wait for the snapshot.
+	NeedsSnapshot func(group string)
+}
+
+// MaxName is the greatest length of a group's name, in bytes.
+const MaxName = 255
+
+const minSegmentSize = 4 << 10
+
+var (
+	// ErrKeyNotFound is returned for a missing stable value. Package raft recognizes it by its text.
+	ErrKeyNotFound = errors.New("not found")
+
+	// ErrClosed is returned by calls on a closed Log or Store.
+	ErrClosed = errors.New("shared log: the store is closed")
+
+	// ErrLocked is wrapped by the error of opening a directory that is open elsewhere.
+	ErrLocked = errors.New("shared log: the directory is in use by another host: stop that, or use another directory")
+
+	// ErrCorrupt is wrapped by errors about a damaged or missing file.
+	ErrCorrupt = errors.New("shared log: the log is damaged")
+
+	// ErrInUse is wrapped by the error of opening or removing a group that is open.
+	ErrInUse = errors.New("is open: close it first")
+
+	// ErrRemoved is wrapped by the error of opening a group that was removed.
+	ErrRemoved = errors.New("was removed from this host, which has forgotten its votes: use another name or another host")
+)
+
+var format = wal.Format{Name: "shared log", Magic: "raftgrp1", ErrCorrupt: ErrCorrupt, ErrLocked: ErrLocked}
+
+const remedy = "remove this host from its groups and add it again empty; only if no other host has the data restore its files from a copy"
+
+// Log is an open shared log. It is safe for concurrent use.
+type Log struct {
+	// Immutable.
+	path    string
+	options Options // with defaults
+	unlock  func() error
+
+	// Owned by the flusher, see flush.go.
+	dir      *wal.Dir
+	buf      []byte      // reused for the next record
+	frames   []wal.Place // reused by applyEntries
+	needed   uint64      // the oldest segment that the last record says is needed
+	cleaning cleaning
+	space    space
+
+	// mu guards the fields below and all groups. It is never held during I/O.
+	mu         sync.Mutex
+	segments   []*segment // oldest first; only the flusher changes it
+	groups     map[string]*group
+	queue      []*request
+	trimmed    map[*group]bool // groups that have deleted a prefix, which no record says yet
+	flushing   bool            // there is a flusher
+	idle       sync.Cond       // signaled when flushing becomes false
+	busySince  time.Time       // when the flusher last made progress
+	flushes    uint64
+	usualFlush time.Duration
+	broken     error
+	closed     bool
+}
+
+// Open opens the log in dir, which it creates if necessary; the parent must exist. It reads and verifies all segments.
+func Open(dir string, options Options) (*Log, error) {
+	options.SegmentSize = cmp.Or(options.SegmentSize, wal.DefaultSegmentSize)
+	if options.SegmentSize < minSegmentSize || options.SegmentSize > wal.MaxSegmentSize {
+		return nil, fmt.Errorf("shared log: a segment size of %d is not between %d and %d", options.SegmentSize, minSegmentSize, wal.MaxSegmentSize)
+	}
+	if dir == "" {
+		return nil, errors.New("shared log: no directory is given")
+	}
+	if options.Logger == nil {
+		options.Logger = hclog.NewNullLogger()
+	}
+	isOS := options.FS == nil
+	if isOS {
+		options.FS = wal.OS
+	}
+	l := &Log{path: filepath.Clean(dir), options: options, unlock: func() error { return nil }, groups: map[string]*group{}, trimmed: map[*group]bool{}}
+	l.idle.L = &l.mu
+	err := wal.MakeDir(options.FS, l.path, true)
+	if err != nil {
+		return nil, fmt.Errorf("shared log: %w", err)
+	}
+	if isOS {
+		if l.unlock, err = format.Lock(l.path); err != nil {
+			return nil, err
+		}
+	}
+	config := wal.Config{Format: format, FS: options.FS, Path: l.path, SegmentSize: options.SegmentSize, Sync: true}
+	if l.dir, err = wal.Open(config, l.replay, l.checkComplete); err != nil {
+		if errors.Is(err, ErrCorrupt) {
+			err = fmt.Errorf("%w; %s", err, remedy)
+		}
+		return nil, errors.Join(err, l.unlock())
+	}
+	l.space = newSpace(config)
+	return l, nil
+}
+
+// Store opens the store of a group, which is empty if the name is new. A group has at most one open Store.
+func (l *Log) Store(name string) (*Store, error) {
+	if name == "" || len(name) > MaxName {
+		return nil, fmt.Errorf("shared log: the name of a group must have 1 to %d bytes, not %d", MaxName, len(name))
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	g := l.groups[name]
+	switch {
+	case l.closed:
+		return nil, ErrClosed
+	case g == nil:
+		g = newGroup(name)
+		l.groups[name] = g
+	case g.removed:
+		return nil, fmt.Errorf("group %q %w", name, ErrRemoved)
+	case g.open:
+		return nil, fmt.Errorf("group %q %w", name, ErrInUse)
+	}
+	g.open = true
+	return &Store{log: l, group: g}, nil
+}
+
+// Groups returns the sorted names of the groups that have entries or stable values, whether they are open or not.
+func (l *Log) Groups() []string {
+	var names []string
+	l.mu.Lock()
+	for name, g := range l.groups {
+		if !g.isEmpty() && !g.removed {
+			names = append(names, name)
+		}
+	}
+	l.mu.Unlock()
+	slices.Sort(names)
+	return names
+}
+
+// Remove durably deletes a group, which must not be open. Store refuses the name from then on, even if it was never used:
+// a server that came back empty could vote twice in one term. Removing a group again does nothing.
+func (l *Log) Remove(name string) error {
+	s, err := l.Store(name)
+	if errors.Is(err, ErrRemoved) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	return s.write(operation{kind: opRemoved})
+}
+
+// Stats describe a Log at one moment.
+type Stats struct {
+	DiskBytes  int64 // in segments; reserves and preallocated space are not counted
+	LiveBytes  int64 // the part of DiskBytes that groups still need, slightly overestimated
+	Segments   int
+	Flushes    uint64        // records written since Open
+	FlushAge   time.Duration // how long the flush under way has taken so far, 0 if there is none
+	UsualFlush time.Duration // moving average of the time of a flush
+	Err        error         // not nil once the disk has failed; every write fails from then on
+}
+
+// Stats returns the current figures. It does not wait for the disk.
+func (l *Log) Stats() Stats {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	size, live := l.usage()
+	stats := Stats{DiskBytes: size, LiveBytes: min(live, size), Segments: len(l.segments), Flushes: l.flushes, UsualFlush: l.usualFlush, Err: l.broken}
+	if l.flushing {
+		stats.FlushAge = time.Since(l.busySince)
+	}
+	return stats
+}
+
+// usage sums the counters of the segments. The caller is the flusher or holds l.mu.
+func (l *Log) usage() (size, live int64) {
+	for _, s := range l.segments {
+		size, live = size+s.size, live+s.live
+	}
+	return size, live
+}
+
+// active returns the last segment.
+func (l *Log) active() *segment { return l.segments[len(l.segments)-1] }
+
+// Close completes the queued writes, closes the files and unlocks the directory. Stores that are still open return
+// ErrClosed from then on.
+func (l *Log) Close() error {
+	l.mu.Lock()
+	wasClosed := l.closed
+	l.closed = true
+	l.mu.Unlock()
+	if wasClosed {
+		return nil
+	}
+	l.waitIdle()
+	var err error
+	if l.dir.Err() == nil {
+		err = l.writeTrimmed()
+	}
+	return errors.Join(err, l.dir.Close(), l.unlock())
+}

@@ -1,0 +1,201 @@
+package sharedlog
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+func errOf[T any](_ T, err error) error { return err }
+
+func wantErr(t *testing.T, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Errorf("error %v, want %v", err, want)
+	}
+}
+
+func TestGroups(t *testing.T) {
+	d := crashtest.NewDisk()
+	l := open(t, "d", small(d))
+	a, b := storeOf(t, l, "a"), storeOf(t, l, "b")
+	storeOf(t, l, "unused")
+	must(t, add(a, 10))
+	wantErr(t, errOf(l.Store("a")), ErrInUse)
+	wantErr(t, l.Remove("a"), ErrInUse)
+	must(t, a.Close())
+	again := storeOf(t, l, "a")
+	wantErr(t, a.Set([]byte("k"), nil), ErrClosed)
+	must(t, a.Close())
+	wantErr(t, l.Remove("a"), ErrInUse)
+	must(t, errors.Join(again.Close(), l.Remove("a"), l.Remove("a")))
+	churn(t, b, 10)
+	must(t, l.Close())
+	wantErr(t, add(b, 10), ErrClosed)
+	wantErr(t, errOf(l.Store("c")), ErrClosed)
+	if n := d.OpenFiles(); n > 0 {
+		t.Errorf("%d files are open after Close", n)
+	}
+	l = open(t, "d", small(d))
+	wantErr(t, errOf(l.Store("a")), ErrRemoved)
+	if got := l.Groups(); !slices.Equal(got, []string{"b"}) {
+		t.Errorf("groups %q", got)
+	}
+}
+
+func TestRefusals(t *testing.T) {
+	dir := t.TempDir()
+	l := open(t, dir, Options{})
+	s := storeOf(t, l, "a")
+	must(t, s.StoreLogs([]*raft.Log{{Index: 5}, {Index: 6}, {Index: 7}}))
+	for want, err := range map[string]error{
+		"in use":            errOf(Open(dir, Options{})),
+		"no directory":      errOf(Open("", Options{})),
+		"segment size of 1": errOf(Open(dir, Options{SegmentSize: 1})),
+		"not 0":             errOf(l.Store("")),
+		"not 256":           l.Remove(strings.Repeat("x", MaxName+1)),
+		"does not follow":   s.StoreLog(&raft.Log{Index: 9}),
+		"leaves a gap":      s.DeleteRange(6, 6),
+		"a few small ones":  s.Set([]byte("k"), make([]byte, maxShare)),
+	} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("error %v, want %q", err, want)
+		}
+	}
+}
+
+// start runs a call until it is done or waits for a flush, and returns a function that reports whether it is done.
+func start(t *testing.T, call func() error) (isDone func() bool) {
+	done := make(chan struct{}, 1)
+	go func() {
+		wantErr(t, call(), nil)
+		done <- struct{}{}
+	}()
+	synctest.Wait()
+	return func() bool {
+		synctest.Wait()
+		return len(done) > 0
+	}
+}
+
+// Writes that arrive during a flush share the next one. Reads and Stats do not wait, and Close does.
+func TestSharedFlush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fsys := &quickFS{FS: wal.OS}
+		l := open(t, t.TempDir(), Options{FS: fsys})
+		a := storeOf(t, l, "a")
+		must(t, add(a, 10))
+		gate := fsys.hold()
+		first := start(t, func() error { return add(a, 10) })
+		for i := range 100 {
+			s := storeOf(t, l, fmt.Sprint(i))
+			start(t, func() error { return add(s, 10) })
+		}
+		time.Sleep(time.Second)
+		checkLog(t, a, 1)
+		if age := l.Stats().FlushAge; age != time.Second {
+			t.Errorf("the flush is %v old", age)
+		}
+		closed := start(t, l.Close)
+		if gate <- struct{}{}; !first() || closed() {
+			t.Errorf("after one flush its caller is done: %t, Close: %t", first(), closed())
+		}
+		close(gate)
+		if !closed() || l.Stats().Flushes != 3 || l.Stats().FlushAge != 0 || l.Stats().UsualFlush == 0 {
+			t.Errorf("%+v", l.Stats())
+		}
+	})
+}
+
+// A large call shares the disk with other groups, and a vote overtakes a backlog.
+func TestFairness(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fsys := &quickFS{FS: wal.OS}
+		l := open(t, t.TempDir(), Options{FS: fsys})
+		large, modest, voter := storeOf(t, l, "large"), storeOf(t, l, "modest"), storeOf(t, l, "voter")
+		must(t, add(modest, 10))
+		gate := fsys.hold()
+		largeDone := start(t, func() error {
+			return large.StoreLogs([]*raft.Log{entry(large, 1, maxShare), entry(large, 2, maxShare)})
+		})
+		modestDone := start(t, func() error { return add(modest, 10) })
+		for i := range maxFlush / maxShare {
+			s := storeOf(t, l, fmt.Sprint(i))
+			start(t, func() error { return add(s, maxShare) })
+		}
+		voted := start(t, func() error { return voter.SetUint64([]byte("term"), 1) })
+		gate <- struct{}{}
+		gate <- struct{}{}
+		if largeDone() || !modestDone() || !voted() {
+			t.Errorf("done after two flushes: large %t, modest %t, vote %t", largeDone(), modestDone(), voted())
+		}
+		close(gate)
+		synctest.Wait()
+		checkLog(t, large, 2)
+	})
+}
+
+// A record that was built before a prefix was deleted does not bring the prefix back.
+func TestDeletionDuringFlush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fsys := &quickFS{FS: crashtest.NewDisk()}
+		l := open(t, "d", small(fsys))
+		s := storeOf(t, l, "a")
+		must(t, errors.Join(add(s, 1), add(s, 1), add(s, 1)))
+		gate := fsys.hold()
+		start(t, func() error { return s.DeleteRange(1, 1) })
+		must(t, s.DeleteRange(2, 2))
+		closed := start(t, l.Close)
+		close(gate)
+		closed()
+		if first, _ := storeOf(t, open(t, "d", small(fsys)), "a").FirstIndex(); first != 3 {
+			t.Errorf("the log begins with %d", first)
+		}
+	})
+}
+
+func TestTenThousandGroups(t *testing.T) {
+	const groups, writers = 10_000, 50
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties the pool
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	dir, options := t.TempDir(), Options{FS: &quickFS{FS: wal.OS}, SegmentSize: 1 << 20}
+	before, l := heap(), open(t, dir, options)
+	stores := make([]*Store, groups)
+	for i := range stores {
+		stores[i] = storeOf(t, l, fmt.Sprint("group-", i))
+	}
+	var wg sync.WaitGroup
+	for some := range slices.Chunk(stores, groups/writers) {
+		wg.Go(func() {
+			for _, s := range some {
+				wantErr(t, errors.Join(s.Set([]byte("vote"), make([]byte, 200)), add(s, 20), add(s, 20)), nil)
+			}
+		})
+	}
+	wg.Wait()
+	churn(t, storeOf(t, l, "busy"), 10)
+	each := (heap() - before) / groups
+	if t.Logf("%d bytes for each group; %+v", each, l.Stats()); each > 1<<10 || l.segments[0].Number == 1 {
+		t.Error("want at most 1 KiB, and the first segment emptied")
+	}
+	must(t, l.Close())
+	l = open(t, dir, options)
+	for _, s := range stores {
+		checkLog(t, storeOf(t, l, s.group.name), 2)
+	}
+}

@@ -1,0 +1,117 @@
+package sharedlog
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+// GetLog implements [raft.LogStore]. The caller owns Data and Extensions. On an error log is unchanged.
+func (s *Store) GetLog(index uint64, log *raft.Log) error {
+	var p piece
+	if err := s.readPiece(index, index, &p); err != nil {
+		return err
+	}
+	return p.in.Decode(p.buf, p.frames[0], index, s.group.salt, log)
+}
+
+// ReadLogs implements [raft.RangeLogStore]. A slow visit blocks neither writes nor other readers.
+func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
+	var p piece
+	var e raft.Log
+	for index := first; index <= last; {
+		if err := s.readPiece(index, last, &p); err != nil {
+			return err
+		}
+		b := p.buf
+		for _, frame := range p.frames {
+			if err := p.in.Decode(b, frame, index, s.group.salt, &e); err != nil || !visit(&e) {
+				return err
+			}
+			b, index = b[frame.Size:], index+1
+		}
+	}
+	return nil
+}
+
+// ReadsLogsOf implements [raft.RangeLogStore].
+func (s *Store) ReadsLogsOf() raft.LogStore { return s }
+
+// piece holds consecutive entries of one segment.
+type piece struct {
+	in     *segment
+	frames []wal.Place
+	buf    []byte // the frames, without the bytes that lie between them in the file
+}
+
+const (
+	pieceSize    = 256 << 10 // bounds the bytes of a piece and of one read, unless an entry is larger
+	pieceEntries = 1024      // bounds the reads for a piece, during which its segment cannot be closed
+)
+
+// readPiece reads the entry at index and some that follow, up to last, reusing the memory of p.
+func (s *Store) readPiece(index, last uint64, p *piece) error {
+	for {
+		if err := s.locate(index, last, p); err != nil {
+			return err
+		}
+		err := p.in.Read(func(f io.ReaderAt) (err error) {
+			p.buf, err = appendFrames(p.buf[:0], f, p.frames)
+			return err
+		})
+		if err == nil {
+			return nil
+		}
+		if err != wal.ErrRetired { // otherwise the entries were moved or deleted meanwhile
+			return fmt.Errorf("shared log: reading entry %d of group %q: %w", index, s.group.name, err)
+		}
+	}
+}
+
+// locate sets the segment and the positions of the piece that begins at index.
+func (s *Store) locate(index, last uint64, p *piece) error {
+	s.log.mu.Lock()
+	defer s.log.mu.Unlock()
+	g := s.group
+	switch {
+	case s.isClosed():
+		return ErrClosed
+	case index < g.first || index >= g.next:
+		return raft.ErrLogNotFound
+	}
+	r := g.runs[g.find(index)]
+	frames := r.frames[index-r.index : min(last, r.next()-1)-r.index+1]
+	n, size := 1, frames[0].Size
+	for ; n < min(len(frames), pieceEntries) && size+frames[n].Size <= pieceSize; n++ {
+		size += frames[n].Size
+	}
+	p.in, p.frames = r.in, append(p.frames[:0], frames[:n]...)
+	return nil
+}
+
+// isNear reports whether reading the bytes between two frames is cheaper than a second read.
+func isNear(a, b wal.Place) bool { return b.At-a.End() <= 4<<10 }
+
+// appendFrames reads frames, whose positions ascend, and appends them to b without the bytes between them.
+func appendFrames(b []byte, f io.ReaderAt, frames []wal.Place) ([]byte, error) {
+	for len(frames) > 0 {
+		n, start := 1, frames[0].At
+		for n < len(frames) && isNear(frames[n-1], frames[n]) && frames[n].End()-start <= pieceSize {
+			n++
+		}
+		size := int(frames[n-1].End() - start)
+		b = slices.Grow(b, size)
+		span := b[len(b):][:size]
+		if _, err := f.ReadAt(span, int64(start)); err != nil {
+			return nil, err
+		}
+		for _, p := range frames[:n] {
+			b = append(b, span[p.At-start:][:p.Size]...) // closes the gaps in place
+		}
+		frames = frames[n:]
+	}
+	return b, nil
+}

@@ -1,0 +1,183 @@
+package sharedlog
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+// Store is the log and the stable values of one group. It is safe for concurrent use; reads do not wait for writes.
+type Store struct {
+	log   *Log
+	group *group
+
+	staged  atomic.Uint64 // the commit index for the next StoreLogs, 0 if there is none
+	writing sync.Mutex    // held for the whole of a call that writes; nothing else changes the group's bounds or values
+	closed  bool          // guarded by log.mu
+}
+
+var (
+	_ raft.RangeLogStore          = (*Store)(nil)
+	_ raft.MonotonicLogStore      = (*Store)(nil)
+	_ raft.CommitTrackingLogStore = (*Store)(nil)
+	_ raft.OwnBatchStableStore    = (*Store)(nil)
+)
+
+// Close waits for a write under way and releases the group, which can then be opened again or removed.
+func (s *Store) Close() error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	s.log.mu.Lock()
+	defer s.log.mu.Unlock()
+	if s.closed {
+		return nil
+	}
+	s.closed, s.group.open = true, false
+	if s.group.isEmpty() {
+		delete(s.log.groups, s.group.name)
+	}
+	return nil
+}
+
+// isClosed reports whether the store or its log is closed. The caller holds log.mu.
+func (s *Store) isClosed() bool { return s.closed || s.log.closed }
+
+// state returns the bounds and the encoded values of the group.
+func (s *Store) state() (bounds, []byte, error) {
+	s.log.mu.Lock()
+	defer s.log.mu.Unlock()
+	if s.isClosed() {
+		return bounds{}, nil, ErrClosed
+	}
+	return s.group.bounds, s.group.values, nil
+}
+
+// write makes a vital operation durable.
+func (s *Store) write(op operation) error {
+	r := newRequest(true)
+	r.encoded = op.append(r.encoded, s.group.name)
+	return s.log.submit(r)
+}
+
+// refusal returns the error for a call with invalid arguments.
+func (s *Store) refusal(err error) error {
+	return fmt.Errorf("shared log: group %q: %w", s.group.name, err)
+}
+
+// IsMonotonic implements [raft.MonotonicLogStore]: the entries are always consecutive.
+func (s *Store) IsMonotonic() bool { return true }
+
+// FirstIndex implements [raft.LogStore].
+func (s *Store) FirstIndex() (uint64, error) {
+	b, _, err := s.state()
+	return b.first, err
+}
+
+// LastIndex implements [raft.LogStore].
+func (s *Store) LastIndex() (uint64, error) {
+	b, _, err := s.state()
+	return max(b.next, 1) - 1, err
+}
+
+// StageCommitIndex implements [raft.CommitTrackingLogStore]. The next StoreLogs consumes the index, even if it fails.
+func (s *Store) StageCommitIndex(index uint64) error {
+	s.staged.Store(index)
+	return nil
+}
+
+// GetCommitIndex implements [raft.CommitTrackingLogStore]. The result is never above the last index.
+func (s *Store) GetCommitIndex() (uint64, error) {
+	b, _, err := s.state()
+	return b.commit, err
+}
+
+// StoreLog implements [raft.LogStore].
+func (s *Store) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
+
+// StoreLogs implements [raft.LogStore]. When it returns nil the entries and a staged commit index are durable. More than
+// 1 MiB takes several flushes, so a call that fails may have stored its first entries. The entries must follow the last
+// one of the log, unless the log is empty.
+func (s *Store) StoreLogs(logs []*raft.Log) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	commit := s.staged.Swap(0)
+	b, _, err := s.state()
+	if err != nil || len(logs) == 0 {
+		return err
+	}
+	if err := wal.CheckFollows(logs, b.next); err != nil {
+		return s.refusal(err)
+	}
+	if b.next == 0 {
+		b.first = logs[0].Index
+	}
+	for len(logs) > 0 {
+		n, size := wal.Fitting(logs, maxShare)
+		last := logs[n-1].Index
+		b.next, b.commit = last+1, max(b.commit, min(commit, last))
+		if err := s.writeEntries(logs[:n], size, b); err != nil {
+			return err
+		}
+		logs = logs[n:]
+	}
+	return nil
+}
+
+// writeEntries makes entries of at most size bytes durable in one operation, after which the log has the bounds b.
+func (s *Store) writeEntries(logs []*raft.Log, size int, b bounds) (err error) {
+	r := newRequest(wal.IsVital(logs))
+	buf := operation{kind: opEntries, bounds: b, index: logs[0].Index}.append(r.encoded, s.group.name)
+	start := len(buf)
+	buf = slices.Grow(buf, size)
+	for _, e := range logs {
+		if buf, err = wal.AppendFrame(buf, e, s.group.salt); err != nil {
+			return s.refusal(err)
+		}
+	}
+	sealPayload(buf, start)
+	r.encoded = buf
+	return s.log.submit(r)
+}
+
+// DeleteRange implements [raft.LogStore]. The range must reach one end of the log. The deletion of a suffix is durable
+// when it returns nil. That of a prefix does not wait for its flush, so a crash may undo it.
+func (s *Store) DeleteRange(from, to uint64) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	b, _, err := s.state()
+	switch {
+	case err != nil || from > to || to < b.first || from >= b.next:
+		return err
+	case from <= b.first && to >= b.next-1:
+		return s.write(operation{kind: opBounds})
+	case to >= b.next-1:
+		return s.write(operation{kind: opBounds, bounds: bounds{b.first, from, min(b.commit, from-1)}})
+	case from <= b.first:
+		return s.deletePrefix(to + 1)
+	default:
+		return s.refusal(fmt.Errorf("deleting %d to %d of %d to %d leaves a gap", from, to, b.first, b.next-1))
+	}
+}
+
+// deletePrefix hides the entries before first from readers, and leaves it to the flusher to make that durable.
+func (s *Store) deletePrefix(first uint64) error {
+	l := s.log
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.closed:
+		return ErrClosed
+	case l.broken != nil:
+		return l.broken
+	}
+	s.group.first = first
+	l.trimmed[s.group] = true
+	if l.becomeFlusher() {
+		go l.runFlusher()
+	}
+	return nil
+}
