@@ -82,6 +82,9 @@ func (l *lab) stages(file string) []stage {
 		{"nodes: ", "testing/nodes", nil},
 	}
 	if own := path.Dir(file); own != "." {
+		if own == "internal/wal" { // is tested through the store that is built on it
+			own = "raftwal"
+		}
 		return append([]stage{{own + ": ", own, nil}}, core...)
 	}
 	return core
