@@ -184,16 +184,17 @@ func (m *groupMember) unregister() {
 	}
 }
 
-// limitSnapshot runs send once fewer than maxSnapshotSends others run, or not at all if over is closed before.
-func (m *groupMember) limitSnapshot(over <-chan struct{}, send func()) {
-	if m == nil {
+// limitSnapshot runs send once fewer than maxSnapshotSends others run, or not at all if over is closed before. A nil
+// Coordinator has no limit.
+func (c *Coordinator) limitSnapshot(over <-chan struct{}, send func()) {
+	if c == nil {
 		send()
 		return
 	}
 	select {
-	case m.coordinator.snapshots <- struct{}{}:
+	case c.snapshots <- struct{}{}:
 		send()
-		<-m.coordinator.snapshots
+		<-c.snapshots
 	case <-over:
 	}
 }

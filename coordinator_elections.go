@@ -134,11 +134,11 @@ func (m *groupMember) flush() {
 
 // foundingPause returns how long a server without a log waits after a round of asking the others (R31). Thousands of
 // groups may wait for one absent machine, so with a Coordinator the pause grows after the first rounds.
-func (m *groupMember) foundingPause(round int) time.Duration {
-	if m == nil {
+func (c *Coordinator) foundingPause(round int) time.Duration {
+	if c == nil {
 		return foundingPause
 	}
-	return min(foundingPause<<min(round/3, 10), max(foundingPause, 2*m.coordinator.timeout))
+	return min(foundingPause<<min(round/3, 10), max(foundingPause, 2*c.timeout))
 }
 
 // campaignSoon makes the founder of a group campaign once the others have asked again, and not after the long

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -135,7 +136,7 @@ func (n *NetworkTransport) dialGroups(id ServerID, addr ServerAddress) (*peerCon
 	if c.peer == nil && n.tls.learn(addr, err) {
 		return n.dialGroups(id, addr)
 	}
-	if dial.IsHangUp(err) {
+	if dial.IsHangUp(err) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = errNoGroups
 	}
 	return nil, n.cause(err)

@@ -1,0 +1,33 @@
+package frames
+
+import (
+	"bufio"
+	"errors"
+	"testing"
+)
+
+// withdrawn is the owner of a frame that is not to be written.
+type withdrawn struct{}
+
+func (withdrawn) Begin() bool { return false }
+func (withdrawn) Written()    { panic("a withdrawn frame was written") }
+
+// failingWriter fails with the text that it is given.
+type failingWriter struct{}
+
+func (failingWriter) Write(p []byte) (int, error) { return 0, errors.New(string(p)) }
+
+// All waiting frames leave in one write: the urgent ones first, and the withdrawn ones not at all.
+func TestQueue(t *testing.T) {
+	q := NewQueue()
+	for _, letter := range "aAb-Bc" {
+		f := Encode(func(w *bufio.Writer) { w.WriteRune(letter) })
+		if f.Urgent = letter < 'a'; letter == '-' {
+			f.Owner = withdrawn{}
+		}
+		q.Put(f)
+	}
+	if err := q.Run(bufio.NewWriter(failingWriter{}), nil); err == nil || err.Error() != "ABabc" {
+		t.Errorf("the first write was %v", err)
+	}
+}

@@ -1,0 +1,203 @@
+package raft
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/pipenet"
+)
+
+// sharedPair is two transports in virtual time, at the addresses "a" and "b", with a timeout of a second.
+type sharedPair struct {
+	*testing.T
+	network *pipenet.Network[ServerAddress]
+	a, b    *NetworkTransport
+}
+
+func withSharedPair(t *testing.T, isSecure bool, test func(*sharedPair)) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &sharedPair{T: t, network: &pipenet.Network[ServerAddress]{Buffered: true}}
+		authority, err := certs.NewAuthority("test")
+		must(t, err)
+		listen := func(name string) *NetworkTransport {
+			config := &NetworkTransportConfig{Stream: p.network.Listen(ServerAddress(name)), Timeout: time.Second, Logger: nullLogger}
+			if isSecure {
+				config.TLS = &TransportTLS{Config: func() (*tls.Config, error) { return authority.Config(name) }, AllowPlain: name == "a"}
+			}
+			n := NewNetworkTransportWithConfig(config)
+			t.Cleanup(func() { n.Close() })
+			return n
+		}
+		p.a, p.b = listen("a"), listen("b")
+		test(p)
+	})
+}
+
+// group opens a group at both ends. The receiver answers heartbeats with the length of the name as its term.
+func (p *sharedPair) group(name string) (sender, receiver *GroupTransport) {
+	sender, err := p.a.Group(name)
+	must(p, err)
+	receiver, err = p.b.Group(name)
+	must(p, err)
+	receiver.SetHeartbeatHandler(func(rpc RPC) { rpc.Respond(&AppendEntriesResponse{Term: uint64(len(name))}, nil) })
+	return sender, receiver
+}
+
+// beat sends a heartbeat to b, in the name of a server.
+func (p *sharedPair) beat(g *GroupTransport, from string) error {
+	var resp AppendEntriesResponse
+	err := g.AppendEntries("b", "b", &AppendEntriesRequest{RPCHeader: RPCHeader{ID: []byte(from), Addr: []byte("a")}, Term: 1}, &resp)
+	if err == nil && resp.Term != uint64(len(g.name)) {
+		p.Errorf("the heartbeat of %q has the answer of another group: %+v", g.name, resp)
+	}
+	return err
+}
+
+func (p *sharedPair) connections() int {
+	synctest.Wait()
+	p.b.mu.Lock()
+	defer p.b.mu.Unlock()
+	return len(p.b.accepted)
+}
+
+func entryRequest(term uint64, size int) *AppendEntriesRequest {
+	return &AppendEntriesRequest{Term: term, Entries: []*Log{{Data: make([]byte, size)}}}
+}
+
+func TestGroupsShareAConnection(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		var losses atomic.Int32
+		for i := range 10 {
+			sender, receiver := p.group(strings.Repeat("g", i))
+			receiver.SetConnectionLossHandler(func(ServerID) { losses.Add(1) })
+			must(p, p.beat(sender, "a"))
+		}
+		if _, err := p.a.Group("g"); err == nil || p.connections() != 1 {
+			p.Errorf("%d connections; a second transport of a group: %v", p.connections(), err)
+		}
+		time.Sleep(time.Minute)
+		if p.connections() != 0 || losses.Load() != 10 {
+			p.Errorf("%d unused connections are left, and %d groups know of the loss", p.connections(), losses.Load())
+		}
+	})
+}
+
+// A group that takes no requests holds a bounded amount of memory, and delays neither heartbeats nor other groups.
+func TestHungGroupIsBounded(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		hung, _ := p.group("hung")
+		other, receiver := p.group("other")
+		var busy atomic.Int32
+		for range 20 {
+			go func() {
+				if hung.AppendEntries("b", "b", entryRequest(1, 1<<20), new(AppendEntriesResponse)) == errGroupBusy {
+					busy.Add(1)
+				}
+			}()
+		}
+		if synctest.Wait(); busy.Load() != 20-maxGroupUnanswered>>20 {
+			p.Errorf("%d of 20 requests of 1 MiB were refused", busy.Load())
+		}
+		go func() { rpc := <-receiver.Consumer(); rpc.Respond(nil, nil) }()
+		must(p, errors.Join(p.beat(hung, "a"), other.AppendEntries("b", "b", entryRequest(1, 1<<20), new(AppendEntriesResponse))))
+	})
+}
+
+// The errors of calls say what is certain, and no more.
+func TestGroupCallOutcomes(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		g, receiver := p.group("g")
+		forward := func(to ServerAddress) error {
+			ctx, cancel := context.WithTimeout(p.Context(), time.Minute)
+			defer cancel()
+			return g.Forward(ctx, "", to, new(ForwardRequest), new(ForwardResponse))
+		}
+		if err := forward("b"); err != context.DeadlineExceeded {
+			p.Errorf("a request that has arrived, on a connection that answers pings: %v", err)
+		}
+		time.AfterFunc(time.Second, func() { receiver.Close() })
+		if err := forward("b"); err == nil || errors.Is(err, ErrNoEffect) {
+			p.Errorf("a request whose group closes: %v", err)
+		}
+		for _, to := range []ServerAddress{"b", "nobody"} {
+			if err := forward(to); !errors.Is(err, ErrNoEffect) || !errors.Is(err, syscall.ECONNREFUSED) {
+				p.Errorf("a request to %s, where the group is not: %v", to, err)
+			}
+		}
+		old := p.network.Listen("old")
+		go func() {
+			conn, _ := old.Accept()
+			conn.Read(make([]byte, 1))
+			conn.Close()
+		}()
+		if err := forward("old"); !errors.Is(err, errNoGroups) || errors.Is(err, io.EOF) {
+			p.Errorf("a request to a server that hangs up: %v", err)
+		}
+	})
+}
+
+func TestGroupPipelineKeepsOrderAcrossConnections(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		g, receiver := p.group("g")
+		pipe, err := g.AppendEntriesPipeline("b", "b")
+		must(p, err)
+		defer pipe.Close()
+		sizes := []int{1, 1, 1 << 20, 1, 1 << 20, 1}
+		go func() {
+			for i, size := range sizes {
+				pipe.AppendEntries(entryRequest(uint64(i), size), new(AppendEntriesResponse))
+			}
+		}()
+		for i := range sizes {
+			synctest.Wait()
+			rpc := <-receiver.Consumer()
+			if term := rpc.Command.(*AppendEntriesRequest).Term; term != uint64(i) || p.connections() != 1+min(1, i/2) {
+				p.Fatalf("request %d has arrived as number %d, with %d connections", term, i, p.connections())
+			}
+			rpc.Respond(nil, nil)
+			must(p, (<-pipe.Consumer()).Error())
+		}
+	})
+}
+
+// With TLS a shared connection speaks only for the server of its certificate (R29). The dialer learns that TLS is wanted.
+func TestGroupSenderIsCertified(t *testing.T) {
+	withSharedPair(t, true, func(p *sharedPair) {
+		g, _ := p.group("g")
+		must(p, p.beat(g, "a"))
+		if err := p.beat(g, "c"); err == nil {
+			p.Error("a heartbeat in the name of another server was answered")
+		}
+	})
+}
+
+// No input on a connection for groups crashes the server or leaves a goroutine behind (R17).
+func FuzzGroupServer(f *testing.F) {
+	f.Add([]byte{0})
+	f.Add([]byte("\x01\xa1g\x00\x80\x02\xa1x\x01\x80"))
+	f.Add([]byte("\x01\xa1g\x02\x81\xa4Size\x02ab"))
+	f.Add([]byte("\x01\xa0\x05\x83\xa2ID\xa1a\xa4Kind\x0d\xa8Commands\x91\xa5\x01\x01\x00\x01g"))
+	f.Fuzz(func(t *testing.T, input []byte) {
+		withSharedPair(t, false, func(p *sharedPair) {
+			g, _ := p.group("g")
+			_, hosts := p.group("")
+			coordinator, err := NewCoordinator("b", hosts, time.Second)
+			must(p, err)
+			defer coordinator.Close()
+			conn, err := p.a.dialGroups("b", "b")
+			must(p, err)
+			go conn.conn.Write(input)
+			synctest.Wait()
+			must(p, p.beat(g, "a"))
+		})
+	})
+}
