@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file frees disk space for a snapshot that is being written to a full disk.
+// This file frees disk space for snapshots, and keeps them from taking the space that the log needs (R35).
 
 // standOn tells the store which snapshot is the base of the log. Older snapshots may be deleted to free space.
 func (s *FileSnapshotStore) standOn(id string) {
@@ -65,6 +65,11 @@ type spaceFreeingFile struct {
 }
 
 func (f spaceFreeingFile) Write(p []byte) (n int, err error) {
+	for !f.store.staysAboveFloor(len(p)) {
+		if !f.store.lockAndFreeSpace(len(p)) {
+			return 0, errSnapshotTooLarge
+		}
+	}
 	for {
 		written, err := f.File.Write(p[n:])
 		n += written
@@ -72,4 +77,52 @@ func (f spaceFreeingFile) Write(p []byte) (n int, err error) {
 			return n, err
 		}
 	}
+}
+
+var errSnapshotTooLarge = errors.New("the snapshot does not fit on the disk beside the log: free some space")
+
+// staysAboveFloor reports whether writing n bytes leaves the log the free space that it needs.
+func (s *FileSnapshotStore) staysAboveFloor(n int) bool {
+	floor := s.floor.Load()
+	if floor == 0 {
+		return true
+	}
+	space := s.watch.Measure()
+	return space.Total == 0 || space.Free-int64(n) >= floor
+}
+
+// sizeOf returns the size of a snapshot's state, or 0 if its metadata cannot be read.
+func (s *FileSnapshotStore) sizeOf(id string) int64 {
+	meta, err := s.readMeta(id)
+	if err != nil {
+		return 0
+	}
+	return meta.Size
+}
+
+// removeOlderThan deletes the snapshots older than base, and reports whether it tried to. They are the fallback
+// for a damaged base, so base is verified first. That is expensive, and is done only once for each base.
+func (s *FileSnapshotStore) removeOlderThan(base string) bool {
+	s.mu.Lock()
+	isDone := s.pruned == base
+	s.pruned = base
+	s.mu.Unlock()
+	if isDone {
+		return false
+	}
+	all, _ := s.List() // logs its failures, as do Open and remove
+	at := slices.IndexFunc(all, func(meta *SnapshotMeta) bool { return meta.ID == base })
+	if at < 0 || at == len(all)-1 {
+		return false
+	}
+	_, state, err := s.Open(base)
+	if err != nil {
+		return false
+	}
+	_ = state.Close() // was only read
+	for _, old := range all[at+1:] {
+		_ = s.remove(old.ID)
+	}
+	s.refillReserve()
+	return true
 }

@@ -24,6 +24,9 @@ import (
 // after repeated long stalls), ranks worse than avoiding leadership. The order is strict, so transfers cannot
 // cycle. A server with drawbacks delays its campaign by a HeartbeatTimeout, but only once, because its log may
 // be the only one that can win.
+//
+// Disk space. A leader that is low on space (R35) transfers in the same way. A low disk ranks worse than one that
+// stalls, and a full disk worst. Neither delays a campaign, because the disks of a cluster tend to fill together.
 
 // autoTransfer decides whether another server would be a better leader, and starts the transfer.
 //
@@ -121,7 +124,7 @@ func (o *autoTransfer) advance() {
 
 // wantsToYield reports whether this leader has a lasting reason to look for a successor.
 func (o *autoTransfer) wantsToYield() bool {
-	return o.conf().AvoidLeadership || o.conf().Coordinator.diskDrawback() != 0
+	return o.conf().AvoidLeadership || o.conf().Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0
 }
 
 // leaveDisk transfers leadership to a follower that has stored the test entry, once a majority has. If the
@@ -151,10 +154,14 @@ func (o *autoTransfer) leaveDisk() {
 // yield transfers leadership to a voter that reports smaller drawbacks than the leader's and has kept up with
 // the log for a while.
 func (o *autoTransfer) yield() {
-	own, timeout := o.writer.drawbacks(o.conf(), o.now), o.conf().HeartbeatTimeout
+	space := o.space.capabilities() & drawbackCapabilities
+	own, timeout := o.writer.drawbacks(o.conf(), o.now)|space, o.conf().HeartbeatTimeout
 	better := o.others(func(p *peer) bool {
 		p.trial.look(o.now, timeout, p.progress.Match, o.log.last.index, p.isLive(o.now, timeout))
 		isUrgent := o.conf().Coordinator.diskDrawback() != 0 && p.progress.Match >= o.commit && p.seemsAlive(o.now, timeout)
+		if space != 0 && !p.watchesDisk {
+			return false // its disk may be just as full
+		}
 		return p.heartbeatRound > 0 && p.drawbacks < own && (isUrgent || p.trial.passed(o.now, timeout))
 	})
 	best := bestSuccessor(better, o.now, timeout)
@@ -168,13 +175,18 @@ func (o *autoTransfer) yield() {
 		e.yields.InVain()
 	}
 	e.yieldAt = o.now.Add(e.yields.Needs(firstYieldPause, maxYieldPause))
-	o.note.yields(best.server)
+	if space != 0 {
+		o.logger.Warn("this server is short of disk space, transferring leadership", "to", best.server.ID)
+	} else {
+		o.note.yields(best.server)
+	}
 	o.beginTransfer(&transfer{target: best.server, future: newFuture(), own: true}, o.conf().ElectionTimeout)
 }
 
 // writeTimes tracks the latency of a server's disk writes, and the backoff that results from stalls and
 // failures.
 type writeTimes struct {
+	last    time.Duration // of the most recent write
 	usual   time.Duration // smoothed write time; one write at most halves or doubles it
 	stalled time.Time     // when the last stalled write completed; zero if none has stalled
 	stalls  again.Caution // grows with each stall long enough to justify a transfer
@@ -203,7 +215,7 @@ func (t *writeTimes) add(c *Config, now time.Time, took time.Duration) {
 	} else if t.left {
 		t.moves.InVain()
 	}
-	t.left = false
+	t.last, t.left = took, false
 	t.usual = min(max(took, t.usual/2), 2*max(t.usual, time.Millisecond))
 }
 

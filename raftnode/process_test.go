@@ -27,9 +27,14 @@ var processRuns = flag.Int("founding.processes", 1, "how many clusters of proces
 // serverVariable is set, to the address, in a process that is a server.
 const serverVariable = "RAFTNODE_TEST_SERVER"
 
+// kindVariable selects which of servers such a process runs.
+const kindVariable = "RAFTNODE_TEST_KIND"
+
+var servers = map[string]func(addr, dir string, join []string){"": serve}
+
 func TestMain(m *testing.M) {
 	if addr, ok := os.LookupEnv(serverVariable); ok {
-		serve(addr, os.Args[1], os.Args[2:])
+		servers[os.Getenv(kindVariable)](addr, os.Args[1], os.Args[2:])
 		return
 	}
 	leaks.Main(m)

@@ -30,6 +30,7 @@ var libraryErrors = map[string]error{
 	"ErrAbortedByRestore":                raft.ErrAbortedByRestore,
 	"ErrCantBootstrap":                   raft.ErrCantBootstrap,
 	"ErrEnqueueTimeout":                  raft.ErrEnqueueTimeout,
+	"ErrDiskFull":                        raft.ErrDiskFull,
 	"ErrEntryTooLarge":                   raft.ErrEntryTooLarge,
 	"ErrIncompatibleLogStore":            raft.ErrIncompatibleLogStore,
 	"ErrLeader":                          raft.ErrLeader,

@@ -1,0 +1,13 @@
+package vfs
+
+import "golang.org/x/sys/windows"
+
+// SpaceOf measures the file system that holds dir.
+func SpaceOf(dir string) Space {
+	var free, total uint64
+	name, err := windows.UTF16PtrFromString(dir)
+	if err != nil || windows.GetDiskFreeSpaceEx(name, &free, &total, nil) != nil {
+		return Space{}
+	}
+	return Space{Total: int64(total), Free: int64(free)}
+}
