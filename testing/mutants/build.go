@@ -85,14 +85,17 @@ func (b *build) run(ctx context.Context, s stage, mutant string) (caughtBy strin
 	case err == nil:
 		return "", nil
 	case ctx.Err() == context.DeadlineExceeded:
-		return s.name + "hangs", nil
+		return "hangs", nil
 	case ctx.Err() != nil || !errors.As(err, &exit):
 		return "", errors.Join(ctx.Err(), err)
 	}
-	return s.name + verdict(out.String()), nil
+	return verdict(out.String()), nil
 }
 
-var failedTest = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
+var (
+	failedTest = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
+	testName   = regexp.MustCompile(`^(Test|Fuzz|Example)`) // matches the verdicts that name a test
+)
 
 // verdict says in a few words how tests have failed: which of them, the innermost, or
 // the panic that ended them.

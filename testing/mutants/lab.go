@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -18,14 +17,15 @@ type lab struct {
 	together  *build          // has all mutants that can be switched on
 	alone     map[string]bool // the names of the others
 	tests     string          // of the core that are run, all if empty
+	hints     *hints
 
-	mu     sync.Mutex
-	passed map[string]bool // the stages that pass in together without any mutant, by their arguments
+	mu        sync.Mutex
+	baselines map[string]func() error // see checkPasses; by package and arguments
 }
 
 // newLab writes the sources of all mutants.
 func newLab(root, dir, tests string, all []mutant) (*lab, error) {
-	l := &lab{root: root, dir: dir, alone: map[string]bool{}, tests: tests, passed: map[string]bool{}}
+	l := &lab{root: root, dir: dir, alone: map[string]bool{}, tests: tests, baselines: map[string]func() error{}}
 	byFile := map[string][]mutant{}
 	for _, m := range all {
 		byFile[m.file] = append(byFile[m.file], m)
@@ -49,6 +49,9 @@ func newLab(root, dir, tests string, all []mutant) (*lab, error) {
 		}
 	}
 	var err error
+	if l.hints, err = readHints(filepath.Join(root, filepath.FromSlash(hintsFile))); err != nil {
+		return nil, err
+	}
 	l.together, err = newBuild(root, filepath.Join(dir, "together"), sources)
 	return l, err
 }
@@ -61,7 +64,6 @@ func (l *lab) source(file string) (string, error) {
 
 // stage is a run of a package's tests.
 type stage struct {
-	name string
 	pkg  string // relative to the root of the repository
 	args []string
 }
@@ -69,80 +71,86 @@ type stage struct {
 // slowTests are those of the core that take most of its time, but for the simulator.
 const slowTests = "^(FuzzNode|TestLeaderBoundsWhatItHolds|TestLogValuesAreReadable|TestDocumentedLogLines|Test.*Crash.*)$"
 
-// stages are the tests that may catch a fault in a file, the quickest first: those of
-// its own package, then those of the core, of which whole nodes take longest.
-func (l *lab) stages(file string) []stage {
+// stages returns the tests that may catch a mutant, the quickest first: the test that caught it last time, the
+// tests of its own package, those of the core, and those of whole nodes.
+func (l *lab) stages(m mutant) (all []stage) {
 	if l.tests != "" {
-		return []stage{{"", ".", []string{"-test.short=false", "-test.run", l.tests}}}
+		return []stage{{".", []string{"-test.short=false", "-test.run", l.tests}}}
 	}
-	core := []stage{
-		{"", ".", []string{"-test.skip", slowTests + "|^TestSim$"}},
-		{"", ".", []string{"-test.run", slowTests}},
-		{"simulator: ", ".", []string{"-test.run", "^TestSim$", "-sim.seeds", "500"}},
-		{"nodes: ", "testing/nodes", nil},
+	if h, ok := l.hints.get(m); ok {
+		all = append(all, h.stage())
 	}
-	if own := path.Dir(file); own != "." {
+	if own := path.Dir(m.file); own != "." {
 		if own == "internal/wal" { // is tested through the store that is built on it
 			own = "raftwal"
 		}
-		return append([]stage{{own + ": ", own, nil}}, core...)
+		all = append(all, stage{own, nil})
 	}
-	return core
+	return append(all,
+		stage{".", []string{"-test.skip", slowTests + "|^TestSim$"}},
+		stage{".", []string{"-test.run", slowTests}},
+		stage{".", []string{"-test.run", "^TestSim$", "-sim.seeds", "500"}},
+		stage{"testing/nodes", nil})
 }
 
-// test returns the name of the first test that fails on a mutant, "" if none does.
+// test returns the first failure that a mutant causes, "" if all tests pass.
 func (l *lab) test(ctx context.Context, m mutant) (caughtBy string, err error) {
+	b := l.together
 	if l.alone[m.name] {
-		return l.testAlone(ctx, m)
+		if b, err = l.buildAlone(m); err != nil {
+			return "", err
+		}
+		defer os.RemoveAll(b.dir)
 	}
-	for _, s := range l.stages(m.file) {
+	for _, s := range l.stages(m) {
+		by, err := b.run(ctx, s, m.name)
+		if err != nil {
+			return "", err
+		}
+		if by == "" {
+			continue
+		}
 		if err := l.checkPasses(ctx, s); err != nil {
 			return "", err
 		}
-		if by, err := l.together.run(ctx, s, m.name); err != nil || by != "" {
-			return by, err
+		if l.tests == "" && testName.MatchString(by) {
+			l.hints.set(m, hint{s.pkg, by})
 		}
+		return strings.TrimPrefix(s.pkg+": "+by, ".: "), nil
 	}
 	return "", nil
 }
 
-// testAlone tests a mutant in a build of its own.
-func (l *lab) testAlone(ctx context.Context, m mutant) (caughtBy string, err error) {
+// buildAlone returns a build with one mutant, which is always in force.
+func (l *lab) buildAlone(m mutant) (*build, error) {
 	source, err := l.source(m.file)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	mutated, err := m.apply(source)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	b, err := newBuild(l.root, filepath.Join(l.dir, m.name), map[string]string{m.file: mutated})
-	if err != nil {
-		return "", err
-	}
-	defer os.RemoveAll(b.dir)
-	for _, s := range l.stages(m.file) {
-		if by, err := b.run(ctx, s, ""); err != nil || by != "" {
-			return by, err
-		}
-	}
-	return "", nil
+	return newBuild(l.root, filepath.Join(l.dir, m.name), map[string]string{m.file: mutated})
 }
 
-// checkPasses runs a stage without any mutant, once: a test that fails then catches nothing.
+// checkPasses runs a stage once without any mutant: a test that always fails has caught nothing.
 func (l *lab) checkPasses(ctx context.Context, s stage) error {
+	key := fmt.Sprint(s)
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	key := fmt.Sprint(s.pkg, s.args)
-	if l.passed[key] {
-		return nil
+	baseline := l.baselines[key]
+	if baseline == nil {
+		baseline = sync.OnceValue(func() error {
+			by, err := l.together.run(ctx, s, "")
+			if by != "" {
+				return fmt.Errorf("package %s fails without any fault, too: %s", s.pkg, by)
+			}
+			return err
+		})
+		l.baselines[key] = baseline
 	}
-	by, err := l.together.run(ctx, s, "")
-	if by != "" {
-		err = errors.New("it fails without any fault, too: " + by)
-	}
-	l.passed[key] = err == nil
-	return err
+	l.mu.Unlock()
+	return baseline()
 }
 
 // moduleRoot is the directory of this repository's main module.

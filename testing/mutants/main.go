@@ -1,12 +1,13 @@
 // Mutants shows that the quick tests of this repository notice when something is
 // wrong: it breaks the code in small ways, one at a time, and runs the tests. The
-// faults are in mutants.txt; nothing is changed on disk.
+// faults are in mutants.txt; the sources on disk stay as they are.
 //
 //	go run ./testing/mutants               # all of them
 //	go run ./testing/mutants -run read     # those whose name or file matches
 //	go run ./testing/mutants -tests '^TestExplore$'   # what these tests of the core notice by themselves
 //
-// It prints which test caught each fault, and fails if one survived.
+// It prints which test caught each fault, and fails if one survived. It notes these tests in hints.txt, and
+// the next run tries them first: commit that file when it changes.
 package main
 
 import (
@@ -46,11 +47,11 @@ func check(ctx context.Context, which, tests string, parallel int) error {
 	if err != nil {
 		return err
 	}
-	all, err := parse(list)
+	listed, err := parse(list)
 	if err != nil {
 		return err
 	}
-	all = slices.DeleteFunc(all, func(m mutant) bool { return !match.MatchString(m.name) && !match.MatchString(m.file) })
+	all := slices.DeleteFunc(slices.Clone(listed), func(m mutant) bool { return !match.MatchString(m.name) && !match.MatchString(m.file) })
 	dir, err := os.MkdirTemp("", "mutants")
 	if err != nil {
 		return err
@@ -65,6 +66,9 @@ func check(ctx context.Context, which, tests string, parallel int) error {
 	survived, broken := testAll(ctx, l, all, parallel)
 	fmt.Printf("\n%d mutants, %d caught, %d survived, %d could not be tested, %v\n",
 		len(all), len(all)-survived-broken, survived, broken, time.Since(start).Round(time.Second))
+	if err := l.hints.save(listed); err != nil {
+		return err
+	}
 	if survived+broken > 0 || len(all) == 0 {
 		return fmt.Errorf("not all mutants were caught")
 	}

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+)
+
+// hintsFile names, relative to the root of the repository, the test that last caught each mutant. Running that
+// test first takes a fraction of the time of a search. A missing or outdated hint only costs time.
+const hintsFile = "testing/mutants/hints.txt"
+
+const hintsHead = "# mutant, package, and the test that last caught the mutant. Written by `make mutants`.\n"
+
+// hint is a test or subtest of a package.
+type hint struct{ pkg, test string }
+
+// stage returns the stage that runs this test alone.
+func (h hint) stage() stage {
+	return stage{h.pkg, []string{"-test.run", "^" + strings.ReplaceAll(regexp.QuoteMeta(h.test), "/", "$/^") + "$"}}
+}
+
+// hints is the content of hintsFile. It is safe for concurrent use.
+type hints struct {
+	path string
+
+	mu       sync.Mutex
+	byMutant map[string]hint
+}
+
+func readHints(path string) (*hints, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	h := &hints{path: path, byMutant: map[string]hint{}}
+	for line := range strings.Lines(strings.TrimPrefix(string(text), hintsHead)) {
+		f := strings.Fields(line)
+		if len(f) != 3 {
+			return nil, fmt.Errorf("%s: want a mutant, a package and a test; delete the line %q", path, line)
+		}
+		h.byMutant[f[0]] = hint{f[1], f[2]}
+	}
+	return h, nil
+}
+
+func (h *hints) get(m mutant) (hint, bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	found, ok := h.byMutant[m.name]
+	return found, ok
+}
+
+func (h *hints) set(m mutant, to hint) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.byMutant[m.name] = to
+}
+
+// save writes the hints for the given mutants, in their order, and drops all others.
+func (h *hints) save(all []mutant) error {
+	text := []byte(hintsHead)
+	for _, m := range all {
+		if found, ok := h.get(m); ok {
+			text = fmt.Appendln(text, m.name, found.pkg, found.test)
+		}
+	}
+	return os.WriteFile(h.path, text, 0o644)
+}
