@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is the entries that suites store and send: made, and compared.
+// This file builds and compares the log entries that the conformance suites store and send.
 
-// logEntry is an entry whose content follows from its index and term.
+// logEntry returns an entry whose content is derived from its index and term.
 func logEntry(index, term uint64) *raft.Log {
 	return &raft.Log{
 		Index:      index,
@@ -32,15 +32,15 @@ func logEntries(first, last, term uint64) []*raft.Log {
 	return entries
 }
 
-// pattern returns bytes that differ from those of another seed.
+// pattern returns size pseudo-random bytes determined by seed.
 func pattern(size int, seed uint64) []byte {
 	b := make([]byte, size)
 	rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(b)
 	return b
 }
 
-// diffLog says how an entry differs from the one wanted, "" if it does not. Nil and
-// empty are the same, and so is an instant in any zone.
+// diffLog describes how two entries differ, or returns "" if they are equal. Nil and empty slices are equal,
+// and time zones are ignored.
 func diffLog(got, want *raft.Log) string {
 	var diffs []string
 	if got.Index != want.Index || got.Term != want.Term || got.Type != want.Type {
@@ -53,13 +53,13 @@ func diffLog(got, want *raft.Log) string {
 	if !bytes.Equal(got.Extensions, want.Extensions) {
 		diffs = append(diffs, fmt.Sprintf("Extensions is %s, want %s", shorten(got.Extensions), shorten(want.Extensions)))
 	}
-	if !got.AppendedAt.Equal(want.AppendedAt) { // FSMs are promised the same on all servers
+	if !got.AppendedAt.Equal(want.AppendedAt) { // every server's FSM must see the same time
 		diffs = append(diffs, fmt.Sprintf("AppendedAt is %v, want %v", got.AppendedAt, want.AppendedAt))
 	}
 	return strings.Join(diffs, "; ")
 }
 
-// shorten is for messages.
+// shorten quotes the beginning of b for an error message.
 func shorten(b []byte) string {
 	const enough = 40
 	if len(b) <= enough {

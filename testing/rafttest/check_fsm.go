@@ -14,34 +14,33 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// CheckFSM checks an implementation of [raft.FSM] and, if it has them, of its
-// extensions [raft.BatchingFSM], [raft.ConfigurationStore] and [raft.DurableFSM]. Each
-// check is a subtest of t with FSMs of its own, which newFSM returns and which are closed if they are [io.Closer]. For a
-// DurableFSM there should be the option [FSMDirectory]: it is killed then, to see what it has.
+// CheckFSM tests an implementation of [raft.FSM], including the optional interfaces [raft.BatchingFSM],
+// [raft.ConfigurationStore] and [raft.DurableFSM]. Each check is a subtest of t. It gets fresh FSMs from
+// newFSM, and closes those that are an [io.Closer]. For a DurableFSM pass [FSMDirectory], which adds checks
+// of the state that a killed process leaves on disk.
 //
-// command returns one command of a random workload. The same numbers from rng must
-// lead to the same command. Commands should be such that their order matters, and
-// their results too.
+// command returns one command of a random workload, and must take all its randomness from rng. Choose
+// commands whose order affects both the state and the results.
 //
-// One check lets an FSM live some hundred days later, in virtual time, to find out whether
-// it looks at the clock. There newFSM is called in a bubble of [testing/synctest].
+// One check detects an FSM that reads the clock, by applying the same commands some 400 days later in virtual
+// time. That check calls newFSM inside a [testing/synctest] bubble.
 //
-// Results of Apply are equal if [reflect.DeepEqual] says so; errors, if they have
-// the same text. States are equal if their snapshots have the same bytes; see
-// [FSMState] for an FSM that may write the same state in several ways.
+// Results of Apply are compared with [reflect.DeepEqual], errors by their text. States are compared by the
+// bytes of their snapshots; use [FSMState] if the FSM can encode one state in several ways.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
 	fsmSuite(t, newFSM, command, o).test(t, o)
 }
 
-// FSMState says how [CheckFSM] gets at the state of an FSM to compare it with
-// another one's, by [reflect.DeepEqual].
+// FSMState sets the function with which [CheckFSM] extracts the state of an FSM. Two states are compared with
+// [reflect.DeepEqual].
 func FSMState(state func(raft.FSM) any) CheckOption {
 	return func(o *checkOptions) { o.fsmState = state }
 }
 
-// fsmSuite needs t for virtual time only.
+// fsmSuite returns the checks of CheckFSM. They use t for virtual time and child processes, not to report
+// failures.
 func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, o *checkOptions) suite {
 	beVictim(t, command, o)
 	return bindChecks(slices.Concat(fsmChecks, durableChecks), func(p *probe) *fsmProbe {
@@ -173,7 +172,7 @@ func (m *fsmProbe) checkMoment() {
 	m.apply(fsm, m.log(2, 200))
 	persisted := make(chan []byte, 1)
 	done := m.spawn(func() { persisted <- m.persist(handle) })
-	m.apply(fsm, m.log(3, 500)) // side by side, as a node does
+	m.apply(fsm, m.log(3, 500)) // concurrently with Persist, as on a server
 	<-done
 	handle.Release()
 	if m.failed() {
@@ -297,19 +296,19 @@ func (m *fsmProbe) checkBatches() {
 	}
 }
 
-// fsmProbe is the run of a check on FSMs.
+// fsmProbe is the state of one running FSM check.
 type fsmProbe struct {
 	*probe
 	t       *testing.T
 	newFSM  func() raft.FSM
-	latest  raft.FSM // that newFSM has returned
+	latest  raft.FSM // the last FSM that newFSM returned
 	made    []raft.FSM
 	command func(rng *rand.Rand) []byte
-	stateOf func(raft.FSM) any // nil: by snapshots
+	stateOf func(raft.FSM) any // extracts the state to compare; if nil, snapshots are compared
 	openFSM func(dir string) (raft.DurableFSM, error)
 }
 
-// log returns commands, the same for the same seed.
+// log returns size command entries determined by seed.
 func (m *fsmProbe) log(seed uint64, size int) []*raft.Log {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	var log []*raft.Log
@@ -343,7 +342,7 @@ func (m *fsmProbe) persist(handle raft.FSMSnapshot) []byte {
 	return sink.Bytes()
 }
 
-// snapshot returns a snapshot as it would lie in a store.
+// snapshot takes a snapshot of fsm and returns the bytes that Persist writes.
 func (m *fsmProbe) snapshot(fsm raft.FSM) []byte {
 	handle := m.handle(fsm)
 	defer handle.Release()
@@ -368,7 +367,8 @@ func (m *fsmProbe) sameState(what string, got, want any) {
 	}
 }
 
-// sameResults compares what commands have led to in two FSMs, which where says.
+// sameResults reports a finding if two FSMs returned different results for the same log. where describes the
+// two FSMs.
 func (m *fsmProbe) sameResults(where string, log []*raft.Log, a, b []any) {
 	if diff := resultsApart(log, a, b); diff != "" {
 		m.errorf("%s: %s", where, diff)
@@ -384,8 +384,8 @@ func sameResult(a, b any) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// memorySink is a sink that has room for so many bytes, any number if it is
-// negative.
+// memorySink is an in-memory snapshot sink whose writes fail beyond room bytes. A negative room means no
+// limit.
 type memorySink struct {
 	bytes.Buffer
 	room              int

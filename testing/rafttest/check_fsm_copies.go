@@ -16,12 +16,12 @@ import (
 // This file compares copies of an FSM that are given the same commands, as the servers of a
 // cluster are.
 
-// muchLater is so long that every part of a date and of a time of day is another one.
+// muchLater is an offset that changes every field of a date and of a time of day.
 const muchLater = 400*24*time.Hour + 5*time.Hour + 7*time.Minute + 11*time.Second
 
-// effect is what a log leads to.
+// effect is the outcome of applying a log to a fresh FSM.
 type effect struct {
-	results []any // of the commands
+	results []any // one for each command
 	state   any
 }
 
@@ -31,19 +31,19 @@ func (m *fsmProbe) effect(log []*raft.Log) effect {
 	return effect{results, m.state(fsm)}
 }
 
-// effectLater is effect in virtual time, so long after its beginning. It does not wait for
-// what the FSM leaves running when it is closed.
+// effectLater applies a log to a fresh FSM in a synctest bubble whose clock has advanced by age. It does not
+// wait for goroutines that the FSM leaves running after Close.
 func (m *fsmProbe) effectLater(age time.Duration, log []*raft.Log) (e effect) {
 	done := make(chan struct{})
 	go func() {
-		defer func() { _ = recover() }() // the bubble's complaint about goroutines that are left
+		defer func() { _ = recover() }() // synctest panics if goroutines are left
 		synctest.Test(m.t, func(*testing.T) {
 			defer close(done)
 			time.Sleep(age)
 			outside := m.made
 			m.made = nil
 			<-m.spawn(func() {
-				defer m.closeFSMs() // nobody outside of the bubble may
+				defer m.closeFSMs() // an FSM made in a bubble must be closed there
 				e = m.effect(log)
 			})
 			m.made = outside
@@ -53,14 +53,14 @@ func (m *fsmProbe) effectLater(age time.Duration, log []*raft.Log) (e effect) {
 	return e
 }
 
-// checkDeterminism compares copies that live at the same time.
+// checkDeterminism compares two FSMs that apply the same log at about the same time.
 func (m *fsmProbe) checkDeterminism() {
 	if diff := effectsApart(m.log(1, 500), m.effect, m.effect); diff != "" {
 		m.errorf("%s\n%s", diff, usualCauses)
 	}
 }
 
-// checkClock compares copies of which one lives much later.
+// checkClock compares two FSMs, one of which applies the log much later.
 func (m *fsmProbe) checkClock() {
 	log := m.log(1, 500)
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
@@ -73,7 +73,8 @@ func (m *fsmProbe) checkClock() {
 	}
 }
 
-// effectsApart says from which command on a log has two effects, "" if it has one.
+// effectsApart applies a log in two ways and describes the first command after which the outcomes differ, or
+// returns "" if they agree.
 func effectsApart(log []*raft.Log, one, other func([]*raft.Log) effect) string {
 	a, b := one(log), other(log)
 	if diff := resultsApart(log, a.results, b.results); diff != "" {
@@ -89,9 +90,9 @@ func effectsApart(log []*raft.Log, one, other func([]*raft.Log) effect) string {
 	return fmt.Sprintf("the state differs since command %d, %s: %s and %s", at+1, shorten(log[at].Data), x, y)
 }
 
-// resultsApart names the first command that has two results, "" if there is none.
+// resultsApart describes the first command whose results differ between a and b, or returns "".
 func resultsApart(log []*raft.Log, a, b []any) string {
-	for i := range min(len(a), len(b)) { // an FSM that has panicked has fewer
+	for i := range min(len(a), len(b)) { // an FSM that panicked has fewer results
 		if !sameResult(a[i], b[i]) {
 			x, y := apart(a[i], b[i])
 			return fmt.Sprintf("command %d, %s, has the results %s and %s", i+1, shorten(log[i].Data), x, y)
@@ -100,7 +101,8 @@ func resultsApart(log []*raft.Log, a, b []any) string {
 	return ""
 }
 
-// checkCommands looks whether there is anything to be seen by the other checks.
+// checkCommands verifies that the workload is reproducible and changes the state. Otherwise the other checks
+// would pass trivially.
 func (m *fsmProbe) checkCommands() {
 	log, again := m.log(1, 300), m.log(1, 300)
 	for i, e := range log {
@@ -113,7 +115,7 @@ func (m *fsmProbe) checkCommands() {
 	}
 }
 
-// another returns what newFSM does, and looks whether that is an FSM of its own.
+// another calls newFSM and verifies that the result is a new instance.
 func (m *fsmProbe) another(newFSM func() raft.FSM) raft.FSM {
 	fsm := newFSM()
 	if fsm == nil {
@@ -129,7 +131,7 @@ func (m *fsmProbe) another(newFSM func() raft.FSM) raft.FSM {
 	return fsm
 }
 
-// closeFSMs closes those that newFSM has returned.
+// closeFSMs closes every FSM that the check has made.
 func (m *fsmProbe) closeFSMs() {
 	for _, fsm := range m.made {
 		if err := closeFSM(fsm); err != nil {

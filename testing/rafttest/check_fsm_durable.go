@@ -18,19 +18,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file checks state machines on disk: whether they know what they have, also when their process was
-// killed while it called them.
+// This file checks that a DurableFSM reports its position correctly, even after its process was killed in the
+// middle of a call.
 
-// FSMDirectory says how [CheckFSM] opens a [raft.DurableFSM] in a directory, as a service does when it starts. If
-// the FSM has a method Close it is called before the directory is opened again.
+// FSMDirectory sets the function with which [CheckFSM] opens a [raft.DurableFSM] in a directory, as a service
+// does at startup. An FSM that is an [io.Closer] is closed before the directory is opened again.
 //
-// The processes that are killed are the test itself, run anew: a test should call CheckFSM with this option once,
-// before it does anything else that takes long.
+// The suite reruns the calling test in child processes, which get killed. A test should therefore call
+// CheckFSM with this option only once, and before any slow work.
 func FSMDirectory(open func(dir string) (raft.DurableFSM, error)) CheckOption {
 	return func(o *checkOptions) { o.openFSM = open }
 }
 
-// durableChecks are those of a DurableFSM.
+// durableChecks are the checks that apply only to a DurableFSM.
 var durableChecks = []check[*fsmProbe]{
 	{
 		"LastDurable",
@@ -72,7 +72,7 @@ func (m *fsmProbe) durable() raft.DurableFSM {
 	return fsm
 }
 
-// position is the index and the term of an entry.
+// entryPosition is the index and the term of an entry.
 type entryPosition struct{ Index, Term uint64 }
 
 func (m *fsmProbe) lastDurable(fsm raft.DurableFSM) entryPosition {
@@ -98,7 +98,7 @@ func (m *fsmProbe) checkLastDurable() {
 		before = last
 	}
 	snapshot := m.snapshot(fsm)
-	for _, at := range []entryPosition{{1000, 9}, {7, 1}} { // a forked history takes it back
+	for _, at := range []entryPosition{{1000, 9}, {7, 1}} { // a forked history can move the position backward
 		m.must(fsm.RestoreAt(io.NopCloser(bytes.NewReader(snapshot)), at.Index, at.Term), "RestoreAt")
 		if last := m.lastDurable(fsm); last != at {
 			m.errorf("after RestoreAt with %+v LastDurable returns %+v", at, last)
@@ -146,7 +146,7 @@ func (m *fsmProbe) checkKilledRestoring() {
 	for i, size := range []int{200, 300} {
 		original := m.newFSM()
 		m.apply(original, m.durableLog(size))
-		at := entryPosition{uint64(1000 * (i + 1)), uint64(50 + i)} // not what the snapshot may say itself
+		at := entryPosition{uint64(1000 * (i + 1)), uint64(50 + i)} // deliberately not the position that the snapshot may record
 		file := filepath.Join(m.dir, fmt.Sprint("snapshot", i))
 		m.must(os.WriteFile(file, m.snapshot(original), 0o600), "write a snapshot")
 		v.Snapshots = append(v.Snapshots, victimSnapshot{file, at})
@@ -171,7 +171,7 @@ func (m *fsmProbe) needsDirectory() {
 	}
 }
 
-// reopen shows look what a process has left of an FSM.
+// reopen opens the FSM that a killed process left in dir, passes it to look, and closes it.
 func (m *fsmProbe) reopen(dir string, look func(fsm raft.DurableFSM, last entryPosition)) {
 	fsm, err := m.openFSM(dir)
 	m.must(err, "open the FSM after its process was killed")
@@ -183,14 +183,14 @@ func (m *fsmProbe) reopen(dir string, look func(fsm raft.DurableFSM, last entryP
 	look(fsm, m.lastDurable(fsm))
 }
 
-// victim is a process that calls an FSM until it is killed, in the middle of a call. It is the test anew, which is
-// told of that by its environment.
+// victim describes a child process that calls an FSM and kills itself in the middle of a call. The child
+// reruns the test, and finds this description in an environment variable.
 type victim struct {
 	Call      string
 	Directory string
 	Snapshots []victimSnapshot
-	Calls     int     // after so many it is killed
-	Moment    float64 // and so much later, by the duration of one
+	Calls     int     // how many calls complete before the kill is scheduled
+	Moment    float64 // the delay of the kill, as a fraction of an average call
 }
 
 type victimSnapshot struct {
@@ -224,7 +224,8 @@ func (m *fsmProbe) kill(v victim) {
 	}
 }
 
-// beVictim does not return if this process is one.
+// beVictim runs the victim's calls and never returns if this process was started as a victim. Otherwise it
+// does nothing.
 func beVictim(t *testing.T, command func(rng *rand.Rand) []byte, o *checkOptions) {
 	task := os.Getenv(victimKey)
 	if task == "" || o.openFSM == nil {
@@ -239,7 +240,7 @@ func beVictim(t *testing.T, command func(rng *rand.Rand) []byte, o *checkOptions
 	t.Fatal(err)
 }
 
-// live calls the FSM.
+// live calls the FSM until the process is killed. It returns only on an error.
 func (v victim) live(log []*raft.Log, o *checkOptions) error {
 	fsm, err := o.openFSM(v.Directory)
 	if err != nil {
@@ -264,7 +265,7 @@ func (v victim) live(log []*raft.Log, o *checkOptions) error {
 			return err
 		}
 	}
-	time.Sleep(time.Minute) // the FSM is faster than the kill, which comes
+	time.Sleep(time.Minute) // the log ran out first: wait for the scheduled kill
 	return errors.New("the process could not kill itself")
 }
 
@@ -287,10 +288,10 @@ func (v victim) call(fsm raft.DurableFSM, i int, log *[]*raft.Log) error {
 	return nil
 }
 
-// restoreAny gives an FSM a snapshot by the method that a node calls.
+// restoreAny restores a snapshot as a server would: with RestoreAt for a DurableFSM, otherwise with Restore.
 func restoreAny(fsm raft.FSM, snapshot io.ReadCloser) error {
 	if d, ok := fsm.(raft.DurableFSM); ok {
-		return d.RestoreAt(snapshot, 1, 1) // before all entries that follow
+		return d.RestoreAt(snapshot, 1, 1) // a position before all entries that the checks apply
 	}
 	return fsm.Restore(snapshot)
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// kill goes on with what the store's process leaves if it is killed now: the files as they are
-// while the store is open.
+// kill simulates a killed process: it copies the files of the open store, and reopens the store from the
+// copy.
 func (s *openStore[S]) kill() {
 	if s.volatile {
 		s.skipf("the store keeps nothing when it is closed")
@@ -26,10 +26,10 @@ func (s *openStore[S]) kill() {
 	s.openNow()
 }
 
-// copyAtRest copies a directory in which a store may be busy for a while with what nobody has asked
-// for: until nothing has changed meanwhile, as a copy of several moments is what no process leaves.
+// copyAtRest copies a directory in which a store may be doing background work. It retries until no file
+// changes during the copy, because a killed process leaves the files of a single moment.
 func copyAtRest(to, from string) error {
-	const patience = 10 * time.Second
+	const timeout = 10 * time.Second
 	for start := time.Now(); ; time.Sleep(pollInterval) {
 		before, err := listing(from)
 		if err == nil {
@@ -39,8 +39,8 @@ func copyAtRest(to, from string) error {
 		if err = errors.Join(err, err2); err == nil && before == after {
 			return nil
 		}
-		if time.Since(start) > patience {
-			return errors.Join(err, fmt.Errorf("the files still change after %v", patience))
+		if time.Since(start) > timeout {
+			return errors.Join(err, fmt.Errorf("the files still change after %v", timeout))
 		}
 		if err := os.RemoveAll(to); err != nil {
 			return err
@@ -48,7 +48,7 @@ func copyAtRest(to, from string) error {
 	}
 }
 
-// listing describes the files in a directory.
+// listing returns the path, size and modification time of every file under dir.
 func listing(dir string) (string, error) {
 	var all []byte
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {

@@ -11,15 +11,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// CheckLogStore checks an implementation of [raft.LogStore] and, if it has them, of
-// its extensions [raft.RangeLogStore], [raft.MonotonicLogStore] and
-// [raft.CommitTrackingLogStore]. Each check is a subtest of t with a store of its own.
+// CheckLogStore tests an implementation of [raft.LogStore], including the optional interfaces
+// [raft.RangeLogStore], [raft.MonotonicLogStore] and [raft.CommitTrackingLogStore]. Each check is a subtest
+// of t with a fresh store.
 //
-// open opens the store in a directory, which is empty at first. It is called again
-// for the same directory after the store was closed, by Close if it is an
-// [io.Closer], to see what it has kept; see [Volatile] for a store in memory.
-// Once it also gets what a killed process leaves. What is lost with the power, as files are that
-// nobody has flushed, no suite can see.
+// open opens the store in a directory, which is empty at first. To check persistence, the suite closes the
+// store, if it is an [io.Closer], and calls open again with the same directory; use [Volatile] for an
+// in-memory store. One check opens the files that a killed process would leave. The suite cannot detect a
+// missing fsync, which loses data only when the power fails.
 func CheckLogStore(t *testing.T, open func(dir string) (raft.LogStore, error), options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
@@ -389,10 +388,10 @@ func (l *logProbe) checkAliasing() {
 	l.verifyAndReopen()
 }
 
-// checkRanges reads all ranges of a short log, and parts of them. The other checks read
-// what the log has as ranges too, see verify.
+// checkRanges reads every range of a short log, both fully and with an early stop. The other checks exercise
+// ReadLogs too, through verify.
 func (l *logProbe) checkRanges() {
-	l.ranges() // skips the check if there are none
+	l.ranges() // skips the check unless the store is a RangeLogStore
 	verify := func(low, high uint64) {
 		for first := low; first <= high && !l.failed(); first++ {
 			for last := first - 1; last <= high; last++ {
@@ -417,8 +416,8 @@ func (l *logProbe) checkRanges() {
 	}
 }
 
-// checkRandom compares the store with a map. The operations are those of raft:
-// append, delete a suffix and go on, delete a prefix, start again elsewhere.
+// checkRandom compares the store with a map under random operations of the kinds that raft uses: append,
+// delete a suffix, delete a prefix, and restart at a higher index.
 func (l *logProbe) checkRandom() {
 	const seed, operations = 1, 150
 	rng := rand.New(rand.NewPCG(seed, 0))
@@ -446,8 +445,8 @@ func (l *logProbe) checkRandom() {
 	l.verify()
 }
 
-// checkConcurrency has entries appended, and deleted at both ends, beside readers
-// who know what must be there.
+// checkConcurrency appends entries and deletes at both ends of the log, while concurrent readers verify the
+// entries that must exist.
 func (l *logProbe) checkConcurrency() {
 	const (
 		rounds = 20
@@ -455,8 +454,7 @@ func (l *logProbe) checkConcurrency() {
 		keep   = 40 // entries that stay when a prefix is deleted
 		redone = 4  // entries that are deleted from the end, and written anew
 	)
-	// There surely are the entries from low to high, and none below gone or
-	// above top.
+	// The entries from low to high always exist. No entry up to gone or above top exists.
 	var low, high, gone, top atomic.Uint64
 	var stop atomic.Bool
 	low.Store(1)
@@ -524,7 +522,7 @@ func (l *logProbe) checkConcurrency() {
 	for i := range uint64(2) {
 		readers = append(readers, l.spawn(func() {
 			rng := rand.New(rand.NewPCG(i, 0))
-			for last := false; !last; { // the last time when all is written
+			for last := false; !last; { // one more pass after the writer has finished
 				last = stop.Load() || l.failed()
 				look()
 				read(rng)

@@ -10,18 +10,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// logProbe is the run of a check on a log store, and what the store should have.
+// logProbe is the state of one running log store check, including a model of the expected content.
 type logProbe struct {
 	*openStore[raft.LogStore]
 	monotonic bool
 
 	operations []string
 	model      map[uint64]*raft.Log
-	touched    map[uint64]bool // indexes to look at, whether they are in the model or not
-	highest    uint64          // index ever stored
+	touched    map[uint64]bool // the indexes that verify reads, including absent ones
+	highest    uint64          // the highest index ever stored
 }
 
-// record adds to the operations that a message tells of.
+// record notes an operation, so that failure messages can list the latest ones.
 func (l *logProbe) record(format string, args ...any) {
 	l.operations = append(l.operations, fmt.Sprintf(format, args...))
 }
@@ -70,7 +70,7 @@ func (l *logProbe) reopen() {
 	l.openStore.reopen()
 }
 
-// ends returns the first and the last index that there should be.
+// ends returns the first and the last index of the model.
 func (l *logProbe) ends() (first, last uint64) {
 	for i := range l.model {
 		if first == 0 || i < first {
@@ -117,7 +117,7 @@ func (l *logProbe) verify() {
 	}
 }
 
-// ranges returns the store as one that reads ranges, or ends the check.
+// ranges returns the store as a RangeLogStore, or skips the check if it is not one.
 func (l *logProbe) ranges() raft.RangeLogStore {
 	ranges, ok := readsRanges(l.store)
 	if !ok {
@@ -126,7 +126,8 @@ func (l *logProbe) ranges() raft.RangeLogStore {
 	return ranges
 }
 
-// readsRanges returns a store as one that reads ranges, if it is one.
+// readsRanges returns store as a RangeLogStore, unless it lacks ReadLogs or only inherits it from an embedded
+// store.
 func readsRanges(store raft.LogStore) (raft.RangeLogStore, bool) {
 	ranges, ok := store.(raft.RangeLogStore)
 	if !ok || ranges.ReadsLogsOf() != store {
@@ -135,7 +136,7 @@ func readsRanges(store raft.LogStore) (raft.RangeLogStore, bool) {
 	return ranges, true
 }
 
-// verifyRange reads a range, as far as so many entries, and compares it with the model.
+// verifyRange reads at most enough entries of a range, and compares them with the model.
 func (l *logProbe) verifyRange(first, last uint64, enough int) {
 	what := fmt.Sprintf("after %s: ReadLogs(%d, %d) for %d entries", l.history(), first, last, enough)
 	next, more := first, true

@@ -13,17 +13,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is the messages that CheckTransport sends: made and compared by
-// reflection, so that a field that is added later is covered too.
+// This file builds and compares the messages that CheckTransport sends. It uses reflection, so new fields are
+// covered automatically.
 
-// exchange is a request with the answer that it gets. Data follows an
+// exchange is a request and its expected response. data is the snapshot that follows an
 // InstallSnapshotRequest.
 type exchange struct {
 	request, response any
 	data              []byte
 }
 
-// exchanges returns two of each kind, and a heartbeat.
+// exchanges returns at least two exchanges of each request type, and a heartbeat.
 func exchanges() []exchange {
 	var all []exchange
 	for _, seed := range []uint64{1 << 40, math.MaxUint64 - 100} {
@@ -40,7 +40,7 @@ func exchanges() []exchange {
 	return append(all, exchange{request: heartbeat(5), response: &raft.AppendEntriesResponse{Term: 5, Success: true}})
 }
 
-// fullAppendEntries is a request that is no heartbeat, with every field set.
+// fullAppendEntries returns a request with entries and with every field set.
 func fullAppendEntries(term uint64) *raft.AppendEntriesRequest {
 	req := fill(new(raft.AppendEntriesRequest), 1<<40)
 	req.Term = term
@@ -56,8 +56,8 @@ func fullRequestVote() *raft.RequestVoteRequest {
 	return fill(new(raft.RequestVoteRequest), 1<<40)
 }
 
-// fullInstall is a request for a snapshot of which some bytes have arrived before. Only a transport that is a
-// [raft.WithForwarding] gets one of which there are any.
+// fullInstall returns an InstallSnapshot exchange that resumes a transfer at the offset arrived. Only a
+// transport that implements [raft.WithForwarding] is sent a nonzero offset.
 func fullInstall(data []byte, seed uint64, arrived int64) exchange {
 	req := fill(new(raft.InstallSnapshotRequest), seed)
 	req.Size, req.Offset = arrived+int64(len(data)), arrived
@@ -67,7 +67,7 @@ func fullInstall(data []byte, seed uint64, arrived int64) exchange {
 	return exchange{request: req, response: &raft.InstallSnapshotResponse{Term: 5, Success: true}, data: data}
 }
 
-// heartbeat is a request as leaders send it between entries.
+// heartbeat returns an AppendEntries request that carries nothing about the log.
 func heartbeat(term uint64) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("id"), Addr: []byte("addr")},
@@ -84,7 +84,7 @@ func snapshotExchange(data []byte) exchange {
 	}
 }
 
-// fill sets every field of a message but the entries to a value of its own.
+// fill sets every field of a message, except its entries, to a distinct nonzero value.
 func fill[M any](message *M, seed uint64) *M {
 	fillValue(reflect.ValueOf(message).Elem(), &seed)
 	return message
@@ -136,7 +136,7 @@ func zeroResponse(request any) any {
 	}
 }
 
-// junkResponse returns a response to a request, full of what must not stay.
+// junkResponse returns a response for request, filled with values that the transport must overwrite.
 func junkResponse(request any) any {
 	resp := zeroResponse(request)
 	seed := uint64(77)
@@ -144,8 +144,9 @@ func junkResponse(request any) any {
 	return resp
 }
 
-// diff is diffMessage for a message that has arrived. A transport without [raft.WithForwarding] may be made for
-// hashicorp/raft: it need not carry what that does not have, and no server minds if it is missing.
+// diff compares a received message with the one sent. A transport without [raft.WithForwarding] may have been
+// written for hashicorp/raft, so it may drop the fields that this library has added: servers work without
+// them.
 func (n *transportProbe) diff(got, want any) string {
 	if _, ok := n.trans[0].(raft.WithForwarding); !ok && got != nil && reflect.TypeOf(got) == reflect.TypeOf(want) {
 		want = withoutMissing(reflect.ValueOf(got).Elem(), reflect.ValueOf(want).Elem())
@@ -153,7 +154,7 @@ func (n *transportProbe) diff(got, want any) string {
 	return diffMessage(got, want)
 }
 
-// withoutMissing returns want without those of its optional fields that got lacks.
+// withoutMissing returns a copy of want in which the optional fields that are zero in got are zero too.
 func withoutMissing(got, want reflect.Value) any {
 	less := reflect.New(want.Type())
 	less.Elem().Set(want)
@@ -165,8 +166,8 @@ func withoutMissing(got, want reflect.Value) any {
 	return less.Interface()
 }
 
-// diffMessage says how a message differs from the one wanted, "" if it does not.
-// Nil and empty are the same.
+// diffMessage describes how two messages differ, or returns "" if they are equal. Nil and empty slices are
+// equal.
 func diffMessage(got, want any) string {
 	g, w := reflect.ValueOf(got), reflect.ValueOf(want)
 	if got == nil || g.Type() != w.Type() || g.IsNil() {
@@ -216,7 +217,7 @@ func diffEntries(got, want []*raft.Log) (diffs []string) {
 	return diffs
 }
 
-// responder answers requests with what it was set to, and keeps what it has seen.
+// responder answers requests with a preset response, and records the last request.
 type responder struct {
 	mu   sync.Mutex
 	next exchange
@@ -224,7 +225,7 @@ type responder struct {
 	data []byte
 }
 
-// set says what the next request is answered with.
+// set presets the response to the next request.
 func (r *responder) set(e exchange) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -242,7 +243,7 @@ func (r *responder) respond(rpc raft.RPC) {
 	rpc.Respond(r.next.response, err)
 }
 
-// received returns the last request, and what followed it.
+// received returns the last request and its snapshot data.
 func (r *responder) received() (request any, data []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -18,16 +18,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// CheckSnapshotStore checks an implementation of [raft.SnapshotStore]. Each check is
-// a subtest of t with a store of its own. How many older snapshots it keeps is its
-// own affair.
+// CheckSnapshotStore tests an implementation of [raft.SnapshotStore]. Each check is a subtest of t with a
+// fresh store. The store may retain any number of older snapshots. One check searches the store's files for
+// the bytes of a snapshot, and corrupts them.
 //
-// open opens the store in a directory, which is empty at first. It is called again
-// for the same directory after the store was closed, by Close if it is an
-// [io.Closer], to see what it has kept; see [Volatile] for a store in memory. The
-// suite looks for the bytes of a snapshot in the files of the directory, to damage
-// them. Once open also gets what a killed process leaves. What is lost with the power, as files
-// are that nobody has flushed, no suite can see.
+// open opens the store in a directory, which is empty at first. To check persistence, the suite closes the
+// store, if it is an [io.Closer], and calls open again with the same directory; use [Volatile] for an
+// in-memory store. One check opens the files that a killed process would leave. The suite cannot detect a
+// missing fsync, which loses data only when the power fails.
 func CheckSnapshotStore(t *testing.T, open func(dir string) (raft.SnapshotStore, error), options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
@@ -127,7 +125,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 		func(s *snapshotProbe) {
 			before, after := newSnapshotOf(5, 2, 100), newSnapshotOf(9, 2, 50_000)
 			sink := s.create(after)
-			s.cleanup(func() { _ = sink.Cancel() }) // of what the process that has ended would have left open
+			s.cleanup(func() { _ = sink.Cancel() }) // releases the files that a process exit would have closed
 			s.verifyList()
 			s.write(before)
 			s.fill(sink, after)
@@ -303,7 +301,7 @@ func (s *snapshotProbe) checkConcurrency() {
 		}
 		_, r, err := s.store.Open(metas[0].ID)
 		if err != nil {
-			// Another may have taken its place meanwhile, which the list tells first.
+			// The error is acceptable if a newer snapshot has replaced this one meanwhile.
 			if now, listErr := s.store.List(); listErr == nil && len(now) > 0 && now[0].ID == metas[0].ID {
 				s.errorf("Open of the newest snapshot beside a writer: %v", err)
 			}
@@ -318,7 +316,7 @@ func (s *snapshotProbe) checkConcurrency() {
 	var readers []<-chan struct{}
 	for range 3 {
 		readers = append(readers, s.spawn(func() {
-			for last := false; !last; { // the last time when all is written
+			for last := false; !last; { // one more pass after the writer has finished
 				last = stop.Load() || s.failed()
 				look()
 			}
@@ -383,12 +381,12 @@ func (s *snapshotProbe) fileWith(data []byte) (path string, content []byte) {
 	return path, content
 }
 
-// snapshotProbe is the run of a check on a snapshot store.
+// snapshotProbe is the state of one running snapshot store check.
 type snapshotProbe struct {
 	*openStore[raft.SnapshotStore]
 }
 
-// snapshotOf is a snapshot to be stored, and the ID that it got.
+// snapshotOf is the content and metadata of a test snapshot, with the ID that the store assigned.
 type snapshotOf struct {
 	id          string
 	index, term uint64
@@ -409,7 +407,7 @@ func newSnapshotOf(index, term uint64, size int) *snapshotOf {
 	}
 }
 
-// checkTransport is for Create, which wants one to encode addresses with.
+// checkTransport returns a transport for SnapshotStore.Create, which uses it to encode addresses.
 func checkTransport() raft.Transport {
 	_, trans := raft.NewInmemTransport("10.0.0.1:8300")
 	return trans
@@ -422,7 +420,7 @@ func (s *snapshotProbe) create(snap *snapshotOf) raft.SnapshotSink {
 	return sink
 }
 
-// fill writes a snapshot in pieces of all sizes.
+// fill writes the data of a snapshot to sink in chunks of growing size.
 func (s *snapshotProbe) fill(sink raft.SnapshotSink, snap *snapshotOf) {
 	for rest, n := snap.data, 1; len(rest) > 0; n = 3*n + 1 {
 		n = min(n, len(rest))
@@ -502,7 +500,7 @@ func (s *snapshotProbe) verifyMeta(call string, got *raft.SnapshotMeta, snap *sn
 	}
 }
 
-// verifyOpen checks that a snapshot is there as it was written.
+// verifyOpen checks that a snapshot reads back unchanged.
 func (s *snapshotProbe) verifyOpen(snap *snapshotOf) {
 	if err := s.read(snap); err != nil {
 		s.errorf("snapshot %s: %v", snap.id, err)

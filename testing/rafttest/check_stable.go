@@ -14,16 +14,14 @@ import (
 	"github.com/hashicorp/raft/internal/batches"
 )
 
-// CheckStableStore checks an implementation of [raft.StableStore] and, if it has
-// it, of its extension [raft.BatchStableStore]. Each check is a subtest of t with a
-// store of its own. What Set and SetUint64 store under the same key may or may not
-// be the same value: raft never does both.
+// CheckStableStore tests an implementation of [raft.StableStore], including the optional interface
+// [raft.BatchStableStore]. Each check is a subtest of t with a fresh store. Set and SetUint64 may share a key
+// space or not: raft never uses both on one key.
 //
-// open opens the store in a directory, which is empty at first. It is called again
-// for the same directory after the store was closed, by Close if it is an
-// [io.Closer], to see what it has kept; see [Volatile] for a store in memory.
-// Once it also gets what a killed process leaves. What is lost with the power, as files are that
-// nobody has flushed, no suite can see.
+// open opens the store in a directory, which is empty at first. To check persistence, the suite closes the
+// store, if it is an [io.Closer], and calls open again with the same directory; use [Volatile] for an
+// in-memory store. One check opens the files that a killed process would leave. The suite cannot detect a
+// missing fsync, which loses data only when the power fails.
 func CheckStableStore(t *testing.T, open func(dir string) (raft.StableStore, error), options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
@@ -272,8 +270,7 @@ func (s *stableProbe) checkSetAll() {
 	}
 }
 
-// stableProbe is the run of a check on a stable store, and what the store should
-// have.
+// stableProbe is the state of one running stable store check, including a model of the expected content.
 type stableProbe struct {
 	*openStore[raft.StableStore]
 	values  map[string][]byte
@@ -288,7 +285,7 @@ func (s *stableProbe) batch() raft.BatchStableStore {
 	return batches
 }
 
-// setsAll returns a store as one that writes several values in one step, if it is one.
+// setsAll returns store as a BatchStableStore, and whether a server would use its SetAll.
 func setsAll(store raft.StableStore) (raft.BatchStableStore, bool) {
 	b, ok := store.(raft.BatchStableStore)
 	return b, ok && batches.Usable(store)
@@ -304,7 +301,8 @@ func (s *stableProbe) setNumber(key string, n uint64) {
 	s.must(s.store.SetUint64([]byte(key), n), "SetUint64(%q, %d)", key, n)
 }
 
-// missing returns nil if an answer is the one for a missing key.
+// missing returns nil if the results of a read are valid for a missing key: a zero value, and no error or
+// "not found".
 func missing(zero bool, err error) error {
 	if err != nil && err.Error() != "not found" {
 		return err

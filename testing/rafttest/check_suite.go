@@ -14,12 +14,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is what the conformance suites have in common: a check is a function
-// that collects findings, and CheckLogStore and the others turn the findings into
-// failures of subtests. Nothing in a check touches the testing.T, so the suites'
-// own tests can run them on faulty implementations and look at the findings.
+// This file is the framework of the conformance suites. A check is a function that collects findings;
+// CheckLogStore and the other suites turn the findings into failed subtests. Checks do not report to the
+// testing.T, so the suites' own tests can run them on faulty implementations and inspect the findings.
 
-// checkLimit bounds one check; only one that hangs ever takes so long.
+// checkLimit is the timeout of one check. Only a check that hangs reaches it.
 const checkLimit = 30 * time.Second
 
 // A CheckOption tells a conformance suite about the implementation that it checks.
@@ -32,22 +31,20 @@ type checkOptions struct {
 	openFSM    func(dir string) (raft.DurableFSM, error)
 }
 
-// Volatile says that a store keeps nothing when it is closed. The suite then never
-// opens a directory a second time: what must survive that is not checked. It has no
-// effect on the suites that open no directory.
+// Volatile declares that a store loses its content when it is closed. The suite then never reopens the store,
+// and does not check persistence. Suites that open no directory ignore the option.
 func Volatile() CheckOption {
 	return func(o *checkOptions) { o.volatile = true }
 }
 
-// Deviation says that an implementation is known to fail a check, named like its
-// subtest, and why that is accepted. The subtest is skipped with what it found. It
-// fails if it finds nothing: then the deviation is to be taken off the list.
+// Deviation declares that the implementation is known to fail a check, and gives the reason why this is
+// accepted. check is the name of the subtest, which is skipped and logs its findings. If the check passes,
+// the subtest fails, so that the outdated option gets removed.
 func Deviation(check, reason string) CheckOption {
 	return func(o *checkOptions) { o.deviations[check] = deviation{reason: reason} }
 }
 
-// RareDeviation is Deviation for a check that an implementation fails only now and then:
-// it may pass.
+// RareDeviation is like [Deviation] for a check that fails intermittently: the check is allowed to pass.
 func RareDeviation(check, reason string) CheckOption {
 	return func(o *checkOptions) { o.deviations[check] = deviation{reason, true} }
 }
@@ -65,19 +62,18 @@ func newCheckOptions(options []CheckOption) *checkOptions {
 	return o
 }
 
-// check is one check of a suite. What it says is printed when it fails.
+// check is one check of a suite. Its texts are printed when it fails.
 type check[R any] struct {
 	name      string // of the subtest
-	contract  string // what the implementation promises
-	otherwise string // what becomes of raft if it doesn't keep it
+	contract  string // the behavior that raft relies on
+	otherwise string // the consequence of breaking the contract
 	run       func(R)
 }
 
-// suite is the checks of one interface, each with an implementation of its own to
-// check.
+// suite is the checks of one interface. Each check sets up its own instance of the implementation.
 type suite []check[*probe]
 
-// bindChecks makes a suite: each check gets what setUp returns.
+// bindChecks builds a suite whose checks each run on a fresh result of setUp.
 func bindChecks[R any](checks []check[R], setUp func(p *probe) R) suite {
 	var s suite
 	for _, c := range checks {
@@ -115,9 +111,9 @@ func (s suite) test(t *testing.T, o *checkOptions) {
 	}
 }
 
-// probe is the run of one check. It is to the check what a testing.T is to a test.
+// probe collects the findings and cleanups of one running check, as a testing.T does for a test.
 type probe struct {
-	dir   string        // is empty at first
+	dir   string        // a temporary directory, empty at first
 	ended chan struct{} // closed when the check has returned, before the cleanups
 
 	mu       sync.Mutex
@@ -126,19 +122,19 @@ type probe struct {
 	skipped  string
 }
 
-// verdict is what came of a check.
+// verdict is the result of a check.
 type verdict struct {
 	findings []string
-	skipped  string // why, if it was
+	skipped  string // the reason, if the check was skipped
 }
 
-// report is the text of a failure.
+// report formats the findings of a failed check together with its contract.
 func (v verdict) report(c check[*probe]) string {
 	return fmt.Sprintf("%s\ncontract:  %s\notherwise: %s", strings.Join(v.findings, "\n"), c.contract, c.otherwise)
 }
 
-// examine runs a check on a goroutine of its own, so that an implementation that
-// panics or hangs is a finding like any other. One that hangs keeps the goroutine.
+// examine runs a check on its own goroutine, so that a panic or a hang of the implementation becomes a
+// finding. A hang leaks the goroutine.
 func examine(c check[*probe], dir string, limit time.Duration) verdict {
 	p := &probe{dir: dir, ended: make(chan struct{})}
 	done := p.spawn(func() {
@@ -168,7 +164,7 @@ func (p *probe) spawn(f func()) <-chan struct{} {
 	return done
 }
 
-// guard calls f and makes a finding of its panic.
+// guard calls f and records a panic as a finding.
 func (p *probe) guard(f func()) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -194,14 +190,14 @@ func (p *probe) fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// must ends the calling goroutine if doing something has failed.
+// must records a finding and ends the calling goroutine if err is not nil.
 func (p *probe) must(err error, format string, args ...any) {
 	if err != nil {
 		p.fatalf("%s: %v", fmt.Sprintf(format, args...), err)
 	}
 }
 
-// skipf ends the check, of which there is nothing to be seen here.
+// skipf ends a check that does not apply to the implementation.
 func (p *probe) skipf(format string, args ...any) {
 	p.mu.Lock()
 	p.skipped = fmt.Sprintf(format, args...)
@@ -216,7 +212,7 @@ func (p *probe) failed() bool {
 	return len(p.findings) > 0
 }
 
-// cleanup has f called when the check has ended, the last one first.
+// cleanup registers f to run after the check. Cleanups run in reverse order.
 func (p *probe) cleanup(f func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -264,7 +260,7 @@ func (s *openStore[S]) close() {
 	s.store = closed
 }
 
-// reopen closes the store and opens it again, unless that would empty it.
+// reopen closes the store and opens it again. It does nothing for a volatile store.
 func (s *openStore[S]) reopen() {
 	if s.volatile {
 		return

@@ -12,28 +12,26 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// CheckTransport checks an implementation of [raft.Transport] and, if it has them,
-// of its extensions [raft.WithPreVote], [raft.WithForwarding] and [raft.WithClose]. Each check is a subtest
-// of t with transports of its own.
+// CheckTransport tests an implementation of [raft.Transport], including the optional interfaces
+// [raft.WithPreVote], [raft.WithForwarding] and [raft.WithClose]. Each check is a subtest of t with fresh
+// transports.
 //
-// open returns n transports, each of which reaches all others. timeout is how long
-// a call may wait for its answer: a minute in most checks, so that a slow machine is
-// no fault, and fractions of a second where a peer does not answer. The suite closes
-// the transports that implement [raft.WithClose].
+// open returns n transports that can all reach each other. timeout is how long a call may wait for its
+// response: a minute in most checks, to tolerate a slow machine, and a fraction of a second in checks with an
+// unresponsive peer. The suite closes the transports that implement [raft.WithClose].
 //
-// What a check does to a transport is what a node of this library does to it. So
-// requests come from Consumer, or from the heartbeat handler once there is one, and
-// pipelines are optional: see [raft.ErrPipelineReplicationNotSupported].
+// The checks use a transport as a server does. They receive requests from Consumer, or through the heartbeat
+// handler once one is set. Pipelines are optional: see [raft.ErrPipelineReplicationNotSupported].
 func CheckTransport(t *testing.T, open func(n int, timeout time.Duration) ([]raft.Transport, error), options ...CheckOption) {
 	t.Helper()
 	transportSuite(open).test(t, newCheckOptions(options))
 }
 
 const (
-	// longTimeout is for calls that are answered.
+	// longTimeout is the transport timeout of checks in which the peer responds.
 	longTimeout = time.Minute
 
-	// shortTimeout is for calls that are not.
+	// shortTimeout is the transport timeout of checks in which the peer does not respond.
 	shortTimeout = 200 * time.Millisecond
 )
 
@@ -74,7 +72,7 @@ var transportChecks = []check[*transportProbe]{
 			for _, to := range []int{0, 1} {
 				var handle responder
 				n.serve(to, handle.respond)
-				for range 2 { // the second time over what there is of a connection
+				for range 2 { // the second round reuses pooled connections
 					for _, e := range exchanges() {
 						n.checkExchange(1-to, to, &handle, e)
 					}
@@ -215,7 +213,7 @@ var transportChecks = []check[*transportProbe]{
 			for _, e := range exchanges() {
 				switch e.request.(type) {
 				case *raft.InstallSnapshotRequest, *raft.TimeoutNowRequest:
-					continue // may be far more patient
+					continue // these requests may have much longer timeouts
 				}
 				calls = append(calls, n.spawn(func() {
 					if err := n.send(0, 1, e.request, zeroResponse(e.request), nil); err == nil {

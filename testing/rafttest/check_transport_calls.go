@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is the longer checks of CheckTransport but for those of pipelines.
+// This file has the longer checks of CheckTransport, except those of pipelines.
 
-// checkExchange sends one request and compares what arrives on both sides.
+// checkExchange makes one call, and verifies the request at the receiver and the response at the sender.
 func (n *transportProbe) checkExchange(from, to int, handle *responder, e exchange) {
 	handle.set(e)
 	got := junkResponse(e.request)
@@ -52,7 +52,7 @@ func (n *transportProbe) checkConcurrentCalls() {
 	}
 }
 
-// checkEcho sends a request that echo answers.
+// checkEcho calls a peer that is served by echo, and verifies that the response has the request's term.
 func (n *transportProbe) checkEcho(from, to int, term uint64) {
 	var got uint64
 	var err error
@@ -122,7 +122,7 @@ func (n *transportProbe) checkBrokenSnapshot() {
 		data, err := io.ReadAll(rpc.Reader)
 		outcomes <- outcome{len(data), err}
 		if err == nil && int64(len(data)) != rpc.Command.(*raft.InstallSnapshotRequest).Size {
-			err = io.ErrUnexpectedEOF // as a node says
+			err = io.ErrUnexpectedEOF // a server reports a short snapshot in the same way
 		}
 		rpc.Respond(&raft.InstallSnapshotResponse{Success: err == nil}, err)
 	})
@@ -143,7 +143,7 @@ func (n *transportProbe) checkBrokenSnapshot() {
 	n.checkEcho(0, 1, 7)
 }
 
-// failingReader is a source that breaks.
+// failingReader is a reader whose every Read fails.
 type failingReader struct{}
 
 func (failingReader) Read([]byte) (int, error) { return 0, errors.New("the source broke") }
@@ -164,7 +164,7 @@ func (n *transportProbe) checkLateAnswer() {
 	select {
 	case rpc := <-first:
 		rpc.Respond(&raft.RequestVoteResponse{Term: 1, Granted: true}, nil)
-	default: // it has not even arrived
+	default: // the request timed out before it arrived
 	}
 	for term := uint64(2); term < 5; term++ {
 		var resp raft.RequestVoteResponse

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is the checks of pipelines of CheckTransport.
+// This file has CheckTransport's checks of pipelines.
 
 func (n *transportProbe) checkPipelineOrder() {
 	const requests = 200

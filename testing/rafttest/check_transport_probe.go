@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// transportProbe is the run of a check on transports.
+// transportProbe is the state of one running transport check.
 type transportProbe struct {
 	*probe
 	connect func(n int, timeout time.Duration) ([]raft.Transport, error)
@@ -26,7 +26,7 @@ func (n *transportProbe) open(count int, timeout time.Duration) {
 	n.cleanup(func() {
 		for _, trans := range n.trans {
 			if c, ok := trans.(raft.WithClose); ok {
-				_ = c.Close() // looked at where it matters
+				_ = c.Close() // checkClose tests the result
 			}
 		}
 	})
@@ -37,8 +37,8 @@ func (n *transportProbe) open(count int, timeout time.Duration) {
 
 func serverID(i int) raft.ServerID { return raft.ServerID(fmt.Sprint("server-", i)) }
 
-// serve has the requests to a transport handled one by one, as a node does, until
-// the check ends or stop is called.
+// serve passes the requests of transport i to handle, one at a time as a server does, until the check ends or
+// stop is called.
 func (n *transportProbe) serve(i int, handle func(raft.RPC)) (stop func()) {
 	stopped := make(chan struct{})
 	requests := n.trans[i].Consumer()
@@ -61,7 +61,7 @@ func (n *transportProbe) serve(i int, handle func(raft.RPC)) (stop func()) {
 	}
 }
 
-// verifyRPC checks what holds for every request.
+// verifyRPC checks that only a snapshot request has a Reader, and that the response channel is buffered.
 func (n *transportProbe) verifyRPC(rpc raft.RPC) {
 	_, isSnapshot := rpc.Command.(*raft.InstallSnapshotRequest)
 	if (rpc.Reader != nil) != isSnapshot {
@@ -84,13 +84,13 @@ func (n *transportProbe) unsupported(request any) bool {
 		_, ok = n.trans[0].(raft.WithForwarding)
 	case *raft.InstallSnapshotRequest:
 		if req.Delivery != 0 {
-			_, ok = n.trans[0].(raft.WithForwarding) // else nobody goes on with a snapshot
+			_, ok = n.trans[0].(raft.WithForwarding) // servers resume snapshots only over such transports
 		}
 	}
 	return !ok
 }
 
-// send sends a request of any type. Response must be of its type, data is for an
+// send sends a request of any type. response must be of the matching type; data is the snapshot of an
 // InstallSnapshotRequest.
 func (n *transportProbe) send(from, to int, request, response any, data io.Reader) error {
 	trans, id, addr := n.trans[from], serverID(to), n.trans[to].LocalAddr()
@@ -122,7 +122,7 @@ func (n *transportProbe) pipeline() raft.AppendPipeline {
 		n.skipf("the transport has no pipelines")
 	}
 	n.must(err, "AppendEntriesPipeline")
-	n.cleanup(func() { _ = pipe.Close() }) // looked at where it matters
+	n.cleanup(func() { _ = pipe.Close() }) // checkPipelineClose tests the result
 	return pipe
 }
 

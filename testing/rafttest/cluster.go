@@ -18,31 +18,29 @@ const (
 	// defaultLongstop bounds every wait; only a failing test ever waits so long.
 	defaultLongstop = 15 * time.Second
 
-	// pollInterval is how often a condition is looked at that has no event.
+	// pollInterval is the pause between two evaluations of an awaited condition.
 	pollInterval = 2 * time.Millisecond
 )
 
-// MakeClusterOpts says what a cluster is made of.
+// MakeClusterOpts configures a test cluster.
 type MakeClusterOpts struct {
 	// Peers is the number of servers.
 	Peers int
 
-	// Bootstrap gives every server the configuration with all of them as voters.
-	// Without it the servers are connected and know of no cluster.
+	// Bootstrap gives every server an initial configuration with all servers as voters. Without it the
+	// servers are connected but have no configuration.
 	Bootstrap bool
 
-	// Conf is the servers' configuration but for LocalID, which is made from the
-	// address. Nil means short timeouts, fit for tests. A server logs to the test
-	// unless Logger or LogOutput is set.
+	// Conf configures all servers, except that LocalID is derived from each server's address. Nil selects
+	// short timeouts suitable for tests. A server logs to the test unless Logger or LogOutput is set.
 	Conf *raft.Config
 
 	// ConfigStoreFSM makes the FSMs of type [MockFSMConfigStore] rather than
 	// [MockFSM].
 	ConfigStoreFSM bool
 
-	// MakeFSMFunc, if not nil, makes the FSM of each server, at each start. One that is
-	// an [io.Closer] is closed when the test has ended: until then the test may look at it,
-	// and may close it itself.
+	// MakeFSMFunc, if not nil, makes a server's FSM at every start. An FSM that is an [io.Closer] is closed
+	// when the test ends. Until then the test may inspect the FSM, or close it.
 	MakeFSMFunc func() raft.FSM
 
 	// LongstopTimeout bounds every wait of the cluster; 15 seconds if it is 0.
@@ -59,17 +57,17 @@ type MakeClusterOpts struct {
 	// server that does not start; otherwise the test fails.
 	PropagateError bool
 
-	// Seed is what the faults of the network and the disks are drawn from. If it is
-	// not 0 the servers are called server-1, server-2 and so on, at addr-1 and so on,
-	// so that runs can be compared; clusters that are merged can't both have that.
+	// Seed seeds the random faults of the network and the disks. A nonzero seed also gives the servers fixed
+	// IDs and addresses (server-1 at addr-1, and so on), so that runs can be compared. Two clusters with such
+	// names cannot be merged.
 	Seed uint64
 
-	// Network connects the servers. Nil means one of their own, without faults.
+	// Network connects the servers. Nil means a new network without faults.
 	Network *Network
 
-	// MakeDisk makes the stores of a server, when it is made and when it is wiped. Nil
-	// means log and stable store in memory, snapshots in a directory of the test.
-	// It excludes MonotonicLogs and CommitTrackingLogs.
+	// MakeDisk makes the stores of a new or wiped server. If it is nil, the log and stable stores are in
+	// memory and snapshots are in a temporary directory. It cannot be combined with MonotonicLogs or
+	// CommitTrackingLogs.
 	MakeDisk func(id raft.ServerID) (*Disk, error)
 
 	// Configure, if not nil, changes the configuration of each server, LocalID
@@ -77,22 +75,21 @@ type MakeClusterOpts struct {
 	Configure func(conf *raft.Config)
 }
 
-// Cluster is a number of servers in one process, on a [Network]. Its methods must
-// be called from the goroutine of the test, but for Nodes, Node and Network, which
-// any goroutine may call.
+// Cluster is a group of servers in one process, connected by a [Network]. Nodes, Node and Network may be
+// called from any goroutine, all other methods only from the test's goroutine.
 type Cluster struct {
 	t        *testing.T
 	opts     MakeClusterOpts
 	conf     raft.Config
 	longstop time.Duration
 	network  *Network
-	seeds    *rand.Rand // of the disks
-	made     int        // servers, ever
+	seeds    *rand.Rand // draws the seeds of the disks
+	made     int        // how many servers have been created
 
 	mu     sync.Mutex
 	nodes  []*Node
-	ending []raft.Future // of servers that have crashed
-	open   []io.Closer   // FSMs of all runs of all servers that are to be closed
+	ending []raft.Future // the pending shutdowns of crashed servers
+	open   []io.Closer   // the FSMs to close when the test ends, including those of earlier runs
 }
 
 // MakeCluster starts a bootstrapped cluster of n servers with [MockFSM]s. conf
@@ -150,7 +147,7 @@ func newCluster(t *testing.T, opts *MakeClusterOpts) (*Cluster, error) {
 	if err := opts.validate(); err != nil {
 		return c, err
 	}
-	defer t.Cleanup(c.end) // last, as what a test cleans up last goes first: the servers end before what they work on
+	defer t.Cleanup(c.end) // registered last, so that it runs first: the servers stop before their directories are removed
 
 	var all raft.Configuration
 	for range opts.Peers {
@@ -180,7 +177,7 @@ func (o *MakeClusterOpts) validate() error {
 	}
 }
 
-// fastConfig is the configuration of a cluster that was given none.
+// fastConfig returns the default configuration of a test cluster, which has short timeouts.
 func fastConfig() raft.Config {
 	conf := raft.DefaultConfig()
 	conf.HeartbeatTimeout = 200 * time.Millisecond
@@ -197,7 +194,7 @@ func (c *Cluster) newNode() (*Node, error) {
 	n := &Node{cluster: c, conf: &conf}
 	n.addr, conf.LocalID = c.newName()
 	if conf.ProtocolVersion < 3 {
-		conf.LocalID = raft.ServerID(n.addr) // as these versions demand
+		conf.LocalID = raft.ServerID(n.addr) // older protocol versions require the ID to be the address
 	}
 	if c.opts.Configure != nil {
 		c.opts.Configure(&conf)
@@ -271,8 +268,8 @@ func FileSnapTest(t *testing.T) (string, *raft.FileSnapshotStore) {
 	return dir, store
 }
 
-// Close ends all faults that hold servers up, shuts all servers down and waits for
-// them. It also happens when the test ends; closing twice does no harm.
+// Close resumes paused servers and hung disks, shuts all servers down and waits for them. It is called
+// automatically when the test ends, and may be called more than once.
 func (c *Cluster) Close() {
 	c.t.Helper()
 	futures := c.takeEnding()
@@ -287,7 +284,7 @@ func (c *Cluster) Close() {
 	}
 }
 
-// end is what remains to be done when the test has ended.
+// end is the test's cleanup: it closes the cluster and then all FSMs.
 func (c *Cluster) end() {
 	c.t.Helper()
 	c.Close()
@@ -298,7 +295,7 @@ func (c *Cluster) end() {
 	}
 }
 
-// takeFSMs returns the FSMs that are to be closed, once.
+// takeFSMs returns the FSMs that still need closing, and clears the list.
 func (c *Cluster) takeFSMs() []io.Closer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -307,7 +304,8 @@ func (c *Cluster) takeFSMs() []io.Closer {
 	return open
 }
 
-// closeAgain closes what the test may have closed already, which not every Close stands.
+// closeAgain closes an FSM that the test may have closed already. If the second Close panics, the panic
+// becomes an error.
 func closeAgain(fsm io.Closer) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -317,7 +315,7 @@ func closeAgain(fsm io.Closer) (err error) {
 	return fsm.Close()
 }
 
-// takeEnding returns the ends of servers that have crashed, once.
+// takeEnding returns the pending shutdowns of crashed servers, and clears the list.
 func (c *Cluster) takeEnding() []raft.Future {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -326,7 +324,7 @@ func (c *Cluster) takeEnding() []raft.Future {
 	return ending
 }
 
-// allOf is done when all of some futures are.
+// allOf is a future that waits for several futures and joins their errors.
 type allOf []raft.Future
 
 func (a allOf) Error() error {
@@ -337,15 +335,14 @@ func (a allOf) Error() error {
 	return errors.Join(errs...)
 }
 
-// Nodes returns the servers in the order in which they were made, those that are
-// down as well.
+// Nodes returns all servers in the order of their creation, including those that are down.
 func (c *Cluster) Nodes() []*Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.nodes)
 }
 
-// Node returns the server of an id, nil if there is none.
+// Node returns the server with the given ID, or nil if there is none.
 func (c *Cluster) Node(id raft.ServerID) *Node {
 	for _, n := range c.Nodes() {
 		if n.id == id {
@@ -355,8 +352,8 @@ func (c *Cluster) Node(id raft.ServerID) *Node {
 	return nil
 }
 
-// AddNode starts one more server, which can reach the others and knows of no
-// cluster, or fails the test.
+// AddNode starts a new server that is connected to the others but has no configuration. It fails the test if
+// the server does not start.
 func (c *Cluster) AddNode() *Node {
 	c.t.Helper()
 	defer c.t.Cleanup(c.end) // as in newCluster
@@ -370,9 +367,8 @@ func (c *Cluster) AddNode() *Node {
 	return n
 }
 
-// Merge moves the servers of other into c, and makes one network of both. The
-// servers are not connected to those of c, see [Cluster.FullyConnect]. Servers of
-// the same address fail the test.
+// Merge moves the servers of other into c, and joins the two networks. The two groups stay partitioned until
+// [Cluster.FullyConnect] is called. Merge fails the test if an address occurs in both clusters.
 func (c *Cluster) Merge(other *Cluster) {
 	c.t.Helper()
 	if err := c.network.merge(other.network); err != nil {
@@ -387,16 +383,16 @@ func (c *Cluster) Merge(other *Cluster) {
 	c.nodes = append(c.nodes, moved...)
 }
 
-// RemoveServer takes a server out of c, which from then on neither looks at it
-// nor shuts it down. The raft configuration stays as it is.
+// RemoveServer makes c forget a server: the cluster's helpers no longer check it or shut it down. The Raft
+// configuration does not change.
 func (c *Cluster) RemoveServer(id raft.ServerID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nodes = slices.DeleteFunc(c.nodes, func(n *Node) bool { return n.id == id })
 }
 
-// IndexOf returns the position of a server in the order of their start, -1 if it
-// is none of this cluster or not running.
+// IndexOf returns the position of r's server in [Cluster.Nodes], or -1 if r is not a running server of this
+// cluster.
 func (c *Cluster) IndexOf(r *raft.Raft) int {
 	return slices.IndexFunc(c.Nodes(), func(n *Node) bool { return r != nil && n.Raft() == r })
 }

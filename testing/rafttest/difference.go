@@ -6,13 +6,13 @@ import (
 	"sort"
 )
 
-// This file says how things differ that may be large: shortly, and where they begin to.
+// This file formats short failure messages that show where two large values first differ.
 
-// usualCauses is for whoever looks for the reason.
+// usualCauses is the hint that follows a report of diverging FSMs.
 const usualCauses = "usual causes: the clock, random numbers, the order in which a map is ranged over, goroutines, " +
 	"memory that is shared with the log or with another FSM, and what only one server has, such as files, settings and addresses"
 
-// apart shows two values, large ones where they begin to differ.
+// apart formats two values. Large values are cut down to the region around their first difference.
 func apart(a, b any) (string, string) {
 	x, formatX := textOf(a)
 	y, formatY := textOf(b)
@@ -20,7 +20,7 @@ func apart(a, b any) (string, string) {
 	return excerpt(x, formatX, at), excerpt(y, formatY, at)
 }
 
-// textOf is what stands for a value in a message, and how that is printed.
+// textOf returns the text of a value, and the fmt verb with which to print the text.
 func textOf(v any) (text []byte, format string) {
 	if b, ok := v.([]byte); ok {
 		return b, "%q"
@@ -28,7 +28,7 @@ func textOf(v any) (text []byte, format string) {
 	return fmt.Appendf(nil, "%+v (%T)", v, v), "%s"
 }
 
-// excerpt shows what is around a place of a text, all of it if it is short.
+// excerpt formats the part of text around the offset at, or all of a short text.
 func excerpt(text []byte, format string, at int) string {
 	const context = 40
 	if len(text) <= 2*context {
@@ -38,7 +38,7 @@ func excerpt(text []byte, format string, at int) string {
 	return fmt.Sprintf("..."+format+"... (%d to %d of %d bytes)", text[from:to], from, to, len(text))
 }
 
-// listsApart says where two lists begin to differ, "" if they are equal.
+// listsApart describes the first difference between two lists, or returns "" if they are equal.
 func listsApart[T any](a, b []T, equal func(a, b T) bool) string {
 	for i := range min(len(a), len(b)) {
 		if !equal(a[i], b[i]) {

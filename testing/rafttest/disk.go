@@ -10,21 +10,18 @@ import (
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
-// ErrCrashed is what the stores of a [Disk] return that were in use when it
-// crashed.
+// ErrCrashed is returned by every store that was obtained from a [Disk] before its latest crash.
 var ErrCrashed = errors.New("the disk has crashed")
 
-// Disk is the stores of one server, and what can go wrong with them. The stores
-// under it hold what is on the disk; a server gets LogStore, StableStore and
-// SnapshotStore, which are good until the next Crash and have exactly those of the
-// optional methods (of [raft.MonotonicLogStore], [raft.CommitTrackingLogStore] and
-// [raft.BatchStableStore]) that the stores under them have.
+// Disk wraps the stores of one server and injects faults into them. The underlying stores hold the durable
+// content. The server uses the wrappers from LogStore, StableStore and SnapshotStore, which are valid until
+// the next Crash. A wrapper implements [raft.MonotonicLogStore], [raft.CommitTrackingLogStore] or
+// [raft.BatchStableStore] exactly if the underlying store does.
 //
-// It begins without a fault. Writes are what changes a store: of entries, of the
-// hard state, of a snapshot. Reads never wait and never fail before a crash. All
-// methods may be called from any goroutine.
+// A new Disk has no faults. Faults affect writes: changes to the log, the stable store or a snapshot. Reads
+// never block, and fail only after a crash. All methods may be called from any goroutine.
 type Disk struct {
-	// Immutable: the stores that survive.
+	// Immutable: the underlying stores, which survive crashes.
 	logs   raft.LogStore
 	stable raft.StableStore
 	snaps  raft.SnapshotStore
@@ -34,27 +31,27 @@ type Disk struct {
 	mu            sync.Mutex
 	rng           *rand.Rand
 	latency       span
-	failure       error // of the logs and snapshots
+	failure       error // the error of log and snapshot writes, see Fail
 	stableFailure error
 	lying         bool
-	volatile      []lie // what was acknowledged and is in the cache only, oldest first
+	volatile      []lie // acknowledged writes that a crash may still undo, oldest first
 	boot          *boot
 	counts        DiskCounts
 }
 
-// DiskCounts says what a disk has done so far.
+// DiskCounts counts the writes and faults of a [Disk].
 type DiskCounts struct {
 	LogWrites      int // calls of StoreLog, StoreLogs and DeleteRange
 	StableWrites   int // calls of Set, SetUint64 and SetAll
 	SnapshotWrites int // calls of Create, and of a sink's Write and Close
-	Failed         int // writes, by Fail and FailStable
+	Failed         int // writes that failed because of Fail or FailStable
 	Crashes        int
-	Torn           int // writes that a crash or Fail has left done in part
+	Torn           int // writes that a crash or Fail left partly done
 	Forgotten      int // writes that were acknowledged and lost, see SetLying
 }
 
-// NewDisk returns a disk over stores that hold what survives. What happens at
-// random is drawn from seed. Stable store and log store may be the same object.
+// NewDisk returns a disk on top of the given stores, which hold the durable content. seed seeds its random
+// choices. logs and stable may be the same object.
 func NewDisk(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, seed uint64) *Disk {
 	return &Disk{
 		logs: logs, stable: stable, snaps: snaps,
@@ -63,8 +60,8 @@ func NewDisk(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotSto
 	}
 }
 
-// NewMemDisk returns an empty disk in memory. Its log store keeps the commit index,
-// its stable store takes batches, and it has room for one snapshot.
+// NewMemDisk returns an empty in-memory disk. Its log store tracks the commit index, its stable store
+// supports SetAll, and its snapshot store retains one snapshot.
 func NewMemDisk(seed uint64) *Disk {
 	store := raft.NewInmemCommitTrackingStore()
 	return NewDisk(store, store, raft.NewInmemSnapshotStore(), seed)
@@ -78,44 +75,40 @@ func (d *Disk) SetLatency(min, max time.Duration) {
 	d.latency = newSpan(min, max)
 }
 
-// Hang makes writes block until Release, or a crash. A write that has waited for it
-// is done after Release.
+// Hang makes writes block until Release or a crash. After Release the blocked writes proceed.
 func (d *Disk) Hang() { d.gate.Hold() }
 
-// Release ends Hang.
+// Release unblocks the writes that Hang holds up.
 func (d *Disk) Release() { d.gate.Release() }
 
-// Fail makes writes of entries and snapshots fail with err from now on, also those
-// under way. Of the entries or the deletion a part may be done, in order from its
-// beginning, as a disk that has filled up leaves it. Nil ends it.
+// Fail makes log and snapshot writes fail with err, including writes in progress. As on a full disk, a failed
+// append or deletion may be partly done, without leaving a gap. Fail(nil) ends the fault.
 func (d *Disk) Fail(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.failure = err
 }
 
-// FailStable makes writes to the stable store fail with err from now on, also those
-// under way; they are not done. Nil ends it.
+// FailStable makes writes to the stable store fail with err and have no effect, including writes in progress.
+// FailStable(nil) ends the fault.
 func (d *Disk) FailStable(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stableFailure = err
 }
 
-// SetLying makes the disk acknowledge writes that are in its cache only: a crash
-// forgets the last of them, none or more, as far back as a tenth of a second. It
-// keeps the order: what is forgotten is all that came after some moment. Compaction
-// and a finished snapshot empty the cache.
+// SetLying makes the disk acknowledge writes before they are durable. A crash then undoes all writes after a
+// random point within the last tenth of a second, possibly none. Compacting the log or finishing a snapshot
+// makes all earlier writes durable.
 //
-// No cluster is safe on such a disk. It is for tests of tests: whatever is to notice
-// lost writes must notice these.
+// No cluster is safe on such a disk. Use it to verify that your checks detect lost writes.
 func (d *Disk) SetLying(lying bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lying, d.volatile = lying, nil
 }
 
-// Counts returns what the disk has done so far.
+// Counts returns the disk's counters.
 func (d *Disk) Counts() DiskCounts {
 	d.mu.Lock()
 	defer d.mu.Unlock()

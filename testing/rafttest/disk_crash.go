@@ -7,18 +7,17 @@ import (
 	"time"
 )
 
-// This file is what happens to a write: it takes time, hangs, fails, or is what a
-// crash interrupts.
+// This file injects faults into the writes of a Disk: latency, hangs, errors and crashes.
 
-// boot is a Disk's time between two crashes.
+// boot is the state of a Disk from one crash to the next.
 type boot struct {
-	dead   chan struct{}  // closed by the crash, under the Disk's lock
-	over   chan struct{}  // closed when the crash has done what it does
-	using  sync.WaitGroup // calls that use the stores; none begins once it is dead
-	staged atomic.Uint64  // the commit index for the next entries, 0: none
+	dead   chan struct{}  // closed when the crash begins, under the Disk's lock
+	over   chan struct{}  // closed when the crash has finished changing the stores
+	using  sync.WaitGroup // counts calls into the stores; none begins after dead is closed
+	staged atomic.Uint64  // the commit index to store with the next entries, or 0
 
 	// Guarded by the Disk's lock.
-	writes []*write // those that have begun and not reached the stores yet
+	writes []*write // the writes that have begun but not yet reached the stores
 }
 
 func newBoot() *boot { return &boot{dead: make(chan struct{}), over: make(chan struct{})} }
@@ -32,36 +31,36 @@ func (b *boot) crashed() bool {
 	}
 }
 
-// write is a change of the stores.
+// write is a pending change to one of the underlying stores.
 type write struct {
-	// do does that fraction of it, and says how many of its parts these were.
+	// do performs a fraction of the write, and returns how many parts it wrote out of how many.
 	do func(fraction) (done, total int, err error)
 
-	stable  bool // it is of the stable store
-	instant bool // it takes no time
+	stable  bool // the write goes to the stable store
+	instant bool // the write has no latency
 
-	// prepare, called before do, returns what takes it back. Without prepare the
-	// write empties the cache of a disk that lies.
+	// prepare is called before do, and returns a function that undoes the write. If prepare is nil, the write
+	// flushes the cache of a lying disk.
 	prepare func() (revert func())
 }
 
-// fraction is how much of a write is done: 1 is all of it.
+// fraction is the share of a write that takes effect, from 0 to 1.
 type fraction float64
 
-// of returns how many of n parts that is. A fraction drawn from [0,1) gives each
-// number from 0 to n the same chance.
+// of converts the fraction to a number of parts out of n. A uniform fraction in [0,1) makes each number from
+// 0 to n equally likely.
 func (f fraction) of(n int) int { return min(int(float64(f)*float64(n+1)), n) }
 
-// lie is a write that was acknowledged and is in the cache of a disk that lies.
+// lie is a write that a lying disk has acknowledged but may undo in a crash.
 type lie struct {
 	acknowledged time.Time
 	revert       func()
 }
 
-// lieTime is for how long a write stays in the cache.
+// lieTime is how long a write to a lying disk takes to become durable.
 const lieTime = 100 * time.Millisecond
 
-// read uses the stores, unless the boot is over.
+// read calls do, or returns ErrCrashed if boot b has ended. A crash waits for do to return.
 func (d *Disk) read(b *boot, do func() error) error {
 	d.mu.Lock()
 	if b.crashed() {
@@ -74,17 +73,17 @@ func (d *Disk) read(b *boot, do func() error) error {
 	return do()
 }
 
-// write carries a write out, unless the boot is over by then.
+// write performs w subject to the disk's faults, or returns ErrCrashed if boot b ends first.
 func (d *Disk) write(b *boot, w *write, count *int) error {
 	latency, ok := d.begin(b, w, count)
 	if !ok {
 		return ErrCrashed
 	}
-	time.Sleep(latency) // not a timer with a channel: of those a bubble takes few
+	time.Sleep(latency) // not a timer with a channel: a synctest bubble copes with few of those
 	d.gate.Pass(b.dead)
 	how, err := d.reach(b, w)
 	if err == ErrCrashed {
-		<-b.over // until then the crash uses what the caller has given
+		<-b.over // the crash may still be reading the caller's buffers
 		return err
 	}
 	defer b.using.Done()
@@ -106,9 +105,8 @@ func (d *Disk) begin(b *boot, w *write, count *int) (time.Duration, bool) {
 	return d.latency.draw(d.rng), true
 }
 
-// reach is where a write meets the stores: it draws how much of it is done, and the
-// error that it fails with. After a crash there is nothing left to do: the crash
-// has done of it what was to be done.
+// reach decides the fate of a write whose delay is over: the fraction that takes effect, and the error to
+// return. After a crash it returns ErrCrashed, because the crash itself applies the pending writes.
 func (d *Disk) reach(b *boot, w *write) (fraction, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -129,7 +127,7 @@ func (d *Disk) reach(b *boot, w *write) (fraction, error) {
 	}
 }
 
-// carryOut does a write, or as much as is done of one that fails with err.
+// carryOut applies a fraction of w to the store. err is the injected failure, or nil.
 func (d *Disk) carryOut(w *write, how fraction, err error) error {
 	revert := d.remember(w)
 	done, total, failure := w.do(how)
@@ -143,7 +141,7 @@ func (d *Disk) carryOut(w *write, how fraction, err error) error {
 	return err
 }
 
-// remember prepares to take a write back, if the disk lies.
+// remember returns a function that undoes w, or nil if the disk is not lying or w cannot be undone.
 func (d *Disk) remember(w *write) (revert func()) {
 	d.mu.Lock()
 	lying := d.lying
@@ -154,7 +152,7 @@ func (d *Disk) remember(w *write) (revert func()) {
 	return w.prepare()
 }
 
-// cache notes that a write was acknowledged. Nil for revert empties the cache.
+// cache records how a crash can undo an acknowledged write. A nil revert makes all earlier writes durable.
 func (d *Disk) cache(revert func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -173,7 +171,7 @@ func (d *Disk) drawFraction() fraction {
 	return fraction(d.rng.Float64())
 }
 
-// count counts a write that was done in part.
+// count counts a write as torn if only some of its parts were done.
 func (d *Disk) count(done, total int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -182,18 +180,15 @@ func (d *Disk) count(done, total int) {
 	}
 }
 
-// Crash is a loss of power. The stores handed out so far are dead: every call
-// returns [ErrCrashed] and touches nothing, and calls that block return, those that
-// take their latency when that has passed. A write under way was not done at all, in
-// part, or in full: of entries some from the first on, of a snapshot what was
-// written of it. A batch of the stable store is done or not done. Finished writes
-// stay.
+// Crash simulates a power failure. All stores obtained so far become unusable: every call returns
+// [ErrCrashed] and changes nothing. Hung calls return at once, delayed calls when their latency has passed.
+// Completed writes survive. A write in progress takes effect fully, partly or not at all: a prefix of its
+// entries or snapshot bytes may remain, whereas a batch of the stable store is atomic.
 //
-// When Crash returns the stores handed out from then on show what is left. Other
-// faults stay as they are.
+// Stores obtained after Crash returns show the surviving content. Other faults remain in force.
 func (d *Disk) Crash() { d.end(true) }
 
-// retire is what is left of Crash when a process ends and the power stays.
+// retire simulates the exit of the process. It is like Crash, but a lying disk keeps its cache.
 func (d *Disk) retire() { d.end(false) }
 
 func (d *Disk) end(powerLost bool) {
@@ -201,9 +196,9 @@ func (d *Disk) end(powerLost bool) {
 	if b == nil {
 		return
 	}
-	b.using.Wait() // from here on nobody else uses the stores
+	b.using.Wait() // no other goroutine uses the stores after this
 	for _, w := range b.writes {
-		done, total, _ := w.do(d.drawFraction()) // nobody is left to hear of an error
+		done, total, _ := w.do(d.drawFraction()) // the writer gets ErrCrashed in any case
 		d.count(done, total)
 	}
 	if powerLost {
@@ -218,7 +213,7 @@ func (d *Disk) end(powerLost bool) {
 	close(b.over)
 }
 
-// kill ends the boot. It returns nil if that has happened already.
+// kill marks the current boot as crashed and returns it, or returns nil if it had crashed already.
 func (d *Disk) kill() *boot {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -230,16 +225,14 @@ func (d *Disk) kill() *boot {
 	return b
 }
 
-// forget takes back some of what is in the cache of a disk that lies, the latest
-// first.
+// forget undoes a random number of a lying disk's latest writes.
 func (d *Disk) forget() {
 	for _, l := range d.drawForgotten() {
 		l.revert()
 	}
 }
 
-// drawForgotten empties the cache and returns what of it is forgotten, the latest
-// first.
+// drawForgotten empties the cache of a lying disk and returns the writes to undo, the latest first.
 func (d *Disk) drawForgotten() []lie {
 	d.mu.Lock()
 	defer d.mu.Unlock()

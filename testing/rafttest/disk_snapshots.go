@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is the snapshot store that a server on a Disk gets.
+// This file has the snapshot store wrapper of a Disk.
 
 // SnapshotStore returns the snapshot store, for use until the next crash.
 func (d *Disk) SnapshotStore() raft.SnapshotStore { return &diskSnapshots{d, d.present()} }
@@ -54,7 +54,7 @@ func (s *diskSnapshots) write(w *write) error {
 	return s.disk.write(s.boot, w, &s.disk.counts.SnapshotWrites)
 }
 
-// whole makes a write that is done or not done.
+// whole adapts do to an atomic write, which takes effect fully or not at all.
 func whole(do func() error) func(fraction) (int, int, error) {
 	return func(f fraction) (int, int, error) {
 		if f.of(1) == 0 {
@@ -64,14 +64,13 @@ func whole(do func() error) func(fraction) (int, int, error) {
 	}
 }
 
-// diskSink is a snapshot that is being written. One that a crash interrupts is
-// neither closed nor cancelled.
+// diskSink wraps a snapshot sink. A crash neither closes nor cancels the underlying sink.
 type diskSink struct {
 	*diskSnapshots
 	sink raft.SnapshotSink
 }
 
-// Write takes no time of its own, like one to a file that is not synced yet.
+// Write has no latency, like a write to a file before its fsync.
 func (s *diskSink) Write(p []byte) (written int, err error) {
 	err = s.write(&write{instant: true, do: func(f fraction) (int, int, error) {
 		var err error

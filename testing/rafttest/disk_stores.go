@@ -2,7 +2,7 @@ package rafttest
 
 import "github.com/hashicorp/raft"
 
-// This file is the log store and the stable store that a server on a Disk gets.
+// This file has the log store and stable store wrappers of a Disk.
 
 // LogStore returns the log store, for use until the next crash.
 func (d *Disk) LogStore() raft.LogStore {
@@ -14,7 +14,7 @@ func (d *Disk) LogStore() raft.LogStore {
 	return store
 }
 
-// extended returns s with the extensions that the store under it has.
+// extended returns s with the optional interfaces of the underlying store.
 func (s *diskLogs) extended() raft.LogStore {
 	monotonic, isMonotonic := s.disk.logs.(raft.MonotonicLogStore)
 	tracker, isTracker := s.disk.logs.(raft.CommitTrackingLogStore)
@@ -59,7 +59,7 @@ func (d *Disk) present() *boot {
 type diskLogs struct {
 	disk   *Disk
 	boot   *boot
-	ranges raft.LogStore // the store that has these methods, nil if the one below reads no ranges
+	ranges raft.LogStore // the result of ReadsLogsOf: the outermost wrapper, or nil if the underlying store has no ReadLogs
 }
 
 func (s *diskLogs) FirstIndex() (index uint64, err error) {
@@ -100,8 +100,8 @@ func (s *diskLogs) StoreLogs(logs []*raft.Log) error {
 	})
 }
 
-// store writes entries, and the staged commit index if they are all that there are:
-// it may be above what only some of them reach.
+// store writes entries. It writes the staged commit index only with a complete batch, because the index may
+// lie beyond the end of a torn one.
 func (s *diskLogs) store(logs []*raft.Log, all bool) error {
 	commit := s.boot.staged.Swap(0)
 	if !all {
@@ -118,7 +118,7 @@ func (s *diskLogs) store(logs []*raft.Log, all bool) error {
 	return s.disk.logs.StoreLogs(logs)
 }
 
-// beforeStore returns what takes back that entries are stored.
+// beforeStore returns a function that undoes the storing of logs.
 func (s *diskLogs) beforeStore(logs []*raft.Log) (revert func()) {
 	if len(logs) == 0 {
 		return func() {}
@@ -126,14 +126,14 @@ func (s *diskLogs) beforeStore(logs []*raft.Log) (revert func()) {
 	lo, hi := logs[0].Index, logs[len(logs)-1].Index
 	before := s.entries(lo, hi)
 	return func() {
-		_ = s.disk.logs.DeleteRange(lo, hi) // a crash has nobody to report to
+		_ = s.disk.logs.DeleteRange(lo, hi) // a crash cannot return an error
 		_ = s.disk.logs.StoreLogs(before)
 	}
 }
 
-// DeleteRange is done in part so that no gap is left: from the end of the log on if it
-// reaches that, else from its beginning. A deletion of the whole log may be one of all
-// that contradicts a leader, of which the end must not stay.
+// DeleteRange deletes entries so that a torn deletion leaves no gap: backward if the range includes the last
+// entry, otherwise forward. The whole log is deleted backward too, since it may conflict with the leader's,
+// and then its tail must not survive.
 func (s *diskLogs) DeleteRange(lo, hi uint64) error {
 	w := &write{do: func(f fraction) (int, int, error) { return s.delete(lo, hi, f) }}
 	if s.reachesEnd(hi) {
@@ -173,13 +173,13 @@ func (s *diskLogs) delete(lo, hi uint64, f fraction) (done, total int, err error
 	return done, total, s.disk.logs.DeleteRange(from, to)
 }
 
-// reachesEnd reports whether a deletion up to hi is one of the log's end.
+// reachesEnd reports whether a deletion up to hi includes the last entry.
 func (s *diskLogs) reachesEnd(hi uint64) bool {
 	last, err := s.LastIndex()
 	return err == nil && hi >= last
 }
 
-// entries returns the entries of a range that there are.
+// entries returns the stored entries from lo to hi.
 func (s *diskLogs) entries(lo, hi uint64) []*raft.Log {
 	var found []*raft.Log
 	for i := lo; i <= hi; i++ {
@@ -195,14 +195,14 @@ func (s *diskLogs) write(w *write) error {
 	return s.disk.write(s.boot, w, &s.disk.counts.LogWrites)
 }
 
-// diskCommits is the commit index that a log store keeps.
+// diskCommits adds the methods of raft.CommitTrackingLogStore to the log store wrapper.
 type diskCommits struct {
 	logs  *diskLogs
 	store raft.CommitTrackingLogStore
 }
 
-// StageCommitIndex keeps the index until entries are stored: of a store under it
-// that makes it durable at once the crash would show more than was written.
+// StageCommitIndex holds the index back until entries are stored. The underlying store might persist it at
+// once, and a crash would then leave a commit index beyond the written entries.
 func (c diskCommits) StageCommitIndex(index uint64) error {
 	return c.logs.disk.read(c.logs.boot, func() error {
 		c.logs.boot.staged.Store(index)
@@ -247,7 +247,7 @@ func (s *diskStable) SetUint64(key []byte, value uint64) error {
 	return s.write(func() error { return s.disk.stable.SetUint64(key, value) }, raft.StableValue{Key: key, Number: value})
 }
 
-// write does all or nothing.
+// write sets values atomically, by calling do.
 func (s *diskStable) write(do func() error, values ...raft.StableValue) error {
 	return s.disk.write(s.boot, &write{
 		do:      whole(do),
@@ -256,13 +256,13 @@ func (s *diskStable) write(do func() error, values ...raft.StableValue) error {
 	}, &s.disk.counts.StableWrites)
 }
 
-// before returns what takes back that values are set. What was not there becomes
-// empty: a store forgets no key.
+// before returns a function that restores the current values of the given keys. A missing key is restored as
+// empty, because a StableStore cannot delete keys.
 func (s *diskStable) before(values []raft.StableValue) (revert func()) {
 	var old []func() error
 	for _, v := range values {
 		if v.Bytes != nil {
-			value, _ := s.disk.stable.Get(v.Key) // an error means that it is not there
+			value, _ := s.disk.stable.Get(v.Key) // an error means that the key is missing
 			old = append(old, func() error { return s.disk.stable.Set(v.Key, value) })
 		} else {
 			value, _ := s.disk.stable.GetUint64(v.Key)
@@ -271,12 +271,12 @@ func (s *diskStable) before(values []raft.StableValue) (revert func()) {
 	}
 	return func() {
 		for _, f := range old {
-			_ = f() // a crash has nobody to report to
+			_ = f() // a crash cannot return an error
 		}
 	}
 }
 
-// diskBatches is a stable store over one that has SetAll.
+// diskBatches is the wrapper of a stable store that has SetAll.
 type diskBatches struct {
 	*diskStable
 	store raft.BatchStableStore

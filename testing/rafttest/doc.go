@@ -1,12 +1,10 @@
-// Package rafttest helps to test what is built on raft: services, FSMs, stores and
-// transports.
+// Package rafttest helps to test services, FSMs, stores and transports that are built on raft.
 //
 // # Clusters
 //
-// [MakeCluster] starts servers in one process. The names and signatures of
-// MakeCluster and its kin are those of the helpers that hashicorp/raft has in its
-// main package, so a test moves by a change of its import; what they return is an
-// exported type here, [Cluster].
+// [MakeCluster] starts servers in one process. It and the related helpers have the names and signatures of
+// those in hashicorp/raft's main package, so an existing test only needs another import. Here they return an
+// exported type, [Cluster].
 //
 //	func TestService(t *testing.T) {
 //		c := rafttest.MakeCluster(3, t, nil)
@@ -19,17 +17,16 @@
 //		c.EnsureSame(t)
 //	}
 //
-// [MakeClusterCustom] takes your FSM, stores and configuration. The servers log to
-// the test. Helpers that wait do so for a condition: they return as soon as it
-// holds, and end the test if it does not within [MakeClusterOpts].LongstopTimeout;
-// [Cluster.WaitFor] does the same for a condition of yours.
+// [MakeClusterCustom] takes your FSM, stores and configuration. The servers log to the test. The waiting
+// helpers return as soon as their condition holds, and fail the test after [MakeClusterOpts].LongstopTimeout.
+// [Cluster.WaitFor] waits for a condition of your own.
 //
-// A [Node] is one of the servers. It can be stopped, crashed, started again on what
-// its disk then holds, paused like a process by SIGSTOP, and wiped:
+// A [Node] is one server. A test can stop it, crash it, restart it from its disk, pause it as with SIGSTOP,
+// and wipe its disk:
 //
 //	leader := c.LeaderNode()
 //	leader.Crash()
-//	index := put(c, "k", "v") // on whoever leads then
+//	index := put(c, "k", "v") // through the next leader
 //	if err := leader.Start(); err != nil {
 //		t.Fatal(err)
 //	}
@@ -37,10 +34,9 @@
 //
 // # Virtual time
 //
-// All of it works inside a bubble of [testing/synctest]: there a test that lets a
-// cluster suffer for ten minutes takes a few seconds, and may assert on times. Make
-// the cluster inside the bubble, with disks in memory, and close it before the
-// bubble ends; the test's cleanup does.
+// Clusters work inside a [testing/synctest] bubble, where ten minutes of faults take a few seconds and a test
+// may assert on durations. Make the cluster inside the bubble, with in-memory disks. The test's cleanup
+// closes the cluster before the bubble ends.
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		c := rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{
@@ -52,11 +48,9 @@
 //
 // # Faults
 //
-// The servers of a cluster are connected by a [Network], which loses, repeats,
-// delays and holds up what they send; the stores of each are on a [Disk], which
-// takes its time, hangs, fills up, and loses power in the middle of a write. Both
-// work without a Cluster too: [Network.Join] returns a transport, and a Disk wraps
-// any stores.
+// A [Network] connects the servers, and can drop, duplicate, delay and stall their messages. Each server's
+// stores are on a [Disk], which can be slow, hang, fill up, and lose power in the middle of a write. Both
+// also work without a Cluster: [Network.Join] returns a transport, and a Disk wraps any stores.
 //
 //	c.Network().SetLatency(time.Millisecond, 20*time.Millisecond)
 //	c.Network().SetLoss(0.01)
@@ -65,18 +59,15 @@
 //	a.Disk().SetLatency(0, 10*time.Millisecond)
 //	a.Disk().Fail(errors.New("no space left on device"))
 //
-// What a fault may do is what its real counterpart may: an acknowledged write
-// survives a crash, and the messages of a pipeline keep their order. A cluster must
-// therefore stand all of them, in any combination, and so must a service. The one
-// exception is [Disk.SetLying], with which you see whether your checks find anything.
+// The faults are realistic: an acknowledged write survives a crash, and the messages of a pipeline stay in
+// order. A cluster, and a service on it, must therefore tolerate any combination of them. The exception is
+// [Disk.SetLying], which exists to show that your checks detect lost writes.
 //
 // # Conformance suites
 //
-// [CheckLogStore], [CheckStableStore], [CheckSnapshotStore], [CheckTransport] and
-// [CheckFSM] say whether an implementation keeps the contract that raft relies on.
-// Call them in a test of the implementation; they take some seconds at most. Each
-// check is a subtest, and says when it fails what the contract is and what becomes of
-// raft if it is not kept.
+// [CheckLogStore], [CheckStableStore], [CheckSnapshotStore], [CheckTransport] and [CheckFSM] test an
+// implementation against the contract that raft relies on. Each suite takes a few seconds at most. Every
+// check is a subtest; a failing check prints the contract and the consequence of breaking it.
 //
 //	func TestStore(t *testing.T) {
 //		rafttest.CheckLogStore(t, func(dir string) (raft.LogStore, error) { return mystore.Open(dir) })
@@ -84,9 +75,9 @@
 //
 // # Simulate
 //
-// [Simulate] puts all of this into one call: it runs a service's FSM on a cluster in a
-// bubble, under a workload and faults drawn from a seed, and checks that what
-// clients were told is what happened. Two minutes of virtual time take some seconds.
+// [Simulate] runs a service's FSM on a cluster in a synctest bubble, with a workload and faults drawn from a
+// seed, and checks that the clients' results are linearizable. Two minutes of virtual time take a few
+// seconds.
 //
 //	func TestService(t *testing.T) {
 //		for seed := range uint64(10) {
@@ -102,9 +93,9 @@
 //		}
 //	}
 //
-// All of it runs in the bubble: it must not wait for what is outside, such as a
-// socket, nor sleep while it holds a lock. Read is called while Apply is.
+// The FSM and the callbacks run inside the bubble. They must not wait for anything outside, such as a socket,
+// or sleep while they hold a lock. Read runs concurrently with Apply.
 //
-// A test with a cluster of its own can check what clients were told in the same way: it
-// records their calls in a [History], and [Model.Check] holds them to the log.
+// A test that drives its own cluster can make the same check: record the clients' calls in a [History], and
+// verify them against the committed log with [Model.Check].
 package rafttest

@@ -11,18 +11,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// MockFSM remembers every command that it applied. Its zero value is ready to
-// use. The mutex guards all of it: a test may hold it to hold the node's FSM up.
+// MockFSM is an FSM that records every command it applies. Its zero value is ready to use. The embedded mutex
+// guards all state; a test may lock it to block the FSM.
 type MockFSM struct {
 	sync.Mutex
 	commands
 	configurations []raft.Configuration
 }
 
-// commands are those that a [MockFSM] has applied. A copy stays as it is when more are added.
+// commands is the list of commands that a [MockFSM] has applied. Adding a command does not affect earlier
+// copies.
 type commands struct {
 	logs   [][]byte
-	digest uint64 // of all of them, in their order
+	digest uint64 // a hash of all commands in order
 }
 
 var digestSeed = maphash.MakeSeed()
@@ -36,19 +37,20 @@ func (c *commands) add(command []byte) {
 	c.logs = append(c.logs, command)
 }
 
-// equal reports whether others are the same, without reading them: whoever waits for that asks all the time.
+// equal compares two lists by length and digest, in constant time, because waiting helpers call it at every
+// poll.
 func (c *commands) equal(others commands) bool {
 	return len(c.logs) == len(others.logs) && c.digest == others.digest
 }
 
-// Apply remembers the command and returns how many there are, an int.
+// Apply records the command and returns the number of commands applied so far, as an int.
 func (m *MockFSM) Apply(log *raft.Log) interface{} {
 	m.Lock()
 	defer m.Unlock()
 	return m.apply(log)
 }
 
-// apply needs the lock.
+// apply records a command. The caller holds the lock.
 func (m *MockFSM) apply(log *raft.Log) int {
 	m.add(bytes.Clone(log.Data))
 	return len(m.logs)
@@ -86,7 +88,7 @@ func (m *MockFSM) Restore(snapshot io.ReadCloser) error {
 	return nil
 }
 
-// storeConfiguration needs the lock, as apply does.
+// storeConfiguration records a configuration. The caller holds the lock.
 func (m *MockFSM) storeConfiguration(c raft.Configuration) {
 	m.configurations = append(m.configurations, c.Clone())
 }
@@ -102,7 +104,7 @@ type MockSnapshot struct {
 	logs [][]byte
 }
 
-// Persist writes the commands and closes the sink, or cancels it.
+// Persist writes the commands and closes the sink. After a write error it cancels the sink.
 func (s *MockSnapshot) Persist(sink raft.SnapshotSink) error {
 	if err := json.NewEncoder(sink).Encode(s.logs); err != nil {
 		sink.Cancel()
@@ -114,14 +116,13 @@ func (s *MockSnapshot) Persist(sink raft.SnapshotSink) error {
 // Release does nothing.
 func (s *MockSnapshot) Release() {}
 
-// MockFSMConfigStore is a [raft.ConfigurationStore]: a [MockFSM], in FSM, that
-// remembers configurations as well.
+// MockFSMConfigStore is a [raft.ConfigurationStore] that records configurations in the [MockFSM] it wraps.
 type MockFSMConfigStore struct {
 	raft.FSM
 }
 
-// StoreConfiguration remembers the configuration; [Cluster.EnsureSame] compares
-// what the servers were told. It does nothing if there is no MockFSM in FSM.
+// StoreConfiguration records the configuration, for [Cluster.EnsureSame] to compare across servers. It does
+// nothing unless the field FSM is or wraps a MockFSM.
 func (m *MockFSMConfigStore) StoreConfiguration(_ uint64, configuration raft.Configuration) {
 	mock := mockFSM(m.FSM)
 	if mock == nil {
@@ -132,8 +133,8 @@ func (m *MockFSMConfigStore) StoreConfiguration(_ uint64, configuration raft.Con
 	mock.storeConfiguration(configuration)
 }
 
-// WrappingFSM is an FSM around another one. A test's own FSM that wraps a
-// [MockFSM] implements it so that the cluster's helpers find the MockFSM.
+// WrappingFSM is an FSM that wraps another. Implement it on a wrapper of a [MockFSM], so that the cluster's
+// helpers can find the MockFSM.
 type WrappingFSM interface {
 	Underlying() raft.FSM
 }

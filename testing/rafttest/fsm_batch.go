@@ -4,8 +4,8 @@ package rafttest
 
 import "github.com/hashicorp/raft"
 
-// ApplyBatch makes MockFSM a [raft.BatchingFSM]. The results are as of Apply, and
-// nil for a configuration.
+// ApplyBatch implements [raft.BatchingFSM]. A command has the same result as with Apply, a configuration has
+// nil.
 func (m *MockFSM) ApplyBatch(logs []*raft.Log) []interface{} {
 	m.Lock()
 	defer m.Unlock()

@@ -6,17 +6,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// heldLogger holds up who logs while its server is paused. A node logs before it gives up a
-// leadership or stands for election, so a paused one does neither.
+// heldLogger blocks every log call while its server is paused. A server logs before it steps down or
+// campaigns, so a paused server does neither.
 type heldLogger struct {
 	hclog.Logger
 	endpoint *endpoint
 }
 
-// held returns a logger that is held up with a server.
+// held wraps l so that log calls block while the endpoint's server is paused.
 func (e *endpoint) held(l hclog.Logger) hclog.Logger { return heldLogger{l, e} }
 
-// loggerOf returns the logger of a configuration, or makes the one that raft would.
+// loggerOf returns conf.Logger or, if that is nil, the default logger that raft would create.
 func loggerOf(conf *raft.Config) hclog.Logger {
 	if conf.Logger != nil {
 		return conf.Logger

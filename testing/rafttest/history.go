@@ -10,15 +10,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// OperationKind says what a client asked for.
+// OperationKind distinguishes writes from reads.
 type OperationKind int
 
 const (
-	// Write is a command, given to the log by [raft.Raft.ApplyLog] or [raft.Raft.Propose].
+	// Write is a command submitted with [raft.Raft.ApplyLog] or [raft.Raft.Propose].
 	Write OperationKind = iota
 
-	// Read is a query to one server's FSM, after that server was entitled to
-	// answer it.
+	// Read is a query of one server's FSM, made after a call such as ReadIndex has made the read
+	// linearizable.
 	Read
 )
 
@@ -30,19 +30,19 @@ func (k OperationKind) String() string {
 	return "write"
 }
 
-// Outcome says what a client may conclude when its call has returned.
+// Outcome is a client's knowledge of whether its operation took effect.
 type Outcome int
 
 const (
-	// Unknown: the operation may have taken effect, or may yet do so. A call that
-	// has not returned is of this outcome too.
+	// Unknown means that the operation may have taken effect, or may do so later. It is also the outcome of a
+	// call that has not returned.
 	Unknown Outcome = iota
 
-	// Done: it took effect between call and return.
+	// Done means that the operation took effect between its call and its return.
 	Done
 
-	// Refused: it took no effect and never will. Of a read it says only that
-	// there is no result.
+	// Refused means that the operation had no effect and never will. For a read it only means that there is
+	// no result.
 	Refused
 )
 
@@ -58,8 +58,7 @@ func (o Outcome) String() string {
 	}
 }
 
-// OutcomeOf returns what the error of [raft.Raft.Apply] and its like lets the caller
-// conclude.
+// OutcomeOf classifies the error of [raft.Raft.Apply] or a similar call.
 func OutcomeOf(err error) Outcome {
 	switch err {
 	case nil:
@@ -75,26 +74,26 @@ func OutcomeOf(err error) Outcome {
 
 // Operation is one call of a client to a cluster.
 type Operation struct {
-	// ID is unique within a history, and not 0. A write's entry has it as its
-	// Extensions, see [Operation.Extensions].
+	// ID is nonzero and unique within a history. The log entry of a write carries the ID, see
+	// [Operation.Extensions].
 	ID uint64
 
 	Client int
-	Server raft.ServerID // that was asked
+	Server raft.ServerID // the server that the client called
 	Kind   OperationKind
 	Via    string // how a read was made linearizable, for reports
 
-	Command []byte // of a write
-	Query   any    // of a read
+	Command []byte // set for a write
+	Query   any    // set for a read
 
 	Outcome Outcome
 	Err     error
 	Result  any    // the response of the FSM to a write, or the result of a read
-	Index   uint64 // the entry of a write that is done
+	Index   uint64 // the log index of a write whose outcome is Done
 
-	// Call and Return are places in the one order of all calls and returns of the
-	// history, counted from 1: an operation precedes another if it returned before
-	// the other was called. Return is 0 as long as the call has not returned.
+	// Call and Return are sequence numbers, from 1, in the total order of the history's calls and returns. An
+	// operation precedes another if it returned before the other was called. Return is 0 while the call is
+	// pending.
 	Call, Return uint64
 
 	// CalledAt and ReturnedAt are the times since the history began, for reports:
@@ -102,10 +101,10 @@ type Operation struct {
 	CalledAt, ReturnedAt time.Duration
 }
 
-// Extensions returns what marks a write's entry in the log as this operation's.
+// Extensions returns the value for [raft.Log].Extensions that ties a log entry to this operation.
 func (o *Operation) Extensions() []byte { return binary.BigEndian.AppendUint64(nil, o.ID) }
 
-// operationID is the inverse of Extensions; 0 if these are none.
+// operationID decodes the result of Operation.Extensions. It returns 0 for bytes of another length.
 func operationID(extensions []byte) uint64 {
 	if len(extensions) != 8 {
 		return 0
@@ -153,8 +152,8 @@ type History struct {
 // NewHistory returns an empty history that begins now.
 func NewHistory() *History { return &History{start: time.Now()} }
 
-// Begin records a call that is about to be made; ID and the call's place and time are
-// filled in. The result must be changed by End only.
+// Begin records a call that is about to be made, and sets its ID, Call and CalledAt. Change the returned
+// operation only through End.
 func (h *History) Begin(op Operation) *Operation {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -164,7 +163,8 @@ func (h *History) Begin(op Operation) *Operation {
 	return &op
 }
 
-// End records that the call has returned, and sets what finish sets of its outcome.
+// End records that the call has returned. It calls finish, under the history's lock, to set the outcome and
+// the result.
 func (h *History) End(op *Operation, finish func(*Operation)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -173,7 +173,7 @@ func (h *History) End(op *Operation, finish func(*Operation)) {
 	op.Return, op.ReturnedAt = h.stamp, time.Since(h.start)
 }
 
-// Operations returns a copy of what has been recorded, in the order of the calls.
+// Operations returns a copy of the recorded operations, in the order of their calls.
 func (h *History) Operations() []Operation {
 	h.mu.Lock()
 	defer h.mu.Unlock()

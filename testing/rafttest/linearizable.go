@@ -10,20 +10,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Violation is a property that does not hold.
+// Violation is the error for a broken correctness property.
 type Violation struct {
-	Property string // in a few words, the same for all violations of the property
+	Property string // a short name, the same for all violations of the property
 	Detail   string
 }
 
-// Error names the property and what broke it.
+// Error returns the name of the property and the details.
 func (v *Violation) Error() string { return v.Property + ": " + v.Detail }
 
 func violation(property, format string, args ...any) *Violation {
 	return &Violation{property, fmt.Sprintf(format, args...)}
 }
 
-// The properties of [Model.Check].
+// The values of Violation.Property that [Model.Check] reports.
 const (
 	lostWrite       = "lost write"
 	movedWrite      = "moved write"
@@ -37,10 +37,10 @@ const (
 	impossibleRead  = "read of a state that never was"
 )
 
-// maxViolations bounds what a check reports: the first few tell the story.
+// maxViolations limits the number of violations that a check reports.
 const maxViolations = 10
 
-// Model is what the operations of a history mean.
+// Model defines the sequential behavior against which a history is checked.
 type Model struct {
 	// NewFSM makes an empty FSM, on which the log is replayed.
 	NewFSM func() raft.FSM
@@ -49,8 +49,8 @@ type Model struct {
 	// It may be nil if there are no reads.
 	Read func(fsm raft.FSM, query any) any
 
-	// Equal compares responses, and results of reads. If it is nil errors are equal if they have
-	// the same text, and all else if [reflect.DeepEqual] says so.
+	// Equal compares the responses of writes and the results of reads. If it is nil, errors are compared by
+	// their text and other values with [reflect.DeepEqual].
 	Equal func(a, b any) bool
 
 	unmarked bool // the cluster's FSMs did not see the Extensions of operations
@@ -64,12 +64,11 @@ func (m Model) apply(fsm raft.FSM, e raft.Log) any {
 	return applyTo(fsm, &e)
 }
 
-// Check reports whether a history is linearizable, given the commands that the
-// cluster has committed, in the order of their indexes and with none left out. The
-// errors are of type [*Violation], the first few of them joined.
+// Check returns nil if a history is linearizable. committed must hold every command that the cluster has
+// committed, in index order. The error joins the first few violations, each of type [*Violation].
 //
-// The check is exact and takes little more than linear time, for the log says in
-// which order the writes took effect. It holds that
+// The check is exact and takes nearly linear time, because the log gives the order of the writes. It verifies
+// that
 //
 //   - every command in the log is an operation's, and none is there twice; a write
 //     that was acknowledged is there, at its index, one that was refused is not;
@@ -93,7 +92,7 @@ func (m Model) Check(ops []Operation, committed []raft.Log) error {
 	return errors.Join(c.broken...)
 }
 
-// logCheck is one call of Check.
+// logCheck is the state of one call of Model.Check.
 type logCheck struct {
 	Model
 	log    []raft.Log
@@ -146,7 +145,7 @@ func (c *logCheck) locate() {
 	}
 }
 
-// acknowledged holds the log to what clients were told.
+// acknowledged checks that every acknowledged write is in the log, at the index that its client was told.
 func (c *logCheck) acknowledged() {
 	for _, op := range c.writes {
 		switch at := c.at[op.ID]; {
@@ -159,7 +158,7 @@ func (c *logCheck) acknowledged() {
 	}
 }
 
-// order holds the log to real time.
+// order checks that a write follows, in the log, every write that returned before it was called.
 func (c *logCheck) order() {
 	last := newest(c.writes, c.place)
 	for _, op := range c.writes {
@@ -170,12 +169,11 @@ func (c *logCheck) order() {
 	}
 }
 
-// place is where a write is in the log, 0 if it is not there.
+// place returns the log index of a write, or 0 if the write is not in the log.
 func (c *logCheck) place(op *Operation) uint64 { return c.at[op.ID] }
 
-// newest returns a function that gives, of the operations that had returned at a
-// place in the history, the one with the highest index. It must be asked for places
-// in increasing order.
+// newest returns a function that finds the operation with the highest index among those that succeeded before
+// a given call. The function's argument, a sequence number of the history, must not decrease.
 func newest(ops []*Operation, index func(*Operation) uint64) func(call uint64) (*Operation, uint64) {
 	returned := slices.DeleteFunc(slices.Clone(ops), func(op *Operation) bool { return op.Return == 0 || op.Outcome != Done })
 	slices.SortFunc(returned, func(a, b *Operation) int { return cmp.Compare(a.Return, b.Return) })
@@ -192,15 +190,14 @@ func newest(ops []*Operation, index func(*Operation) uint64) func(call uint64) (
 	}
 }
 
-// readPoint is a read and the states from which it may come: those after the entries
-// lo to hi.
+// readPoint is a read with the range of states that it may have observed: those after the entries lo to hi.
 type readPoint struct {
 	op     *Operation
 	lo, hi uint64
-	tried  bool // lo is final: it respects the reads before, too
+	tried  bool // lo is final: it accounts for earlier reads as well as writes
 }
 
-// readPoints gives the reads the bounds that the writes set.
+// readPoints bounds each read by the writes that precede and follow it in real time.
 func (c *logCheck) readPoints() []*readPoint {
 	points := make([]*readPoint, len(c.reads))
 	last := newest(c.writes, c.place)
@@ -208,7 +205,7 @@ func (c *logCheck) readPoints() []*readPoint {
 		_, lo := last(op.Call)
 		points[i] = &readPoint{op: op, lo: lo}
 	}
-	// The writes called after a read has returned, from the last call to the first.
+	// A read cannot see a write that was called after the read returned. Walk both lists backward.
 	byReturn := slices.Clone(points)
 	slices.SortFunc(byReturn, func(a, b *readPoint) int { return cmp.Compare(b.op.Return, a.op.Return) })
 	next, writes := c.lastIndex()+1, c.writes
@@ -252,7 +249,7 @@ func (c *logCheck) replay() {
 	}
 }
 
-// ownEntry returns the copy of an entry that an FSM gets from a node: it may change and keep it.
+// ownEntry returns a deep copy of an entry, which an FSM may modify and retain, as on a server.
 func ownEntry(e *raft.Log) *raft.Log {
 	own := *e
 	own.Data, own.Extensions = bytes.Clone(e.Data), bytes.Clone(e.Extensions)
@@ -276,14 +273,14 @@ func applyTo(fsm raft.FSM, e *raft.Log) any {
 	return nil
 }
 
-// readAt takes out of points, which are in the order of their calls, the reads that fit
-// the state after an entry, and those that may come from no later one.
+// readAt tests the pending reads, sorted by call, against the state after entry index, and returns those that
+// remain pending. A read that does not match, and cannot have seen a later state, is a violation.
 func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*readPoint {
 	kept := points[:0]
-	limit := ^uint64(0) // where the first of the reads that are kept returned
+	limit := ^uint64(0) // the earliest return among the reads that remain pending
 	for i, p := range points {
 		if p.lo > index || p.op.Call > limit {
-			// Nor may any later one: it has this bound too, or a higher one.
+			// This read needs a later state, and so does every read called after it.
 			return append(kept, points[i:]...)
 		}
 		if !p.tried {
@@ -295,7 +292,7 @@ func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*re
 			kept = append(kept, p)
 			limit = min(limit, p.op.Return)
 		default:
-			if len(c.broken) < maxViolations { // it takes long
+			if len(c.broken) < maxViolations { // wrongRead replays the whole log
 				c.wrongRead(p)
 			}
 		}
@@ -303,7 +300,7 @@ func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*re
 	return kept
 }
 
-// wrongRead finds out what is wrong with a read.
+// wrongRead reports a read as stale, as ahead of its time, or as matching no state at all.
 func (c *logCheck) wrongRead(p *readPoint) {
 	fsm := c.NewFSM()
 	fits := func() bool { return c.Equal(c.Read(fsm, p.op.Query), p.op.Result) }

@@ -16,36 +16,35 @@ const (
 	// requestTimeout is how long a caller waits for an answer.
 	requestTimeout = 500 * time.Millisecond
 
-	// snapshotTimeout is the same for InstallSnapshot.
+	// snapshotTimeout is how long a caller of InstallSnapshot waits for an answer.
 	snapshotTimeout = 10 * requestTimeout
 
-	// maxLateness is by how much a repeated request may be late.
+	// maxLateness is the longest delay of a duplicated request.
 	maxLateness = time.Second
 )
 
-// Network connects servers of one process, and loses, delays, repeats and holds up
-// what they send each other. It begins without a fault: every message arrives at
-// once. All methods may be called from any goroutine.
+// Network connects servers within one process, and can drop, delay, duplicate and stall their messages. A new
+// Network has no faults: every message arrives at once. All methods may be called from any goroutine.
 //
-// A caller waits half a second for its answer, with InstallSnapshot five seconds.
-// What is lost, on the way there or back, it waits for in vain, as with a real
-// partition; a server that is down refuses at once.
+// A call times out after half a second, InstallSnapshot after five seconds. If a request or its response is
+// lost, the caller waits for the timeout, as in a real partition. A server that is down refuses requests at
+// once.
 //
-// Messages of one pipeline keep their order, and behind a lost one nothing more
-// arrives, as in a connection of TCP. Everything else may overtake. Requests are
-// copied; the entries in them are not and must not be changed.
+// A pipeline behaves like a TCP connection: its messages stay in order, and none arrives after a lost one.
+// All other messages may be reordered. Requests are copied, but their entries are shared and must not be
+// modified.
 type Network struct {
 	fabric atomic.Pointer[fabric]
 }
 
 // fabric is the state of one or, after a merge, of several Networks.
 type fabric struct {
-	mu          sync.Mutex // guards all of it, and what the endpoints say it does
+	mu          sync.Mutex // guards all fields, and the fields of endpoint that say so
 	rng         *rand.Rand
 	latency     span
 	loss        float64
 	duplication float64
-	endpoints   map[raft.ServerAddress]*endpoint // closed ones too
+	endpoints   map[raft.ServerAddress]*endpoint // includes closed endpoints
 	cuts        map[link]bool
 	stalls      map[raft.ServerAddress]*stall
 	intercept   func(Message) error
@@ -55,7 +54,7 @@ type fabric struct {
 // link is one direction between two servers.
 type link struct{ from, to raft.ServerAddress }
 
-// stall is what is held up for a server that is stalled.
+// stall holds the messages from and to a stalled server.
 type stall struct {
 	held    []*packet // in the order of arrival
 	resumed chan struct{}
@@ -70,19 +69,17 @@ type Message struct {
 	Request any
 }
 
-// NetworkCounts says what a network has done so far. A message is a request or an
-// answer.
+// NetworkCounts counts the messages and faults of a [Network]. A message is a request or a response.
 type NetworkCounts struct {
-	Sent       int // messages, but for repeats
-	Lost       int // messages, at random, by a cut, or behind a lost one
-	Duplicated int // requests
-	Refused    int // requests that met a server that was down
+	Sent       int // messages sent, not counting duplicates
+	Lost       int // messages lost at random, on a cut link, or after a loss in the same pipeline
+	Duplicated int // requests sent a second time
+	Refused    int // requests to a server that was down
 	Stalled    int // messages that were held up at least once
 }
 
-// NewNetwork returns a network without servers. What happens at random is drawn
-// from seed; since goroutines draw in the order in which they come, a seed makes
-// runs alike and not equal.
+// NewNetwork returns a network without servers. seed seeds its random choices. Runs with one seed are similar
+// but not identical, because goroutines draw in the order in which they are scheduled.
 func NewNetwork(seed uint64) *Network {
 	n := new(Network)
 	n.fabric.Store(&fabric{
@@ -102,13 +99,12 @@ func (n *Network) lock() *fabric {
 		if n.fabric.Load() == f {
 			return f
 		}
-		f.mu.Unlock() // it was merged meanwhile
+		f.mu.Unlock() // a merge has replaced the fabric meanwhile
 	}
 }
 
-// Join connects a server and returns its transport, which implements
-// [raft.WithPreVote] and [raft.WithClose]. An earlier transport of the address is
-// closed. Cuts and stalls of the address stay.
+// Join connects a server and returns its transport, which implements [raft.WithPreVote] and [raft.WithClose].
+// It closes any earlier transport with the same address. Cuts and stalls of the address remain in force.
 func (n *Network) Join(addr raft.ServerAddress) raft.Transport { return n.join(addr) }
 
 func (n *Network) join(addr raft.ServerAddress) *endpoint {
@@ -130,32 +126,31 @@ func (n *Network) SetLatency(min, max time.Duration) {
 	f.latency = newSpan(min, max)
 }
 
-// SetLoss loses each message sent from now on with probability p. A snapshot that
-// follows its request is not lost at random.
+// SetLoss drops each future message with probability p. The data stream of a snapshot is exempt.
 func (n *Network) SetLoss(p float64) {
 	f := n.lock()
 	defer f.mu.Unlock()
 	f.loss = p
 }
 
-// SetDuplication delivers each request sent from now on, but for InstallSnapshot and Forward,
-// with probability p a second time, up to a second later and in no order with
-// others. The answer to the second is discarded.
+// SetDuplication duplicates each future request, except InstallSnapshot and Forward, with probability p. The
+// duplicate arrives up to a second later, out of order, and its response is discarded.
 func (n *Network) SetDuplication(p float64) {
 	f := n.lock()
 	defer f.mu.Unlock()
 	f.duplication = p
 }
 
-// Cut loses what one server sends to another, also what is under way.
+// Cut drops all messages from one server to another, including those in flight. The opposite direction is not
+// affected.
 func (n *Network) Cut(from, to raft.ServerAddress) {
 	f := n.lock()
 	defer f.mu.Unlock()
 	f.cuts[link{from, to}] = true
 }
 
-// EndConnections ends the connections from a server to all others, which notice as they would the end of
-// its process, see [raft.WithConnectionLoss]. What it sends next arrives.
+// EndConnections closes the connections from a server to all others, as the exit of its process would; see
+// [raft.WithConnectionLoss]. The server's later messages are delivered normally.
 func (n *Network) EndConnections(from raft.ServerAddress) {
 	f := n.lock()
 	defer f.mu.Unlock()
@@ -167,9 +162,8 @@ func (n *Network) Isolate(addr raft.ServerAddress) {
 	n.Partition([]raft.ServerAddress{addr})
 }
 
-// Partition cuts the servers of different sides off from each other, in both
-// directions. Those that have joined and are named on no side are one more side.
-// Within a side everything stays as it was.
+// Partition cuts all links between different sides, in both directions. Servers that have joined but are not
+// listed form one more side. Links within a side do not change.
 func (n *Network) Partition(sides ...[]raft.ServerAddress) {
 	f := n.lock()
 	defer f.mu.Unlock()
@@ -191,15 +185,15 @@ func (n *Network) Partition(sides ...[]raft.ServerAddress) {
 	}
 }
 
-// Heal undoes all cuts, and nothing else.
+// Heal restores all cut links. Other faults remain in force.
 func (n *Network) Heal() {
 	f := n.lock()
 	defer f.mu.Unlock()
 	clear(f.cuts)
 }
 
-// Stall holds up everything from and to a server, as if its process were stopped:
-// others wait for it in vain, and nothing is lost.
+// Stall holds back all messages from and to a server, as if its process were stopped. Calls time out, but no
+// message is lost.
 func (n *Network) Stall(addr raft.ServerAddress) {
 	f := n.lock()
 	defer f.mu.Unlock()
@@ -208,8 +202,8 @@ func (n *Network) Stall(addr raft.ServerAddress) {
 	}
 }
 
-// Resume ends a Stall: what was held up moves on, in the order in which it would
-// have arrived, whether somebody still waits for it or not.
+// Resume ends a Stall and delivers the held messages in their original order, even those whose call has timed
+// out.
 func (n *Network) Resume(addr raft.ServerAddress) {
 	f := n.lock()
 	defer f.mu.Unlock()
@@ -224,16 +218,16 @@ func (n *Network) Resume(addr raft.ServerAddress) {
 	}
 }
 
-// Intercept has hook see each request, once, before it is sent. The hook runs on a
-// goroutine of the sender and may block; an error makes the request fail, and the
-// pipeline that carries it. Nil ends it.
+// Intercept installs a hook that is called once for each request before it is sent. The hook runs on the
+// sender's goroutine and may block. An error from the hook fails the request and its pipeline, if any.
+// Intercept(nil) removes the hook.
 func (n *Network) Intercept(hook func(Message) error) {
 	f := n.lock()
 	defer f.mu.Unlock()
 	f.intercept = hook
 }
 
-// intercepted asks the hook.
+// intercepted passes a request to the hook of Intercept, if there is one, and returns the hook's error.
 func (n *Network) intercepted(l link, request any) error {
 	f := n.lock()
 	hook := f.intercept
@@ -244,15 +238,15 @@ func (n *Network) intercepted(l link, request any) error {
 	return hook(Message{l.from, l.to, request})
 }
 
-// Counts returns what the network has done so far.
+// Counts returns the network's counters.
 func (n *Network) Counts() NetworkCounts {
 	f := n.lock()
 	defer f.mu.Unlock()
 	return f.counts
 }
 
-// merge makes one network of two. Their servers don't reach each other until Heal.
-// The faults set for other, but for cuts and stalls, are forgotten.
+// merge joins other into n. The two groups of servers stay partitioned until Heal. Of the faults of other,
+// only cuts and stalls are kept.
 func (n *Network) merge(other *Network) error {
 	if n.fabric.Load() == other.fabric.Load() {
 		return nil
@@ -286,13 +280,13 @@ func (c *NetworkCounts) add(d NetworkCounts) {
 	c.Stalled += d.Stalled
 }
 
-// What follows needs the lock.
+// The methods of fabric below require the caller to hold its lock.
 
-// stream keeps the order of what is sent one way over one connection.
+// stream is one direction of a connection. It delivers packets in order.
 type stream struct {
 	net    *Network
-	under  []*packet // under way, the next to arrive first
-	broken bool      // something was lost: nothing behind it arrives
+	under  []*packet // the packets in flight, oldest first
+	broken bool      // a packet was lost, so all later ones are dropped
 }
 
 // packet is a message under way. arrive is called with the lock held.
@@ -303,7 +297,7 @@ type packet struct {
 	stalled bool
 }
 
-// send lets a packet travel.
+// send drops a packet, or schedules its arrival after a random latency.
 func (f *fabric) send(p *packet) {
 	f.counts.Sent++
 	if f.cuts[p.link] || f.happens(f.loss) {
@@ -319,9 +313,8 @@ func (f *fabric) send(p *packet) {
 	time.AfterFunc(latency, s.next)
 }
 
-// next has the next packet arrive, whichever packet's timer it was: so the order is
-// kept, and since no timer is of a packet that was sent later, none takes less than
-// the shortest latency.
+// next delivers the stream's oldest packet when the timer of any of its packets fires. This keeps the packets
+// in order, and none arrives sooner than the minimum latency.
 func (s *stream) next() {
 	f := s.net.lock()
 	defer f.mu.Unlock()
@@ -330,7 +323,7 @@ func (s *stream) next() {
 	f.arrive(p)
 }
 
-// arrive is the end of a packet's way.
+// arrive handles a packet whose latency has passed: it drops, stalls or delivers the packet.
 func (f *fabric) arrive(p *packet) {
 	if p.stream.broken || f.cuts[p.link] {
 		f.lose(p)
@@ -364,5 +357,5 @@ func (f *fabric) stalled(l link) *stall {
 	return f.stalls[l.to]
 }
 
-// happens draws whether something of probability p happens.
+// happens returns true with probability p.
 func (f *fabric) happens(p float64) bool { return p > 0 && f.rng.Float64() < p }

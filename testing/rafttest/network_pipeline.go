@@ -8,37 +8,37 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pipelineWindow is how many requests of a pipeline are unanswered, or answered and
-// not handed out, before AppendEntries blocks.
+// pipelineWindow is how many requests a pipeline accepts before AppendEntries blocks. A request counts until
+// its future is sent to the Consumer channel.
 const pipelineWindow = 128
 
-// pipeline is a connection for AppendEntries requests: they arrive, and their
-// answers come back, in the order sent. One goroutine, run, completes them.
+// pipeline is a connection for AppendEntries requests, which keeps requests and responses in order. One
+// goroutine, run, completes the futures.
 type pipeline struct {
 	// Immutable.
 	endpoint *endpoint
 	to       raft.ServerAddress
 
-	there, home *stream // guarded by the lock of the network
+	there, home *stream // carry requests and responses; guarded by the network's lock
 
-	slots    chan struct{}    // has a token for each request that is not handed out
-	sent     chan *pipeAppend // has room for all of them
+	slots    chan struct{}    // one token for each request whose future is not yet in finished
+	sent     chan *pipeAppend // buffered for a whole window
 	finished chan raft.AppendFuture
-	broken   chan struct{} // closed when the pipeline is out of use
+	broken   chan struct{} // closed when the pipeline fails or is closed
 	closed   chan struct{} // closed by Close
 	closing  sync.Once
 
-	mu  sync.Mutex // held to send, so that nothing is sent once it is broken
-	err error      // why it is
+	mu  sync.Mutex // held while sending, so that a broken pipeline sends nothing
+	err error      // why the pipeline broke
 }
 
-// pipeAppend is a request of a pipeline.
+// pipeAppend is the future of a pipelined request.
 type pipeAppend struct {
 	*roundTrip
 	start time.Time
 	args  *raft.AppendEntriesRequest
 	resp  *raft.AppendEntriesResponse
-	timer *time.Timer // breaks the pipeline
+	timer *time.Timer // breaks the pipeline if the request times out
 	done  chan struct{}
 	err   error
 }
@@ -106,22 +106,21 @@ func (p *pipeline) send(a *pipeAppend) error {
 		return p.err
 	}
 	a.timer = time.AfterFunc(requestTimeout, func() { p.fail(fmt.Errorf("%s: %w", p.to, errTimeout)) })
-	p.sent <- a // has room, by the slots
+	p.sent <- a // never blocks: slots bounds the number of requests
 	a.roundTrip.send()
 	return nil
 }
 
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.finished }
 
-// Close fails what is unanswered. Nothing more may come out of Consumer.
+// Close fails all unanswered requests. Their futures may not appear on the Consumer channel.
 func (p *pipeline) Close() error {
 	p.closing.Do(func() { close(p.closed) })
 	p.fail(raft.ErrPipelineShutdown)
 	return nil
 }
 
-// fail takes the pipeline out of use, and returns why it is: the first reason
-// stays.
+// fail breaks the pipeline with err, unless it is broken already, and returns the first error.
 func (p *pipeline) fail(err error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -138,12 +137,12 @@ func (p *pipeline) failure() error {
 	return p.err
 }
 
-// run takes each answer when it is given, lets it travel home, finishes the request
-// when it has arrived and hands it out; all in the order sent.
+// run sends each response back through the network, completes its future on arrival, and passes the future to
+// the consumer, all in the order of the requests.
 func (p *pipeline) run() {
 	var queue []*pipeAppend // sent and not finished
-	answered := 0           // so many of them have an answer on its way home
-	var done []*pipeAppend  // finished and not handed out
+	answered := 0           // how many requests at the head of queue have a response in flight
+	var done []*pipeAppend  // finished, but not yet passed to the consumer
 	for {
 		var answer, back chan raft.RPCResponse
 		if answered < len(queue) {
@@ -163,7 +162,7 @@ func (p *pipeline) run() {
 		case r := <-answer:
 			queue[answered].reply(r)
 			answered++
-		case r := <-back: // without an answer before it if the server is down
+		case r := <-back: // a refusal by a server that is down skips the case above
 			queue[0].finish(copyAnswer(r, queue[0].resp))
 			done = append(done, queue[0])
 			queue, answered = queue[1:], max(answered-1, 0)
@@ -179,9 +178,9 @@ func (p *pipeline) run() {
 	}
 }
 
-// abort fails all that is not finished, and hands everything out.
+// abort fails all unfinished requests, and passes the remaining futures to the consumer.
 func (p *pipeline) abort(done, queue []*pipeAppend) {
-	for len(p.sent) > 0 { // none can follow
+	for len(p.sent) > 0 { // a broken pipeline accepts no more requests
 		queue = append(queue, <-p.sent)
 	}
 	for _, a := range queue {

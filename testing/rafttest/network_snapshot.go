@@ -7,16 +7,15 @@ import (
 
 var errSenderGone = errors.New("the sender of the snapshot has gone")
 
-// snapshotStream is the snapshot behind an InstallSnapshot request. The receiver
-// reads the sender's reader through it: not while the link is cut or stalled, and
-// not after the call has returned.
+// snapshotStream gives the receiver of an InstallSnapshot request access to the sender's reader. Reads block
+// while the link is cut or stalled, and fail once the sender's call has returned.
 type snapshotStream struct {
 	net  *Network
 	link link
 	data io.Reader
 
 	reading chan struct{} // has a token in it while the sender's reader is in use
-	failed  chan error    // has room for the one error of the sender's reader
+	failed  chan error    // receives the first error of the sender's reader
 	ended   chan struct{} // closed when the call returns
 }
 
@@ -45,7 +44,7 @@ func (s *snapshotStream) Read(p []byte) (int, error) {
 	}
 }
 
-// read tells the sender of an error, so that it gives up.
+// read reads from the sender's reader. An error also ends the sender's call.
 func (s *snapshotStream) read(p []byte) (int, error) {
 	n, err := s.data.Read(p)
 	if err != nil && err != io.EOF {
@@ -57,8 +56,8 @@ func (s *snapshotStream) read(p []byte) (int, error) {
 	return n, err
 }
 
-// await waits until something can pass, and reports false if the call returns
-// before that. What a cut has lost is not sent again.
+// await waits until the link can carry data, and returns false if the sender's call ends first. A read that
+// meets a cut never resumes, because lost data is not retransmitted.
 func (s *snapshotStream) await() bool {
 	for {
 		moves := s.obstacle()
@@ -73,8 +72,7 @@ func (s *snapshotStream) await() bool {
 	}
 }
 
-// obstacle returns a channel that is closed when what is in the way has gone, and
-// nil if nothing is.
+// obstacle returns nil if the link is free, or else a channel that is closed when data can flow again.
 func (s *snapshotStream) obstacle() <-chan struct{} {
 	f := s.net.lock()
 	defer f.mu.Unlock()
@@ -87,7 +85,7 @@ func (s *snapshotStream) obstacle() <-chan struct{} {
 	return nil
 }
 
-// failures returns where an error of the sender's reader will be, if there is one.
+// failures returns the channel for an error of the sender's reader. A nil stream has a nil channel.
 func (s *snapshotStream) failures() <-chan error {
 	if s == nil {
 		return nil
@@ -95,7 +93,7 @@ func (s *snapshotStream) failures() <-chan error {
 	return s.failed
 }
 
-// end makes Read return, now and ever after, and waits for one that is under way.
+// end makes blocked and future reads fail, and waits until the sender's reader is no longer in use.
 func (s *snapshotStream) end() {
 	close(s.ended)
 	s.reading <- struct{}{}

@@ -14,11 +14,9 @@ import (
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
-// This file is one server's place in a Network. A roundTrip is a request and its
-// answer.
+// This file has endpoint, the transport of one server in a Network.
 
-// inboxSize is how many requests a server takes without a goroutine that waits for
-// room.
+// inboxSize is the capacity of the Consumer channel. Further requests wait in the endpoint's backlog.
 const inboxSize = 128
 
 var (
@@ -33,16 +31,16 @@ type endpoint struct {
 
 	// Safe for any goroutine.
 	requests chan raft.RPC
-	paused   gate.Gate     // shut while the server is
+	paused   gate.Gate     // held while the server is paused
 	closed   chan struct{} // closed by Close
 	closing  sync.Once
 
 	// Guarded by the lock of the network.
-	backlog   []raft.RPC                           // what requests had no room for; pump runs unless it is empty
+	backlog   []raft.RPC                           // the overflow of requests; pump runs while it is not empty
 	heartbeat func(raft.RPC)                       // of SetHeartbeatHandler; may be nil
 	forwarded func(raft.RPC)                       // of SetForwardHandler; may be nil
 	lost      func(raft.ServerID)                  // of SetConnectionLossHandler; may be nil
-	sources   map[raft.ServerAddress]raft.ServerID // whose AppendEntries have come from where
+	sources   map[raft.ServerAddress]raft.ServerID // the servers that have sent AppendEntries here, by address
 }
 
 var (
@@ -73,21 +71,21 @@ func (e *endpoint) SetHeartbeatHandler(cb func(raft.RPC)) {
 	e.heartbeat = cb
 }
 
-// SetConnectionLossHandler implements [raft.WithConnectionLoss]. cb has a goroutine of its own.
+// SetConnectionLossHandler implements [raft.WithConnectionLoss]. Each call of cb runs on a new goroutine.
 func (e *endpoint) SetConnectionLossHandler(cb func(raft.ServerID)) {
 	f := e.net.lock()
 	defer f.mu.Unlock()
 	e.lost = cb
 }
 
-// SetForwardHandler makes cb answer what other servers pass on, each on a goroutine of its own.
+// SetForwardHandler makes cb answer forwarded requests, each on a new goroutine.
 func (e *endpoint) SetForwardHandler(cb func(raft.RPC)) {
 	f := e.net.lock()
 	defer f.mu.Unlock()
 	e.forwarded = cb
 }
 
-// Close takes the server down: calls under way return, and it refuses requests.
+// Close disconnects the server: its pending calls fail, and requests to it are refused.
 func (e *endpoint) Close() error {
 	e.close()
 	return nil
@@ -99,7 +97,7 @@ func (e *endpoint) close() {
 	e.leave(f)
 }
 
-// leave is close for a caller that has the lock.
+// leave closes the endpoint. The caller holds the network's lock.
 func (e *endpoint) leave(f *fabric) {
 	e.closing.Do(func() {
 		close(e.closed)
@@ -107,8 +105,8 @@ func (e *endpoint) leave(f *fabric) {
 	})
 }
 
-// endConnections ends the connections from a server: those that have had AppendEntries over one
-// notice, unless that is lost on the way.
+// endConnections notifies every server that has received AppendEntries from an address that the connection
+// has closed. The notification can be lost like any message.
 func (f *fabric) endConnections(from raft.ServerAddress) {
 	for to, peer := range f.endpoints {
 		id, ok := peer.sources[from]
@@ -133,7 +131,8 @@ func (e *endpoint) isClosed() bool {
 	}
 }
 
-// put gives the server a request. It needs the lock.
+// put passes a request to the server's handler or Consumer channel, without blocking. The caller holds the
+// network's lock.
 func (e *endpoint) put(rpc raft.RPC) {
 	if e.heartbeat != nil && isHeartbeat(rpc.Command) {
 		go e.beat(e.heartbeat, rpc)
@@ -154,7 +153,7 @@ func (e *endpoint) put(rpc raft.RPC) {
 	e.backlog = append(e.backlog, rpc)
 }
 
-// beat gives a request to its handler when the server is not paused.
+// beat waits while the server is paused, then passes a request to its handler.
 func (e *endpoint) beat(handle func(raft.RPC), rpc raft.RPC) {
 	e.paused.Pass(e.closed)
 	if !e.isClosed() {
@@ -162,14 +161,13 @@ func (e *endpoint) beat(handle func(raft.RPC), rpc raft.RPC) {
 	}
 }
 
-// isHeartbeat reports whether a request is one of those that a handler answers: without
-// entries, and without anything about the log.
+// isHeartbeat reports whether req is an AppendEntries request without entries, log position or commit index.
 func isHeartbeat(req any) bool {
 	r, ok := req.(*raft.AppendEntriesRequest)
 	return ok && r.Term != 0 && r.PrevLogEntry == 0 && r.PrevLogTerm == 0 && len(r.Entries) == 0 && r.LeaderCommitIndex == 0
 }
 
-// pump hands the backlog over until there is none.
+// pump moves requests from the backlog to the Consumer channel until the backlog is empty.
 func (e *endpoint) pump() {
 	for {
 		f := e.net.lock()
@@ -219,7 +217,7 @@ func (e *endpoint) InstallSnapshot(_ raft.ServerID, to raft.ServerAddress, args 
 	return call(e, to, snapshotTimeout, args, s, resp)
 }
 
-// call does one round trip: resp becomes a copy of what the request is answered with.
+// call sends a request, waits at most limit for the response, and copies the response into resp.
 func call[R any](e *endpoint, to raft.ServerAddress, limit time.Duration, args any, data *snapshotStream, resp *R) error {
 	expired := make(chan struct{})
 	defer time.AfterFunc(limit, func() { close(expired) }).Stop()
@@ -250,15 +248,15 @@ func callUntil[R any](e *endpoint, to raft.ServerAddress, expired <-chan struct{
 	}
 }
 
-// copyAnswer makes resp a copy of an answer's body, and returns the answer's error,
-// of which only the text travels.
+// copyAnswer copies the body of a response into resp and returns its error. As on a real network, a remote
+// error keeps only its text.
 func copyAnswer[R any](a raft.RPCResponse, resp *R) error {
 	var body R
 	if b, ok := a.Response.(*R); ok && b != nil {
 		body = *b
 	}
 	*resp = body
-	if a.Error == nil || errors.Is(a.Error, raft.ErrNoEffect) || errors.Is(a.Error, syscall.ECONNREFUSED) { // from this end
+	if a.Error == nil || errors.Is(a.Error, raft.ErrNoEffect) || errors.Is(a.Error, syscall.ECONNREFUSED) { // local errors keep their type
 		return a.Error
 	}
 	return errors.New(a.Error.Error())
@@ -272,8 +270,8 @@ type roundTrip struct {
 	data     *snapshotStream // nil unless the request is followed by a snapshot
 
 	there, home *stream
-	answer      chan raft.RPCResponse // has room for the answer, there
-	back        chan raft.RPCResponse // has room for the answer, here
+	answer      chan raft.RPCResponse // buffered; receives the response at the receiver
+	back        chan raft.RPCResponse // buffered; receives the response when it is back at the sender
 }
 
 func newRoundTrip(e *endpoint, to raft.ServerAddress, args any, there, home *stream) *roundTrip {
@@ -283,7 +281,7 @@ func newRoundTrip(e *endpoint, to raft.ServerAddress, args any, there, home *str
 	}
 }
 
-// begin asks the hook and sends the request.
+// begin passes the request to the hook of Intercept, and then sends it.
 func (x *roundTrip) begin() error {
 	if x.endpoint.isClosed() {
 		return raft.ErrTransportShutdown
@@ -295,17 +293,18 @@ func (x *roundTrip) begin() error {
 	return nil
 }
 
-// send lets the request travel, and now and then a repeat.
+// send puts the request on the network, and possibly a duplicate.
 func (x *roundTrip) send() {
 	f := x.endpoint.net.lock()
 	defer f.mu.Unlock()
 	if _, once := x.request.(*raft.ForwardRequest); !once && x.data == nil && f.happens(f.duplication) {
-		f.repeat(x) // first: once it is sent the request is the receiver's
+		f.repeat(x) // copy before sending: afterwards the receiver owns the request
 	}
 	f.send(&packet{link: x.link, stream: x.there, arrive: x.deliver})
 }
 
-// deliver gives the request to the server. It needs the lock.
+// deliver passes the request to its receiver, or refuses it if the receiver is down. The caller holds the
+// network's lock.
 func (x *roundTrip) deliver(f *fabric) {
 	peer := f.endpoints[x.to]
 	if peer == nil || peer.isClosed() {
@@ -323,7 +322,7 @@ func (x *roundTrip) deliver(f *fabric) {
 	peer.put(rpc)
 }
 
-// noConnection is the error of a request that met a server that was down.
+// noConnection is the error of a request to a server that is down.
 type noConnection raft.ServerAddress
 
 func (e noConnection) Error() string { return fmt.Sprintf("no connection to %s", string(e)) }
@@ -332,7 +331,7 @@ func (noConnection) Is(target error) bool {
 	return target == raft.ErrNoEffect || target == syscall.ECONNREFUSED
 }
 
-// reply lets the answer travel.
+// reply sends the response back through the network.
 func (x *roundTrip) reply(a raft.RPCResponse) {
 	f := x.endpoint.net.lock()
 	defer f.mu.Unlock()

@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
-// Node is one server of a [Cluster]: a Raft while it is up, and a disk that outlives
-// it. Start, Stop, Crash, Wipe, Pause and Resume must be called by one goroutine at a
-// time, all else may be called by any.
+// Node is one server of a [Cluster]: a disk that survives restarts, and a Raft instance while the server is
+// up. Start, Stop, Crash, Wipe, Pause and Resume must not be called concurrently. The other methods may be
+// called from any goroutine.
 type Node struct {
 	// Immutable.
 	cluster *Cluster
@@ -21,16 +21,16 @@ type Node struct {
 
 	mu     sync.Mutex
 	disk   *Disk
-	run    *run     // nil: it is down
+	run    *run     // nil while the server is down
 	fsm    raft.FSM // of the latest run
 	paused bool
 }
 
-// run is a server between its start and its end.
+// run is the state of a server from one start until it stops or crashes.
 type run struct {
 	raft     *raft.Raft
 	endpoint *endpoint
-	hold     *gate.Gate // before calls of the FSM
+	hold     *gate.Gate // blocks calls of the FSM while the server is paused
 }
 
 // ID returns the server's ID, which does not change.
@@ -39,8 +39,8 @@ func (n *Node) ID() raft.ServerID { return n.id }
 // Address returns the server's address, which does not change.
 func (n *Node) Address() raft.ServerAddress { return n.addr }
 
-// Raft returns the server's Raft, nil if it was stopped or has crashed. One that has
-// stopped by itself is returned, but the server is not up.
+// Raft returns the server's Raft instance, or nil after Stop or Crash. An instance that has shut itself down
+// is still returned, although Up reports false.
 func (n *Node) Raft() *raft.Raft {
 	if r := n.present(); r != nil {
 		return r.raft
@@ -54,7 +54,7 @@ func (n *Node) Up() bool {
 	return r != nil && r.State() != raft.Shutdown
 }
 
-// FSM returns the FSM that the server was last started with, nil if it never was.
+// FSM returns the FSM of the server's latest start, or nil if the server has never started.
 func (n *Node) FSM() raft.FSM {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -85,13 +85,13 @@ func (n *Node) begin(all raft.Configuration) error {
 	return n.Start()
 }
 
-// Start runs the server on what its disk holds, with a new FSM. It fails if the server
-// is up, or NewRaft does.
+// Start starts the server from its disk, with a new FSM. It returns an error if the server is already up or
+// NewRaft fails.
 func (n *Node) Start() error {
 	if n.Up() {
 		return fmt.Errorf("server %s is up", n.id)
 	}
-	if err := n.Stop(); err != nil { // it may have stopped by itself
+	if err := n.Stop(); err != nil { // cleans up after a server that has shut itself down
 		return err
 	}
 	conf, disk, fsm := *n.conf, n.Disk(), n.newFSM()
@@ -119,7 +119,7 @@ func (n *Node) newFSM() raft.FSM {
 	return fsm
 }
 
-// takeDown makes the server count as down. It returns nil if it was.
+// takeDown marks the server as down and returns its run, or nil if it was down already.
 func (n *Node) takeDown() *run {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -128,8 +128,8 @@ func (n *Node) takeDown() *run {
 	return r
 }
 
-// Stop shuts the server down and waits for it. It returns what Shutdown does. What
-// hangs even so, and a write that did, has no effect on the disk any more.
+// Stop shuts the server down, waits for it, and returns the error of Shutdown. After Stop returns, goroutines
+// and writes that still hang can no longer change the disk.
 func (n *Node) Stop() error {
 	n.Resume()
 	r := n.takeDown()
@@ -141,9 +141,8 @@ func (n *Node) Stop() error {
 	return err
 }
 
-// Crash takes the server down without warning: power is lost, see [Disk.Crash], and
-// nobody hears of the server any more. Its futures fail, or succeed if they had no
-// need of disk and network.
+// Crash simulates a power failure of the server: it disconnects the server and crashes its disk, see
+// [Disk.Crash]. Pending futures fail, unless they can complete without disk and network.
 func (n *Node) Crash() {
 	r := n.takeDown()
 	if r == nil {
@@ -173,10 +172,9 @@ func (n *Node) Wipe() {
 	n.disk = disk
 }
 
-// Pause stops the server as SIGSTOP does a process, as nearly as goroutines can be
-// stopped: nothing that it sends or is sent moves, writes to its disk hang, its FSM is
-// not called, and it gives up no leadership and stands for no election. What it is in the
-// middle of it finishes. It does nothing if the server is down.
+// Pause approximates SIGSTOP. The server's messages are stalled in both directions, its disk writes hang, its
+// FSM is not called, and it neither steps down nor campaigns. Computations in progress run to their end.
+// Pause does nothing if the server is down.
 func (n *Node) Pause() {
 	r := n.present()
 	if r == nil {
@@ -189,8 +187,7 @@ func (n *Node) Pause() {
 	r.endpoint.paused.Hold()
 }
 
-// Resume ends Pause. All that was held up goes on, also what [Disk.Hang] and
-// [Network.Stall] of this server have held up meanwhile.
+// Resume continues a paused server. It also ends any [Disk.Hang] or [Network.Stall] of that server.
 func (n *Node) Resume() { n.resume(n.present()) }
 
 func (n *Node) resume(r *run) {
@@ -203,7 +200,7 @@ func (n *Node) resume(r *run) {
 	n.cluster.network.Resume(n.addr)
 }
 
-// setPaused returns what it was before.
+// setPaused sets the paused flag and returns its previous value.
 func (n *Node) setPaused(paused bool) (before bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -211,7 +208,7 @@ func (n *Node) setPaused(paused bool) (before bool) {
 	return before
 }
 
-// free ends what would keep the server from shutting down.
+// free ends a pause and a disk hang, either of which would block the server's shutdown.
 func (n *Node) free() {
 	n.Resume()
 	n.Disk().Release()

@@ -13,33 +13,32 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// SimulateOptions says what [Simulate] simulates. NewFSM and Command are required.
+// SimulateOptions configures [Simulate]. NewFSM and Command are required.
 type SimulateOptions struct {
-	// Seed is what all that is random is drawn from: the settings of the cluster,
-	// the faults, the commands. The order of what happens at one instant is not
-	// drawn, so the same seed makes runs alike and not equal.
+	// Seed determines the cluster's settings, the faults and the commands. It does not determine the order of
+	// simultaneous events, so runs with one seed are similar but not identical.
 	Seed uint64
 
 	Nodes    int           // voters at the start; 5 if 0
-	Duration time.Duration // of the troubles, in virtual time; 2 minutes if 0
-	Clients  int           // 5 if 0
-	Pace     time.Duration // between the calls of a client, on average; 100 ms if 0
+	Duration time.Duration // how long faults are injected, in virtual time; 2 minutes if 0
+	Clients  int           // the number of clients; 5 if 0
+	Pace     time.Duration // the average time between a client's calls; 100 ms if 0
 
-	// NewFSM makes an empty FSM, at each start of a server: a [raft.DurableFSM], too, is
-	// made anew. A snapshot of it must be the same bytes for the same state, or else there
-	// must be SameState. An FSM that is an [io.Closer] is closed when it is not used any more.
+	// NewFSM makes an empty FSM at every start of a server, even for a [raft.DurableFSM]. An FSM that is an
+	// [io.Closer] is closed after its last use. SameState compares two FSMs; if it is nil, equal states must
+	// produce identical snapshots.
 	NewFSM    func() raft.FSM
 	SameState func(a, b raft.FSM) bool
 
-	// Command draws a command that a client writes. It is called from many goroutines.
+	// Command returns a random command for a client to write. It is called from many goroutines.
 	Command func(rng *rand.Rand, client int) []byte
 
-	// Query draws what a client reads, and Read answers it from an FSM, while
-	// commands are applied to that. Without them there are no reads.
+	// Query returns a random query for a client, and Read answers the query from an FSM, concurrently with
+	// Apply. If both are nil, clients only write.
 	Query func(rng *rand.Rand, client int) any
 	Read  func(fsm raft.FSM, query any) any
 
-	// Equal compares responses, and results of reads, see [Model].
+	// Equal compares the responses of writes and the results of reads, see [Model].
 	Equal func(a, b any) bool
 
 	Faults Faults
@@ -49,8 +48,8 @@ type SimulateOptions struct {
 	// minute if 0.
 	SettleWithin time.Duration
 
-	// Configure changes a server's configuration, which has been drawn. It is called
-	// once for each server. LocalID must stay.
+	// Configure adjusts a server's randomly drawn configuration. It is called once for each server, and must
+	// not change LocalID.
 	Configure func(*raft.Config)
 
 	// MakeStores makes the empty stores of a server, once for a new server and again
@@ -58,62 +57,60 @@ type SimulateOptions struct {
 	// memory.
 	MakeStores func(id raft.ServerID) (Stores, error)
 
-	// Logger takes the logs of the nodes; nil means none.
+	// Logger receives the servers' logs; nil discards them.
 	Logger hclog.Logger
 
-	// Trace gets a line for everything that is done to the cluster; nil means none.
+	// Trace, if not nil, receives a line for every fault and every other action on the cluster.
 	Trace io.Writer
 
 	Hooks SimulateHooks
 }
 
-// Stores are what a server keeps on its disk. Logs and Stable may be one object.
+// Stores are the persistent stores of one server. Logs and Stable may be the same object.
 type Stores struct {
 	Logs      raft.LogStore
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
 }
 
-// SimulateHooks let a caller watch a simulation for more than [Simulate] does. They are
-// called from many goroutines, must not call the cluster, and must not block but on
-// locks of their own. Those that are nil are left out.
+// SimulateHooks add the caller's own checks to [Simulate]: an error from a hook fails the simulation. Hooks
+// are called from many goroutines, must not call the cluster, and may block only on their own locks. Any hook
+// may be nil.
 type SimulateHooks struct {
-	// Request sees each request as it is sent.
+	// Request is called for each request that a server sends.
 	Request func(Message) error
 
-	// Started and Looked see a node after each start, and then every few hundred
-	// milliseconds.
+	// Started is called after each start of a server. Looked is called for each running server, several times
+	// a second.
 	Started func(id raft.ServerID, r *raft.Raft) error
 	Looked  func(id raft.ServerID, r *raft.Raft) error
 
-	// Wrote sees a write that has just succeeded on a node.
+	// Wrote is called after a write by ApplyLog has succeeded on r.
 	Wrote func(op *Operation, r *raft.Raft) error
 }
 
-// Report is what happened in a simulation.
+// Report describes a finished simulation.
 type Report struct {
 	Seed    uint64
-	Virtual time.Duration // how long it took, in virtual time
+	Virtual time.Duration // the simulation's duration in virtual time
 	SimulateCounts
 
-	Schedule  []string    // what was done to the cluster
-	History   []Operation // what clients did
+	Schedule  []string    // the faults and other actions on the cluster
+	History   []Operation // the clients' calls
 	Committed []raft.Log  // the commands that the cluster has committed
 }
 
-// Simulate runs the user's FSM and workload on a cluster of whole nodes, in virtual
-// time under faults drawn from the seed; see [Fault] for what they are. After that it
-// heals everything, and requires that within SettleWithin the cluster has a leader and
-// commits, every server of its configuration reaches the same state, and all calls
-// have returned. And it requires of the history that all FSMs applied the same entries
-// in the same order, each once, and that it is linearizable, see [Model.Check].
+// Simulate runs the caller's FSM and workload on a cluster in virtual time, under faults drawn from the seed;
+// [Fault] lists them. It then ends all faults. Within SettleWithin the cluster must elect a leader and commit
+// a write, all members must reach the same state, and all calls must return. Finally Simulate checks that all
+// FSMs applied the same entries, once each and in the same order, and that the history is linearizable, see
+// [Model.Check].
 //
-// It fails t, with the seed, what was done to the cluster and the calls concerned, if
-// any of that does not hold, and returns the report in either case. It blocks until
-// the simulation is over, which is some seconds for the defaults, and may be called
-// from parallel tests, but not from within a synctest bubble.
+// If a check fails, Simulate fails t with the seed, the faults and the calls concerned. It always returns the
+// report. It blocks until the simulation ends, a few seconds with the defaults. It may be called from
+// parallel tests, but not inside a synctest bubble.
 //
-// To run one seed alone, set Seed to what the failure names.
+// To investigate a failure, run again with the seed that the failure prints.
 func Simulate(t *testing.T, opts SimulateOptions) *Report {
 	t.Helper()
 	report, err := SimulateWithErr(t, opts)
@@ -123,10 +120,9 @@ func Simulate(t *testing.T, opts SimulateOptions) *Report {
 	return report
 }
 
-// SimulateWithErr is [Simulate], but returns what does not hold: errors of type
-// [Violation], joined, and an error of another type if the options are wrong, goroutines
-// are left behind, or t has failed within the simulation, as by a data race. It does not
-// fail t itself.
+// SimulateWithErr is like [Simulate], but returns an error instead of failing t. Failed checks are joined
+// errors of type [*Violation]. An error of another type means that the options are invalid, goroutines
+// leaked, or t failed during the simulation, for example by a data race.
 func SimulateWithErr(t *testing.T, opts SimulateOptions) (*Report, error) {
 	t.Helper()
 	if opts.NewFSM == nil || opts.Command == nil || (opts.Query == nil) != (opts.Read == nil) {
@@ -174,14 +170,13 @@ func memStores(raft.ServerID) (Stores, error) {
 	return Stores{store, store, raft.NewInmemSnapshotStore()}, nil
 }
 
-// tailLines is how much of a schedule and a history Tail shows.
+// tailLines is the number of faults, and of client calls, that Tail prints.
 const tailLines = 60
 
-// Tail describes the end of the simulation: what was done to the cluster, and what
-// clients did, in two lists.
+// Tail formats the last actions on the cluster and the last client calls, as two lists.
 func (r *Report) Tail() string { return r.story(tailLines) }
 
-// Story describes all of the simulation, as Tail does its end.
+// Story formats all actions on the cluster and all client calls, as two lists.
 func (r *Report) Story() string { return r.story(max(len(r.Schedule), len(r.History))) }
 
 func (r *Report) story(lines int) string {

@@ -5,10 +5,9 @@ import (
 	"time"
 )
 
-// agenda is what is to be done, in the order of time. It is for one goroutine, on
-// which everything that it holds runs.
+// agenda is a queue of functions scheduled by time. It belongs to one goroutine, which runs them.
 type agenda struct {
-	items []agendaItem // the next one first
+	items []agendaItem // sorted by time
 }
 
 type agendaItem struct {
@@ -16,8 +15,8 @@ type agendaItem struct {
 	do func()
 }
 
-// in has something done after a while. What is to be done at one time is done in the
-// order in which it was put in.
+// in schedules do to run after d. Functions due at the same time run in the order in which they were
+// scheduled.
 func (a *agenda) in(d time.Duration, do func()) {
 	at := time.Now().Add(d)
 	i := len(a.items)
@@ -27,7 +26,7 @@ func (a *agenda) in(d time.Duration, do func()) {
 	a.items = slices.Insert(a.items, i, agendaItem{at, do})
 }
 
-// until does everything up to a time, and returns then, or as soon as enough says so.
+// until runs the scheduled functions up to the time end, and returns then, or as soon as enough returns true.
 func (a *agenda) until(end time.Time, enough func() bool) {
 	for !enough() {
 		if len(a.items) == 0 || a.items[0].at.After(end) {

@@ -11,13 +11,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file names the seed also where a simulation ends by more than a violation.
+// This file makes sure that the seed is reported even if a simulation hangs, panics or leaks goroutines.
 
-// hungAfter is so long in real time that a simulation has probably stopped.
+// hungAfter is the real time after which a simulation prints a warning that it may be deadlocked.
 const hungAfter = 3 * time.Minute
 
-// runBubble is [synctest.Test], but returns an error where that panics or ends the goroutine of its caller:
-// then there is still something to report.
+// runBubble is like [synctest.Test], but returns an error instead of panicking or ending the calling
+// goroutine, so that the caller can still produce a report.
 func runBubble(t *testing.T, seed uint64, f func(*testing.T)) error {
 	defer time.AfterFunc(hungAfter, func() {
 		fmt.Fprintf(os.Stderr, "rafttest: the simulation of seed %d has taken %v; if it never ends, look for a lock that is not given back: virtual time waits for it\n",
@@ -39,7 +39,7 @@ func runBubble(t *testing.T, seed uint64, f func(*testing.T)) error {
 	return err
 }
 
-// panicked adds to a panic of the user's FSM what it takes to repeat it. It must be deferred.
+// panicked adds the seed, the server and the entries to a panic of the user's FSM. It must be deferred.
 func (f *simFSM) panicked(call string, entries ...*raft.Log) {
 	v := recover()
 	if v == nil {

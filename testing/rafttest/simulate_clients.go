@@ -11,27 +11,27 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxPending bounds the calls of one client that have not returned.
+// maxPending limits the number of outstanding calls of one client.
 const maxPending = 8
 
 // enqueueTimeout is how long a call waits to be taken up by a busy leader.
 const enqueueTimeout = time.Second
 
-// simClient calls servers, mostly the leader. It does not wait for its calls, so one
-// that hangs with a server does not keep it from calling the next leader.
+// simClient calls servers, mostly the leader. Its calls are asynchronous, so a call that hangs on one server
+// does not keep the client from calling the next leader.
 type simClient struct {
 	*simulation
 	number  int
-	rng     *rand.Rand // of the goroutine of work
+	rng     *rand.Rand // used only by the goroutine that runs work
 	pending atomic.Int32
-	wrote   atomic.Bool // something
+	wrote   atomic.Bool // the write that tests the cluster's recovery has succeeded
 }
 
 func (s *simulation) newClient(number int) *simClient {
 	return &simClient{simulation: s, number: number, rng: s.source(uint64(number) + 1)}
 }
 
-// work makes calls until the troubles are over, now and then many at once.
+// work makes calls, occasionally in bursts, until the faults end.
 func (c *simClient) work() {
 	for {
 		time.Sleep(around(c.rng, c.opts.Pace))
@@ -48,7 +48,7 @@ func (c *simClient) work() {
 	}
 }
 
-// call makes one call.
+// call starts one random read, write or proposal.
 func (c *simClient) call() {
 	server := c.anyLeader(c.rng)
 	if server == nil {
@@ -60,23 +60,23 @@ func (c *simClient) call() {
 	}
 	command := c.command()
 	if c.rng.IntN(4) == 0 {
-		anyone, patience := c.servers()[c.rng.IntN(len(c.servers()))], around(c.rng, proposeTimeout)
-		c.start(func() { c.propose(anyone, command, patience) })
+		anyone, timeout := c.servers()[c.rng.IntN(len(c.servers()))], around(c.rng, proposeTimeout)
+		c.start(func() { c.propose(anyone, command, timeout) })
 		return
 	}
 	c.start(func() { c.write(server, command) })
 }
 
-// proposeTimeout is about how long a client waits for a command that any server takes.
+// proposeTimeout is the average timeout of a client's call of Propose.
 const proposeTimeout = 5 * time.Second
 
 // propose writes a command through a server that may not lead.
-func (c *simClient) propose(server *simServer, command []byte, patience time.Duration) {
+func (c *simClient) propose(server *simServer, command []byte, timeout time.Duration) {
 	life := server.life.Load()
 	if life == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, patience)
+	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
 	op := c.history.Begin(Operation{Kind: Write, Client: c.number, Server: server.ID(), Command: command})
 	response, index, err := life.raft.Propose(ctx, markCommand(op, command))
@@ -85,14 +85,16 @@ func (c *simClient) propose(server *simServer, command []byte, patience time.Dur
 	})
 }
 
-// commandMark begins a command of Propose, which has no Extensions. What they would be follows it.
+// commandMark prefixes the commands sent with Propose, which cannot set Extensions. The operation's ID
+// follows the mark.
 const commandMark = "\x00rafttest.Propose\x00"
 
 func markCommand(op *Operation, command []byte) []byte {
 	return slices.Concat([]byte(commandMark), op.Extensions(), command)
 }
 
-// unmarkCommand makes an entry of Propose what it would be if ApplyLog had written it.
+// unmarkCommand moves the operation's ID from the Data of a proposed entry to its Extensions, where entries
+// of ApplyLog have it.
 func unmarkCommand(e *raft.Log) {
 	if marked, ok := bytes.CutPrefix(e.Data, []byte(commandMark)); ok && len(marked) >= 8 {
 		e.Extensions, e.Data = marked[:8:8], marked[8:]
@@ -112,7 +114,7 @@ func (c *simClient) start(call func()) {
 
 func (c *simClient) command() []byte { return c.opts.Command(c.rng, c.number) }
 
-// write writes a command and records what comes of it.
+// write submits a command with ApplyLog and records the outcome in the history.
 func (c *simClient) write(server *simServer, command []byte) Outcome {
 	life := server.life.Load()
 	if life == nil {
@@ -133,8 +135,8 @@ func (c *simClient) write(server *simServer, command []byte) Outcome {
 	return outcome
 }
 
-// readMethods are the ways in which a server may come to answer a read. Each returns
-// the server whose FSM answers.
+// readMethods are the ways to make a read linearizable. Each wait function returns the server whose FSM may
+// then be read.
 var readMethods = []struct {
 	name string
 	wait func(s *simulation, asked, other *life) (*life, error)
@@ -167,7 +169,7 @@ func ReadMethods() []string {
 	return names
 }
 
-// read makes a linearizable read and records what comes of it.
+// read starts a linearizable read and records the outcome in the history.
 func (c *simClient) read(server *simServer) {
 	method := readMethods[c.rng.IntN(len(readMethods))]
 	asked, other := server.life.Load(), c.servers()[c.rng.IntN(len(c.servers()))].life.Load()

@@ -8,29 +8,29 @@ import (
 	"sync"
 )
 
-// SimulateCounts says what a simulation has gone through, or several, see Add.
+// SimulateCounts counts the events of one simulation or, after Add, of several.
 type SimulateCounts struct {
-	Faults map[Fault]int // that took effect
+	Faults map[Fault]int // faults that took effect, by kind
 
-	Starts          int // of nodes
-	Stops           int // of nodes, by themselves, after an error of a disk
-	Elections       int // that were won
-	Changes         int // of the configuration
-	Truncations     int // of a log's end
-	Snapshots       int // taken
+	Starts          int // server starts
+	Stops           int // servers that shut themselves down after a disk error
+	Elections       int // elections won
+	Changes         int // membership changes
+	Truncations     int // deletions of a log suffix
+	Snapshots       int // snapshots taken
 	FailedSnapshots int
-	Installs        int // of snapshots that a leader sent
-	FailedRestores  int // of those
+	Installs        int // snapshots received from a leader and restored
+	FailedRestores  int // received snapshots whose restore failed
 
 	Network NetworkCounts
-	Disk    DiskCounts // of all disks
+	Disk    DiskCounts // the sum over all disks
 
 	Writes OutcomeCounts
 	Reads  OutcomeCounts
 	Via    map[string]int // successful reads, by how they were made linearizable
 }
 
-// OutcomeCounts says how operations ended.
+// OutcomeCounts counts operations by their [Outcome].
 type OutcomeCounts struct{ Done, Unknown, Refused int }
 
 // Total is the number of operations.
@@ -53,7 +53,7 @@ func (o *OutcomeCounts) add(p OutcomeCounts) {
 	o.Refused += p.Refused
 }
 
-// Add adds what another simulation has gone through.
+// Add adds the counts of another simulation to c.
 func (c *SimulateCounts) Add(o *SimulateCounts) {
 	c.Faults = addMaps(c.Faults, o.Faults)
 	c.Via = addMaps(c.Via, o.Via)
@@ -82,7 +82,7 @@ func addMaps[K comparable](a, b map[K]int) map[K]int {
 	return a
 }
 
-// add adds what a disk has done.
+// add adds the counts of another disk to c.
 func (c *DiskCounts) add(d DiskCounts) {
 	c.LogWrites += d.LogWrites
 	c.StableWrites += d.StableWrites
@@ -118,13 +118,13 @@ func mapString[K ~string](m map[K]int) string {
 	return strings.Join(parts, ", ")
 }
 
-// eventCounts are counts under a lock.
+// eventCounts guards a simulation's counters with a lock.
 type eventCounts struct {
 	mu sync.Mutex
 	n  SimulateCounts
 }
 
-// add counts one more in a field of n.
+// add increments field, which points into c.n.
 func (c *eventCounts) add(field *int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,67 +11,65 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Fault is a kind of thing that a simulation does to a cluster, or, from FaultAddVoter
-// on, asks of it.
+// Fault is a kind of event that [Simulate] injects. Faults that have a duration end after a random time. The
+// kinds from FaultAddVoter on are an operator's actions.
 type Fault string
 
 const (
-	FaultCut             Fault = "cut"              // between two servers, for a while, as are all that last
-	FaultOneWayCut       Fault = "one-way cut"      // from or to a server, of another or of all
-	FaultIsolation       Fault = "isolation"        // of one server
-	FaultDeposition      Fault = "deposition"       // isolation of a leader that then gets many writes
-	FaultPartition       Fault = "partition"        // in two
-	FaultLoss            Fault = "loss"             // of a share of all messages
-	FaultDuplication     Fault = "duplication"      // of a share of all requests, late
-	FaultSlowNetwork     Fault = "slow network"     // for all
-	FaultLateSnapshot    Fault = "late snapshot"    // one that was sent before arrives again
-	FaultLostConnections Fault = "lost connections" // of a server, to all others; new ones can be made at once
+	FaultCut             Fault = "cut"              // two servers cannot reach each other
+	FaultOneWayCut       Fault = "one-way cut"      // a server cannot send to, or receive from, one or all others
+	FaultIsolation       Fault = "isolation"        // one server is cut off from all others
+	FaultDeposition      Fault = "deposition"       // the leader is isolated and then gets many writes
+	FaultPartition       Fault = "partition"        // the cluster is split in two
+	FaultLoss            Fault = "loss"             // a share of all messages is dropped
+	FaultDuplication     Fault = "duplication"      // a share of all requests arrives again, late
+	FaultSlowNetwork     Fault = "slow network"     // all messages are delayed
+	FaultLateSnapshot    Fault = "late snapshot"    // a snapshot that was sent earlier arrives again
+	FaultLostConnections Fault = "lost connections" // a server's connections close; it can reconnect at once
 
 	FaultSlowDisk    Fault = "slow disk"
 	FaultHungDisk    Fault = "hung disk"
-	FaultHungDisks   Fault = "hung disks"   // of all servers, as if they shared one
-	FaultFullDisk    Fault = "full disk"    // the error passes
-	FaultBrokenDisk  Fault = "broken disk"  // EIO: the node stops, and is started again
-	FaultBrokenState Fault = "broken state" // the same of the stable store
+	FaultHungDisks   Fault = "hung disks"   // all disks hang, as with shared storage
+	FaultFullDisk    Fault = "full disk"    // writes fail with ENOSPC for a while
+	FaultBrokenDisk  Fault = "broken disk"  // writes fail with EIO: the server stops, and is restarted
+	FaultBrokenState Fault = "broken state" // like FaultBrokenDisk, for the stable store
 
-	FaultCrash        Fault = "crash"         // and restart; a write under way is torn or lost
+	FaultCrash        Fault = "crash"         // a server crashes and restarts; a write in progress may be torn or lost
 	FaultWriteCrash   Fault = "write crash"   // a crash in the middle of a write
 	FaultPowerFailure Fault = "power failure" // most servers crash at once
-	FaultRestart      Fault = "restart"       // an orderly one
-	FaultPause        Fault = "pause"         // of the process
+	FaultRestart      Fault = "restart"       // a server shuts down cleanly and restarts
+	FaultPause        Fault = "pause"         // a server freezes, as with SIGSTOP
 
 	FaultSlowFSM         Fault = "slow FSM"
-	FaultSlowSnapshot    Fault = "slow snapshot" // to be written, and to be restored
+	FaultSlowSnapshot    Fault = "slow snapshot" // Persist and Restore are slow
 	FaultFailingSnapshot Fault = "failing snapshot"
 	FaultFailingRestore  Fault = "failing restore"
 
-	FaultAddVoter    Fault = "add voter" // a new server, one that was removed, or a nonvoter
+	FaultAddVoter    Fault = "add voter" // a new server, a removed server or a nonvoter becomes a voter
 	FaultAddNonvoter Fault = "add nonvoter"
-	FaultJoin        Fault = "join" // by AddServer, whose caller may go before the server has its vote
+	FaultJoin        Fault = "join" // AddServer, whose caller may give up before the server is a voter
 	FaultDemotion    Fault = "demotion"
 	FaultRemoval     Fault = "removal"
-	FaultWipe        Fault = "wipe"        // of a server that has been removed, before it is added again
-	FaultReplacement Fault = "replacement" // a disk is lost; a new server takes the place of that one
+	FaultWipe        Fault = "wipe"        // a removed server's disk is erased before it is added again
+	FaultReplacement Fault = "replacement" // a server loses its disk, and a new server replaces it
 
 	FaultTransfer     Fault = "transfer"
 	FaultTransferTo   Fault = "transfer to a server"
 	FaultUserSnapshot Fault = "user snapshot"
-	FaultReload       Fault = "reload" // of other timeouts and limits
+	FaultReload       Fault = "reload" // ReloadConfig sets other timeouts and limits
 )
 
-// Faults says which faults there are. The zero value is all of them, at a pace that is
-// drawn from the seed.
+// Faults selects the faults of a simulation. The zero value selects all kinds, at a rate drawn from the seed.
 type Faults struct {
 	Only    []Fault // nil means all
 	Without []Fault
 
-	// Every is the time between faults, on average. Those that last do so for a
-	// fraction of a second or some seconds, so a few may overlap. A value below 0
-	// means that there are none.
+	// Every is the average time between faults. A fault lasts from a fraction of a second to several seconds,
+	// so faults may overlap. A negative value disables faults.
 	Every time.Duration
 }
 
-// kinds returns those that are switched on, in the order of faultKinds.
+// kinds returns the enabled kinds of faults, in the order of faultKinds.
 func (f *Faults) kinds() []faultKind {
 	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool {
 		return f.Only != nil && !slices.Contains(f.Only, k.fault) || slices.Contains(f.Without, k.fault)
@@ -87,19 +85,19 @@ func AllFaults() []Fault {
 	return all
 }
 
-// faultKind makes one kind of fault happen.
+// faultKind defines how, and how often, one kind of fault is injected.
 type faultKind struct {
 	fault  Fault
 	weight int
 
-	// begin does it to a server, or about it, and returns what undoes it, nil if
-	// nothing does, and whether it could be done now. Kinds that take effect later
-	// are counted then.
+	// begin injects the fault with the given server as its target. It returns a function that ends the fault,
+	// or nil, and whether the fault was possible now. If later is set, the fault counts itself when it takes
+	// effect.
 	begin func(s *simulation, on *simServer) (undo func(), done bool)
 	later bool
 }
 
-// faultKinds is filled by init: the functions refer to it.
+// faultKinds lists all kinds of faults. init fills it, to avoid an initialization cycle.
 var faultKinds []faultKind
 
 func init() {
@@ -143,10 +141,10 @@ func init() {
 	}
 }
 
-// trouble is a fault that lasts.
+// trouble is a fault that is in force until undo is called.
 type trouble struct{ undo func() }
 
-// disturb makes one fault happen, and plans the next.
+// disturb injects one random fault, and schedules the next.
 func (s *simulation) disturb() {
 	if s.healed.Load() {
 		return
@@ -189,13 +187,13 @@ func (s *simulation) undoLater(undo func()) {
 func (s *simulation) end(t *trouble) {
 	i := slices.Index(s.troubles, t)
 	if i < 0 {
-		return // healed
+		return // heal has ended the fault already
 	}
 	s.troubles = slices.Delete(s.troubles, i, i+1)
 	t.undo()
 }
 
-// target draws a server, rather often the leader.
+// target picks a random server, with a bias toward the leader.
 func (s *simulation) target() *simServer {
 	if s.rng.IntN(3) == 0 {
 		if leader := s.leader(); leader != nil {
@@ -220,12 +218,12 @@ func (s *simulation) while() time.Duration {
 	return d
 }
 
-// around draws a time with the average d.
+// around returns a random duration between 0 and 2d.
 func around(rng *rand.Rand, d time.Duration) time.Duration {
 	return time.Duration(rng.Int64N(int64(2*d) + 1))
 }
 
-// Of the network.
+// Network faults.
 
 func cutTwo(s *simulation, on *simServer) (func(), bool) {
 	other := s.any()
@@ -251,8 +249,8 @@ func isolate(s *simulation, on *simServer) (func(), bool) {
 	return s.sever("isolate", func(from, to *simServer) bool { return from == on || to == on })
 }
 
-// depose isolates the leader and gives it many writes, none of which can be committed:
-// they have to leave its log again.
+// depose isolates the leader and sends it many writes. They cannot commit, so its log must be truncated
+// later.
 func depose(s *simulation, _ *simServer) (func(), bool) {
 	leader := s.leader()
 	if leader == nil {
@@ -275,7 +273,8 @@ func partition(s *simulation, on *simServer) (func(), bool) {
 	return s.sever("partition", func(from, to *simServer) bool { return side[from] != side[to] })
 }
 
-// sever cuts links; undoing that mends those that no other fault has cut.
+// sever cuts the links for which cut returns true. The returned function restores those that no other fault
+// has cut.
 func (s *simulation) sever(what string, cut func(from, to *simServer) bool) (func(), bool) {
 	var links []link
 	for _, a := range s.servers() {
@@ -299,7 +298,7 @@ func (s *simulation) sever(what string, cut func(from, to *simServer) bool) (fun
 	}, len(links) > 0
 }
 
-// recut brings the network to what s.cuts says.
+// recut makes the network's cut links match s.cuts.
 func (s *simulation) recut() {
 	s.net.Heal()
 	for l, n := range s.cuts {
@@ -344,7 +343,7 @@ func slowNetwork(s *simulation, _ *simServer) (func(), bool) {
 	return func() { s.net.SetLatency(s.plan.latency/2, s.plan.latency) }, true
 }
 
-// Of disks.
+// Disk faults.
 
 func slowDisk(s *simulation, on *simServer) (func(), bool) {
 	disk, d := on.Disk(), around(s.rng, s.plan.heartbeat/2)
@@ -400,7 +399,7 @@ func breakState(s *simulation, on *simServer) (func(), bool) {
 	return func() { disk.FailStable(nil) }, true
 }
 
-// Of processes.
+// Process faults.
 
 func crashOne(s *simulation, on *simServer) (func(), bool) {
 	if on.life.Load() == nil {
@@ -438,7 +437,7 @@ func crashInWrite(s *simulation, on *simServer) (func(), bool) {
 	return nil, true
 }
 
-// powerFailure crashes most servers at one instant, in the middle of what they do.
+// powerFailure crashes most servers at the same instant, and schedules their restarts.
 func powerFailure(s *simulation, _ *simServer) (func(), bool) {
 	spared := s.rng.IntN(4)
 	for _, sv := range s.servers() {
@@ -475,17 +474,17 @@ func pause(s *simulation, on *simServer) (func(), bool) {
 	}, true
 }
 
-// Of FSMs.
+// FSM faults.
 
-// troubleFSM changes the troubles of a server's FSM, and changes them back.
+// troubleFSM applies begin to the fault settings of a server's FSM, and returns a function that applies end.
 func (s *simulation) troubleFSM(on *simServer, what string, begin, end func(*fsmTrouble)) (func(), bool) {
 	life := on.life.Load()
 	if life == nil {
 		return nil, false
 	}
 	s.tracef("%s of %s", what, on.ID())
-	life.fsm.is(begin)
-	return func() { life.fsm.is(end) }, true
+	life.fsm.changeTroubles(begin)
+	return func() { life.fsm.changeTroubles(end) }, true
 }
 
 func slowFSM(s *simulation, on *simServer) (func(), bool) {
@@ -499,8 +498,8 @@ func slowSnapshot(s *simulation, on *simServer) (func(), bool) {
 		func(t *fsmTrouble) { t.persist, t.restore = 0, 0 })
 }
 
-// The next snapshot of a server fails, and the next restore of one that a leader sends.
-// That may be long after.
+// The next two faults fail a server's next snapshot, or its next restore of a leader's snapshot, however much
+// later that is.
 
 func failSnapshot(s *simulation, on *simServer) (func(), bool) {
 	_, done := s.troubleFSM(on, "failing snapshot", func(t *fsmTrouble) { t.persists = 1 }, nil)
@@ -512,7 +511,7 @@ func failRestore(s *simulation, on *simServer) (func(), bool) {
 	return nil, done
 }
 
-// Of what users ask for.
+// Operator actions.
 
 func snapshot(s *simulation, on *simServer) (func(), bool) {
 	life := on.life.Load()
@@ -528,7 +527,7 @@ func snapshot(s *simulation, on *simServer) (func(), bool) {
 	return nil, true
 }
 
-// reload gives a server other timeouts and limits, for good.
+// reload gives a server new random timeouts and limits. The change is not undone.
 func reload(s *simulation, on *simServer) (func(), bool) {
 	life := on.life.Load()
 	if life == nil || on.reloading {

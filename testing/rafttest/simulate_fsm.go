@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The properties that FSMs are held to while they run.
+// The values of Violation.Property for the checks made while FSMs apply entries.
 const (
 	differentEntries = "different entries applied"
 	appliedAgain     = "applied index went back"
@@ -21,7 +21,7 @@ const (
 	brokenFSMUsed    = "entry applied to an FSM that could not be restored"
 )
 
-// journal is what the FSMs of a cluster have applied, all of them together.
+// journal records every entry that any FSM of the cluster has applied.
 type journal struct {
 	violate func(*Violation)
 	seed    uint64 // of the simulation
@@ -33,15 +33,15 @@ type journal struct {
 
 type journalEntry struct {
 	raft.Log
-	number uint64 // of entries up to this one
+	number uint64 // how many entries an FSM has applied, including this one
 }
 
 func newJournal(violate func(*Violation)) *journal {
 	return &journal{violate: violate, applied: map[uint64]journalEntry{}}
 }
 
-// note records that a server applies an entry. It must be the one that others have
-// applied at its index, after as many.
+// note records that a server applies an entry. All servers must apply the same entry at an index, after the
+// same number of earlier entries.
 func (j *journal) note(f *simFSM, e *raft.Log) {
 	j.mu.Lock()
 	known, isKnown := j.applied[e.Index]
@@ -67,7 +67,7 @@ func entryString(e *raft.Log) string {
 	return fmt.Sprintf("%d@%d %v %s", e.Index, e.Term, e.Type, shorten(e.Data))
 }
 
-// entries returns what the FSMs have been shown, in the order of the indexes.
+// entries returns all applied entries in index order.
 func (j *journal) entries() []raft.Log {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -80,7 +80,7 @@ func (j *journal) entries() []raft.Log {
 	return all
 }
 
-// commands returns those of entries that are commands.
+// commands returns the applied entries of type LogCommand, in index order.
 func (j *journal) commands() []raft.Log {
 	return slices.DeleteFunc(j.entries(), func(e raft.Log) bool { return e.Type != raft.LogCommand })
 }
@@ -92,36 +92,35 @@ func (j *journal) number() uint64 {
 	return uint64(len(j.applied))
 }
 
-// fsmTrouble is what is wrong with an FSM. Its zero value is nothing.
+// fsmTrouble is the fault settings of an FSM. The zero value has no faults.
 type fsmTrouble struct {
-	apply    time.Duration // each call of Apply takes so long
-	persist  time.Duration // so long takes a snapshot to be written
+	apply    time.Duration // the delay of each applied entry
+	persist  time.Duration // the delay of Persist
 	restore  time.Duration
-	restores int // so many restores fail
-	persists int // so many snapshots fail to be written
+	restores int // how many of the next restores fail
+	persists int // how many of the next calls of Persist fail
 }
 
-// simFSM is the user's FSM on one server, from its start to its end. It reports to the
-// journal, and does what the troubles say.
+// simFSM wraps the user's FSM for one run of a server. It reports applied entries to the journal, and injects
+// FSM faults.
 //
-// Its snapshots are those of the user's FSM behind a header: the index of the last
-// entry in it and the number of all of them.
+// It prefixes the user's snapshots with a header: the index of the last applied entry, and the number of
+// applied entries.
 type simFSM struct {
 	raft.FSM
 	journal *journal
 	counts  *eventCounts
 
 	mu      sync.Mutex
-	server  raft.ServerID // once it has started
+	server  raft.ServerID // empty until the server has started
 	trouble fsmTrouble
 
-	// Of the goroutine that calls the FSM.
+	// Owned by the goroutine that calls the FSM.
 	position
 	broken bool
 }
 
-// position is how far an FSM has come: the index of the last entry in it, and how many
-// entries there are.
+// position is the index of an FSM's last applied entry, and the number of entries it has applied.
 type position struct{ last, number uint64 }
 
 func (p position) header() []byte {
@@ -134,7 +133,7 @@ func readPosition(r io.Reader) (p position, err error) {
 	return position{binary.BigEndian.Uint64(header[:8]), binary.BigEndian.Uint64(header[8:])}, err
 }
 
-// newSimFSM wraps an FSM so that it has the optional methods that it has.
+// newSimFSM wraps the user's FSM, preserving its BatchingFSM or ConfigurationStore interface.
 func newSimFSM(user raft.FSM, j *journal, counts *eventCounts) raft.FSM {
 	f := &simFSM{FSM: user, journal: j, counts: counts}
 	switch user := user.(type) {
@@ -148,8 +147,8 @@ func newSimFSM(user raft.FSM, j *journal, counts *eventCounts) raft.FSM {
 
 func (f *simFSM) base() *simFSM { return f }
 
-// is changes the troubles.
-func (f *simFSM) is(change func(*fsmTrouble)) {
+// changeTroubles changes the FSM's fault settings under the lock.
+func (f *simFSM) changeTroubles(change func(*fsmTrouble)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	change(&f.trouble)
@@ -161,7 +160,7 @@ func (f *simFSM) troubles() fsmTrouble {
 	return f.trouble
 }
 
-// fails takes one of a number of failures.
+// fails reports whether an injected failure is due, and if so decrements the counter that left selects.
 func (f *simFSM) fails(left func(*fsmTrouble) *int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -173,23 +172,22 @@ func (f *simFSM) fails(left func(*fsmTrouble) *int) bool {
 	return true
 }
 
-// begin marks the end of the node's start: restores from now on are of snapshots that
-// a leader sent.
+// begin records that the server has started. Later restores count as snapshots installed by a leader.
 func (f *simFSM) begin(server raft.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.server = server
 }
 
-// name is the server's, empty while that starts.
+// name returns the server's ID, or "" while the server is starting.
 func (f *simFSM) name() raft.ServerID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.server
 }
 
-// dawdle sleeps for a time that a trouble says, or until it ends.
-func (f *simFSM) dawdle(trouble func(*fsmTrouble) time.Duration) {
+// delay sleeps for the duration that trouble selects from the fault settings, or until the fault ends.
+func (f *simFSM) delay(trouble func(*fsmTrouble) time.Duration) {
 	const slice = 100 * time.Millisecond
 	for slept := time.Duration(0); ; slept += slice {
 		t := f.troubles()
@@ -207,14 +205,14 @@ func (f *simFSM) Apply(e *raft.Log) interface{} {
 	return f.FSM.Apply(e)
 }
 
-// take is the part of applying an entry that does not depend on the user's FSM. That must not see
-// the mark of the operation: a service may give Extensions a meaning, as go-raftchunking does.
+// take checks an entry and records it in the journal before the user's FSM applies it. It strips the
+// operation's ID, because a service may interpret Extensions, as go-raftchunking does.
 func (f *simFSM) take(given *raft.Log) {
 	unmarkCommand(given)
 	marked := *given
 	given.Extensions = nil
 	e := &marked
-	f.dawdle(func(t *fsmTrouble) time.Duration { return t.apply })
+	f.delay(func(t *fsmTrouble) time.Duration { return t.apply })
 	if f.broken {
 		f.journal.violate(violation(brokenFSMUsed, "%s applies %s", f.name(), entryString(e)))
 	}
@@ -237,7 +235,7 @@ func (f *simFSM) Snapshot() (raft.FSMSnapshot, error) {
 
 var errTrouble = errors.New("rafttest: the simulation makes it fail")
 
-// Restore restores what simSnapshot has written.
+// Restore reads the header that simSnapshot wrote, and passes the rest to the user's FSM.
 func (f *simFSM) Restore(r io.ReadCloser) error {
 	defer f.panicked("Restore")
 	at, err := readPosition(r)
@@ -245,7 +243,7 @@ func (f *simFSM) Restore(r io.ReadCloser) error {
 		f.broken = true
 		return errors.Join(err, r.Close())
 	}
-	f.dawdle(func(t *fsmTrouble) time.Duration { return t.restore })
+	f.delay(func(t *fsmTrouble) time.Duration { return t.restore })
 	if at.last < f.last && !f.broken {
 		f.journal.violate(violation(appliedAgain, "%s restores a snapshot at %d after it has applied %d", f.name(), at.last, f.last))
 	}
@@ -282,7 +280,7 @@ func (s *simSnapshot) Persist(sink raft.SnapshotSink) error {
 	if _, err := sink.Write(s.at.header()); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
-	s.fsm.dawdle(func(t *fsmTrouble) time.Duration { return t.persist })
+	s.fsm.delay(func(t *fsmTrouble) time.Duration { return t.persist })
 	if s.fsm.fails(func(t *fsmTrouble) *int { return &t.persists }) {
 		s.fsm.counts.add(&s.fsm.counts.n.FailedSnapshots)
 		return errors.Join(errTrouble, sink.Cancel())
@@ -294,7 +292,7 @@ func (s *simSnapshot) Persist(sink raft.SnapshotSink) error {
 	return err
 }
 
-// simBatchingFSM is a simFSM around an FSM that takes batches.
+// simBatchingFSM is the simFSM for a raft.BatchingFSM.
 type simBatchingFSM struct {
 	*simFSM
 	user raft.BatchingFSM
@@ -308,7 +306,7 @@ func (f simBatchingFSM) ApplyBatch(entries []*raft.Log) []interface{} {
 	return f.user.ApplyBatch(entries)
 }
 
-// simConfigurationStore is a simFSM around an FSM that wants configurations.
+// simConfigurationStore is the simFSM for a raft.ConfigurationStore.
 type simConfigurationStore struct {
 	*simFSM
 	user raft.ConfigurationStore
@@ -319,7 +317,7 @@ func (f simConfigurationStore) StoreConfiguration(index uint64, c raft.Configura
 	f.user.StoreConfiguration(index, c)
 }
 
-// closeFSM ends what an FSM has of its own, such as files and goroutines, as a service does when it stops.
+// closeFSM closes an FSM that is an io.Closer, as a service does when it stops.
 func closeFSM(fsm raft.FSM) error {
 	if c, ok := fsm.(io.Closer); ok {
 		return c.Close()
@@ -327,7 +325,7 @@ func closeFSM(fsm raft.FSM) error {
 	return nil
 }
 
-// stateOf returns the state of an FSM as its snapshot. Nobody else may use the FSM.
+// stateOf returns the bytes of a snapshot of fsm, which must not be in concurrent use.
 func stateOf(fsm raft.FSM) ([]byte, error) {
 	snapshot, err := fsm.Snapshot()
 	if err != nil {

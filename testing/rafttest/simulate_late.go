@@ -9,13 +9,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file repeats snapshots: what a leader has once sent arrives again, later, when
-// the follower may have gone on. The network does that with all other requests.
+// This file delivers a leader's snapshot a second time, when the follower may have moved past it. The Network
+// duplicates the other kinds of requests.
 
 // ghost is the address from which repeated snapshots are sent.
 const ghost raft.ServerAddress = "ghost"
 
-// maxSent is how many snapshots are kept for that.
+// maxSent is how many sent snapshots are kept for a second delivery.
 const maxSent = 4
 
 // sentSnapshots are the latest snapshots that were sent. It is safe for any goroutine.
@@ -30,7 +30,7 @@ type sentSnapshot struct {
 	state   []byte
 }
 
-// keep keeps a snapshot that is about to be sent, if the sender's disk still has it.
+// keep copies a snapshot that is about to be sent, if the sender's disk still has it.
 func (k *sentSnapshots) keep(from *Disk, to raft.ServerAddress, request *raft.InstallSnapshotRequest) {
 	state, err := readSnapshot(from.SnapshotStore(), request)
 	if err != nil {
@@ -44,7 +44,7 @@ func (k *sentSnapshots) keep(from *Disk, to raft.ServerAddress, request *raft.In
 	k.all = append(k.all, sentSnapshot{to, *request, state})
 }
 
-// list returns those that are kept.
+// list returns the kept snapshots, oldest first.
 func (k *sentSnapshots) list() []sentSnapshot {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -78,7 +78,7 @@ func repeatSnapshot(s *simulation, _ *simServer) (func(), bool) {
 	}
 	again := all[s.rng.IntN(len(all))]
 	if again.request.Size != int64(len(again.state)) {
-		return nil, false // another one of the same index
+		return nil, false // keep has copied a different snapshot with the same index
 	}
 	s.await(func() error {
 		var resp raft.InstallSnapshotResponse

@@ -7,14 +7,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is how a simulation changes the membership: one change at a time, as a
-// careful operator does it. What that operator must know is in simServer.
+// This file changes the membership during a simulation, one change at a time, as a careful operator would.
+// simServer holds the operator's knowledge of each server.
 
-// changeTimeout is how long a change waits for its turn.
+// changeTimeout is how long a membership change waits for the leader to start it.
 const changeTimeout = time.Second
 
-// change asks the leader for a change. It returns false if it can't be asked now.
-// Whether the change was made is known if done gets no error.
+// change requests a membership change from the leader, and calls done with the result. After an error the
+// outcome is unknown. It returns false if there is no leader or another change is pending.
 func (s *simulation) change(fault Fault, on *simServer, ask func(*raft.Raft) raft.IndexFuture, done func(index uint64, err error)) bool {
 	leader := s.leader()
 	if s.changing || leader == nil {
@@ -42,7 +42,7 @@ func (s *simulation) change(fault Fault, on *simServer, ask func(*raft.Raft) raf
 
 func ignore(uint64, error) {}
 
-// configuration is the leader's latest one, nil if there is no leader.
+// configuration returns the members of the leader's latest configuration, or nil if there is no leader.
 func (s *simulation) configuration() map[raft.ServerID]raft.ServerSuffrage {
 	leader := s.leader()
 	if leader == nil {
@@ -55,10 +55,10 @@ func (s *simulation) configuration() map[raft.ServerID]raft.ServerSuffrage {
 	return members
 }
 
-// spareVoters reports whether the cluster can do with a voter less.
+// spareVoters reports whether the cluster has enough voters to give one up.
 func (s *simulation) spareVoters() bool { return s.voters() > min(3, s.opts.Nodes) }
 
-// voters counts those that have their disks.
+// voters counts the voters that have not lost their disk.
 func (s *simulation) voters() int {
 	members, voters := s.configuration(), 0
 	for _, sv := range s.servers() {
@@ -69,8 +69,8 @@ func (s *simulation) voters() int {
 	return voters
 }
 
-// outsider returns a server that can be added: one that is none of the members, or a
-// new one. It is running when this returns.
+// outsider starts and returns a server that is not a member, creating one if necessary. It returns nil if
+// there is no leader or there are too many servers.
 func (s *simulation) outsider() *simServer {
 	members, present := s.configuration(), 0
 	for _, sv := range s.servers() {
@@ -120,7 +120,7 @@ func joinServer(s *simulation, on *simServer) (func(), bool) {
 	}, ignore)
 }
 
-// joined is the outcome of AddServer, which names no entry.
+// joined adapts the result of AddServer, which has no index, to raft.IndexFuture.
 type joined struct{ err error }
 
 func (j joined) Error() error  { return j.err }
@@ -160,8 +160,8 @@ func (s *simulation) remove(fault Fault, on *simServer, done func()) bool {
 	})
 }
 
-// wipe takes the disk from a server that was removed. It may be added again, under the
-// same name.
+// wipe erases the disk of a removed server, which may later rejoin under the same ID. If no server can be
+// wiped safely, it removes one.
 func wipe(s *simulation, on *simServer) (func(), bool) {
 	for _, sv := range s.servers() {
 		if sv.spare && !sv.lost && s.forgottenByAll(sv) {
@@ -175,9 +175,9 @@ func wipe(s *simulation, on *simServer) (func(), bool) {
 	return remove(s, on)
 }
 
-// forgottenByAll reports whether all servers know that the removal is committed. One
-// that may still come to a configuration in which this server is a member could ask it,
-// which has forgotten its vote and its log, to vote it into office.
+// forgottenByAll reports whether every server knows that the removal of sv is committed. Until then wiping sv
+// is unsafe: a candidate with an older configuration could win with the vote of sv, which has lost its log
+// and its earlier vote.
 func (s *simulation) forgottenByAll(sv *simServer) bool {
 	for _, other := range s.servers() {
 		if other == sv || other.lost {
@@ -185,7 +185,7 @@ func (s *simulation) forgottenByAll(sv *simServer) bool {
 		}
 		life := other.life.Load()
 		if life == nil {
-			return false // who knows
+			return false // the commit index of a server that is down is unknown
 		}
 		if f := life.raft.GetConfiguration(); len(f.Configuration().Servers) > 0 && life.raft.CommitIndex() < sv.removed {
 			return false
@@ -194,11 +194,11 @@ func (s *simulation) forgottenByAll(sv *simServer) bool {
 	return true
 }
 
-// replace loses a server's disk for ever. The server is removed, and a new one added.
+// replace destroys a voter's disk permanently. tend then removes the server and adds another.
 func replace(s *simulation, on *simServer) (func(), bool) {
 	suffrage, ok := s.configuration()[on.ID()]
 	if !ok || suffrage != raft.Voter || s.lostMember() != nil || !s.spareVoters() || s.voters() < 3 || s.changing {
-		return nil, false // of two voters the other one can't go on alone
+		return nil, false // the remaining voters must be a majority
 	}
 	s.tracef("the disk of %s is lost", on.ID())
 	s.crash(on)
@@ -218,7 +218,7 @@ func (s *simulation) lostMember() *simServer {
 	return nil
 }
 
-// tend replaces what has been lost.
+// tend periodically replaces a member that has lost its disk.
 func (s *simulation) tend() {
 	s.in(s.plan.heartbeat, s.tend)
 	if sv := s.lostMember(); sv != nil && !s.changing {

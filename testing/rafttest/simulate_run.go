@@ -16,18 +16,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The properties that a cluster is held to after its troubles.
+// The values of Violation.Property for the checks made after the faults have ended.
 const (
 	notServing   = "cluster does not serve"
 	notConverged = "servers do not converge"
 	differentFSM = "FSMs differ"
 	noAnswer     = "calls without an answer"
 	noStart      = "node does not start"
-	hookFailed   = "hook" // for errors of hooks that are no violations
+	hookFailed   = "hook" // a hook returned an error that is not a Violation
 )
 
-// simulation is one run. The methods run on the goroutine of play unless they say
-// otherwise; what that does later is on its agenda.
+// simulation is the state of one call of Simulate. Its methods run on the goroutine of play unless they say
+// otherwise. The agenda holds that goroutine's scheduled work.
 type simulation struct {
 	agenda
 	opts    SimulateOptions
@@ -41,20 +41,20 @@ type simulation struct {
 
 	cuts     map[link]int // how many faults cut each link
 	troubles []*trouble
-	disks    []*Disk                // all there ever were
-	fsms     []*simFSM              // of all starts; those that are left are to be closed
-	replays  []raft.FSM             // likewise
-	members  map[raft.ServerID]bool // in the end
+	disks    []*Disk                // every disk created, including wiped ones
+	fsms     []*simFSM              // the servers' FSMs that are not closed yet
+	replays  []raft.FSM             // the FSMs made for replays, closed at the end
+	members  map[raft.ServerID]bool // the members of the final configuration
 	changing bool                   // a change of the membership is under way
 
 	// Safe for any goroutine.
 	history *History
 	journal *journal
 	counts  eventCounts
-	ctx     context.Context // of reads; ends with the simulation
+	ctx     context.Context // for reads and proposals; canceled at the end
 	cancel  context.CancelFunc
 	sent    sentSnapshots
-	calls   atomic.Int32 // that have not returned
+	calls   atomic.Int32 // the number of outstanding calls
 	healed  atomic.Bool
 	all     atomic.Pointer[[]*simServer]
 
@@ -63,34 +63,34 @@ type simulation struct {
 	schedule []string
 }
 
-// simServer is a server and what the operator knows of it.
+// simServer is a server together with the simulated operator's knowledge of it.
 type simServer struct {
 	*Node
 	life      atomic.Pointer[life] // nil while the node is down
-	last      *simFSM              // of its latest life
+	last      *simFSM              // the FSM of the latest run
 	paused    bool
-	reloading bool   // a call is under way; another would wait for it
-	lost      bool   // it has lost its disk and does not come back
-	spare     bool   // it has been removed for certain, and not been added again
-	removed   uint64 // at this index
+	reloading bool   // a ReloadConfig is pending; a second one would block
+	lost      bool   // the server has lost its disk and never returns
+	spare     bool   // the server is known to be outside the configuration
+	removed   uint64 // the index of the entry that removed the server
 }
 
-// life is a node from one start to the next.
+// life is the Raft instance and the FSM of one run of a server.
 type life struct {
 	raft *raft.Raft
 	fsm  *simFSM
 }
 
-// simPlan is what a seed is about.
+// simPlan holds the settings that a simulation draws from its seed.
 type simPlan struct {
-	every     time.Duration // between faults
+	every     time.Duration // the average time between faults
 	heartbeat time.Duration
 	election  time.Duration
 	latency   time.Duration
-	sync      time.Duration // of a disk
+	sync      time.Duration // the longest latency of a healthy disk
 	preVote   int           // 0: off, 1: on some servers, else on
-	leases    bool          // most servers read by promises
-	avoid     int           // so many of eight servers avoid leadership
+	leases    bool          // most servers set LeaseReads
+	avoid     int           // the chance, in eighths, that a server sets AvoidLeadership
 	trailing  uint64
 	threshold uint64
 	interval  time.Duration
@@ -111,7 +111,7 @@ func newSimulation(t *testing.T, opts SimulateOptions) *simulation {
 	return s
 }
 
-// source returns the n-th source of randomness of the seed.
+// source returns the n-th independent random stream of the seed.
 func (s *simulation) source(n uint64) *rand.Rand { return rand.New(rand.NewPCG(s.opts.Seed, n)) }
 
 func (s *simulation) drawPlan() {
@@ -134,10 +134,10 @@ func (s *simulation) drawPlan() {
 	s.tracef("plan %+v", *p)
 }
 
-// pick draws one of some values.
+// pick returns one of the values at random.
 func pick[T any](rng *rand.Rand, values ...T) T { return values[rng.IntN(len(values))] }
 
-// configure draws what differs between servers.
+// configure applies the plan to a server's configuration, and draws the settings that vary between servers.
 func (s *simulation) configure(c *raft.Config) {
 	p := &s.plan
 	c.Logger = s.opts.Logger.Named(string(c.LocalID))
@@ -154,7 +154,7 @@ func (s *simulation) configure(c *raft.Config) {
 	}
 }
 
-// play runs it from its start to its end.
+// play runs the simulation: workload and faults, recovery, and the final checks.
 func (s *simulation) play() {
 	s.in(0, s.look)
 	s.in(0, s.tend)
@@ -179,7 +179,7 @@ func (s *simulation) play() {
 	}
 }
 
-// closeFSMs closes the servers' FSMs that are over.
+// closeFSMs closes the servers' FSMs for which isOver returns true.
 func (s *simulation) closeFSMs(isOver func(*simFSM) bool) {
 	s.fsms = slices.DeleteFunc(s.fsms, func(f *simFSM) bool {
 		if !isOver(f) {
@@ -190,7 +190,7 @@ func (s *simulation) closeFSMs(isOver func(*simFSM) bool) {
 	})
 }
 
-// fail records that something does not hold. Any goroutine may call it.
+// fail records a failed check. Any goroutine may call it.
 func (s *simulation) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -199,7 +199,7 @@ func (s *simulation) fail(err error) {
 	}
 }
 
-// hooked records what a hook has found.
+// hooked records the error of a hook, if any, as a Violation.
 func (s *simulation) hooked(what string, err error) {
 	var v *Violation
 	if err != nil && !errors.As(err, &v) {
@@ -225,7 +225,7 @@ func (s *simulation) err() error {
 	return errors.Join(s.broken...)
 }
 
-// tracef notes what is done to the cluster.
+// tracef adds an action on the cluster to the report's schedule and to the trace.
 func (s *simulation) tracef(format string, args ...any) {
 	line := fmt.Sprintf("%9.3f ", time.Since(s.begin).Seconds()) + fmt.Sprintf(format, args...)
 	s.schedule = append(s.schedule, line)
@@ -234,7 +234,8 @@ func (s *simulation) tracef(format string, args ...any) {
 	}
 }
 
-// request sees all requests. Any goroutine may call it.
+// request is the network's Intercept hook: it keeps sent snapshots and calls Hooks.Request. Any goroutine may
+// call it.
 func (s *simulation) request(m Message) error {
 	if m.From == ghost {
 		return nil
@@ -252,7 +253,7 @@ func (s *simulation) request(m Message) error {
 	return nil
 }
 
-// servers returns all there ever were. Any goroutine may call it.
+// servers returns every server created so far. Any goroutine may call it.
 func (s *simulation) servers() []*simServer { return *s.all.Load() }
 
 // leader returns the server that claims to lead in the highest term, nil if none does.
@@ -266,8 +267,8 @@ func (s *simulation) leader() (best *simServer) {
 	return best
 }
 
-// anyLeader returns one of those that claim to lead, now and then any server. Any
-// goroutine may call it.
+// anyLeader picks a random server that claims to lead or, occasionally, any server. Any goroutine may call
+// it.
 func (s *simulation) anyLeader(rng *rand.Rand) *simServer {
 	all := s.servers()
 	leaders := slices.DeleteFunc(slices.Clone(all), func(sv *simServer) bool {
@@ -280,8 +281,8 @@ func (s *simulation) anyLeader(rng *rand.Rand) *simServer {
 	return leaders[rng.IntN(len(leaders))]
 }
 
-// await makes a call that may block, as any does if its server is paused, and calls
-// done on the agenda when it has returned.
+// await runs call on a new goroutine, because any call to a paused server blocks. When call has returned, the
+// agenda runs done with its result.
 func (s *simulation) await(call func() error, done func(error)) {
 	result := make(chan error, 1)
 	s.calls.Add(1)
@@ -301,7 +302,7 @@ func (s *simulation) await(call func() error, done func(error)) {
 	s.in(0, look)
 }
 
-// heal ends all troubles.
+// heal ends all faults, starts the servers that are down, and stops those that were removed.
 func (s *simulation) heal() {
 	s.tracef("heal")
 	s.healed.Store(true)
@@ -313,7 +314,7 @@ func (s *simulation) heal() {
 	s.recut()
 	for _, sv := range s.servers() {
 		if life := sv.life.Load(); life != nil {
-			life.fsm.is(func(t *fsmTrouble) { *t = fsmTrouble{} })
+			life.fsm.changeTroubles(func(t *fsmTrouble) { *t = fsmTrouble{} })
 		}
 		switch {
 		case sv.lost:
@@ -325,7 +326,7 @@ func (s *simulation) heal() {
 	}
 }
 
-// settle requires that the cluster recovers.
+// settle waits for the cluster to recover, and records a violation if that takes longer than SettleWithin.
 func (s *simulation) settle() {
 	deadline := s.begin.Add(s.opts.Duration + s.opts.SettleWithin)
 	last := s.newClient(s.opts.Clients)
@@ -347,7 +348,7 @@ func (s *simulation) settle() {
 	}
 }
 
-// serves has the leader commit a command.
+// serves returns nil once the leader has committed a write of client c. It starts a write if none is pending.
 func (s *simulation) serves(c *simClient) error {
 	if c.pending.Load() > 0 {
 		return errors.New("a write is pending")
@@ -364,7 +365,7 @@ func (s *simulation) serves(c *simClient) error {
 	return errors.New("nothing written")
 }
 
-// converged looks whether all members have applied all.
+// converged returns nil if every member has applied the leader's whole log and none awaits promotion.
 func (s *simulation) converged() error {
 	leader := s.leader()
 	if leader == nil {
@@ -393,8 +394,8 @@ func (s *simulation) converged() error {
 	return nil
 }
 
-// answered looks whether all calls have returned. Reads at servers that are no
-// members any more wait for ever, unless somebody ends it.
+// answered returns nil if all calls have returned. It first cancels the clients' context, because a read on a
+// removed server would wait forever.
 func (s *simulation) answered() error {
 	s.cancel()
 	if n := s.calls.Load(); n > 0 {
@@ -403,7 +404,7 @@ func (s *simulation) answered() error {
 	return nil
 }
 
-// states describes the servers.
+// states formats the state of every server for a failure message.
 func (s *simulation) states() string {
 	var b bytes.Buffer
 	for _, sv := range s.servers() {
@@ -420,7 +421,7 @@ func (s *simulation) states() string {
 	return b.String()
 }
 
-// stopAll ends the nodes, and waits until what they have left on timers is over.
+// stopAll stops all servers, and waits until their remaining timers have fired.
 func (s *simulation) stopAll() {
 	s.cancel()
 	for _, sv := range s.servers() {
@@ -428,13 +429,13 @@ func (s *simulation) stopAll() {
 	}
 	s.took = time.Since(s.begin)
 	time.Sleep(time.Minute)
-	s.closeFSMs(func(f *simFSM) bool { // what compare does not look at: it may have goroutines, and that lasts long
+	s.closeFSMs(func(f *simFSM) bool { // close the FSMs that compare does not need: their goroutines would run through its long sleep
 		return !slices.ContainsFunc(s.servers(), func(sv *simServer) bool { return sv.last == f })
 	})
 }
 
-// compare holds what the nodes have left behind to the history and to a replay of the log,
-// much later: an FSM that looks at the clock, however coarsely, shows it.
+// compare checks the history, and compares each member's final FSM with a replay of the log. The replay runs
+// much later in virtual time, to expose an FSM that reads the clock, however coarsely.
 func (s *simulation) compare() {
 	time.Sleep(muchLater)
 	committed := s.journal.commands()
@@ -460,19 +461,19 @@ func (s *simulation) compare() {
 	}
 }
 
-// model is what the commands mean.
+// model returns the Model for the user's FSM and callbacks.
 func (s *simulation) model() Model {
 	return Model{NewFSM: s.newReplay, Read: s.opts.Read, Equal: s.opts.Equal, unmarked: true}
 }
 
-// newReplay makes an FSM that is no server's.
+// newReplay makes an FSM for a replay of the log, and registers it for closing.
 func (s *simulation) newReplay() raft.FSM {
 	fsm := s.opts.NewFSM()
 	s.replays = append(s.replays, fsm)
 	return fsm
 }
 
-// replay shows entries to a new FSM.
+// replay applies entries to a new FSM.
 func (s *simulation) replay(log []raft.Log) raft.FSM {
 	fsm := s.newReplay()
 	for _, e := range log {
@@ -481,8 +482,8 @@ func (s *simulation) replay(log []raft.Log) raft.FSM {
 	return fsm
 }
 
-// origin says from which command on FSMs differ, if that can be seen without a cluster: in
-// two replays, the second a long time after the first.
+// origin explains why FSMs have diverged. It replays the log twice, a long time apart, and if the replays
+// differ, finds the first command after which they do.
 func (s *simulation) origin(log []raft.Log) string {
 	differs := func(entries int) bool {
 		early := s.replay(log[:entries])

@@ -16,7 +16,7 @@ func (s *simulation) boot(t *testing.T) {
 		Peers:           s.opts.Nodes,
 		Bootstrap:       true,
 		Conf:            raft.DefaultConfig(),
-		Seed:            cmp.Or(s.opts.Seed, 1), // with a seed, servers have names that can be compared
+		Seed:            cmp.Or(s.opts.Seed, 1), // a nonzero seed gives the servers the same names in every run
 		Network:         s.net,
 		MakeDisk:        s.makeDisk,
 		MakeFSMFunc:     s.makeFSM,
@@ -30,7 +30,7 @@ func (s *simulation) boot(t *testing.T) {
 	}
 }
 
-// adopt takes a server in that has just been started for the first time.
+// adopt registers a server with the simulation after its first start.
 func (s *simulation) adopt(n *Node) *simServer {
 	sv := &simServer{Node: n, spare: true}
 	all := append(s.servers()[:len(s.servers()):len(s.servers())], sv)
@@ -84,7 +84,7 @@ func (s *simulation) observe(o *raft.Observation) bool {
 	return false
 }
 
-// start starts a server that is down, or tries to do so again later.
+// start starts a server that is down. After an error it schedules another attempt.
 func (s *simulation) start(sv *simServer) {
 	if sv.life.Load() != nil || sv.lost {
 		return
@@ -115,26 +115,25 @@ func (s *simulation) crash(sv *simServer) {
 	}
 }
 
-// over ends the life of a server, so that nobody calls it any more, and reports whether
-// there was one.
+// over marks a server as down, so that clients stop calling it, and reports whether it was running.
 func (s *simulation) over(sv *simServer) bool {
 	life := sv.life.Swap(nil)
 	if life == nil {
 		return false
 	}
-	life.fsm.is(func(t *fsmTrouble) { *t = fsmTrouble{} })
+	life.fsm.changeTroubles(func(t *fsmTrouble) { *t = fsmTrouble{} })
 	sv.paused = false
 	return true
 }
 
-// wipe takes the disk from a server.
+// wipe stops a server and gives it an empty disk.
 func (s *simulation) wipe(sv *simServer) {
 	s.stop(sv)
 	sv.Wipe()
 }
 
-// look looks at all servers, again and again, and starts those that have stopped by
-// themselves, as a supervisor does.
+// look periodically calls Hooks.Looked for each running server. Like a supervisor, it restarts servers that
+// have shut themselves down.
 func (s *simulation) look() {
 	s.in(s.plan.heartbeat/4, s.look)
 	for _, sv := range s.servers() {

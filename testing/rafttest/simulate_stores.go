@@ -2,14 +2,14 @@ package rafttest
 
 import "github.com/hashicorp/raft"
 
-// countingLogs is a log store that tells of the truncations of its end.
+// countingLogs wraps a log store and calls truncated whenever a suffix of the log is deleted.
 type countingLogs struct {
 	raft.LogStore
 	truncated func()
-	ranges    raft.LogStore // the store that has these methods, nil if the one below reads no ranges
+	ranges    raft.LogStore // the result of ReadsLogsOf: the outermost wrapper, or nil if the underlying store has no ReadLogs
 }
 
-// countTruncations wraps a log store so that it has the optional methods that it has.
+// countTruncations wraps a log store in a countingLogs, preserving its optional interfaces.
 func countTruncations(logs raft.LogStore, truncated func()) raft.LogStore {
 	s := &countingLogs{LogStore: logs, truncated: truncated}
 	store := s.extended()
@@ -19,7 +19,7 @@ func countTruncations(logs raft.LogStore, truncated func()) raft.LogStore {
 	return store
 }
 
-// extended returns s with the extensions that the store under it has.
+// extended returns s with the optional interfaces of the underlying store.
 func (s *countingLogs) extended() raft.LogStore {
 	monotonic, isMonotonic := s.LogStore.(raft.MonotonicLogStore)
 	tracker, isTracker := s.LogStore.(raft.CommitTrackingLogStore)
@@ -64,7 +64,7 @@ func (s *countingLogs) DeleteRange(lo, hi uint64) error {
 	return err
 }
 
-// countingCommits adds what a store that keeps the commit index has beside.
+// countingCommits adds the methods of raft.CommitTrackingLogStore to countingLogs.
 type countingCommits struct {
 	*countingLogs
 	tracker raft.CommitTrackingLogStore

@@ -11,9 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// WaitEventChan returns a channel that is closed when one of the servers makes an
-// observation that filter lets pass, or when ctx ends. A nil filter passes every
-// observation. Observations from before the call don't count.
+// WaitEventChan returns a channel that is closed when a server emits an observation that matches filter, or
+// when ctx ends. A nil filter matches every observation. Observations from before the call are ignored.
 func (c *Cluster) WaitEventChan(ctx context.Context, filter raft.FilterFn) <-chan struct{} {
 	seen, stop := c.observe(filter)
 	out := make(chan struct{})
@@ -28,16 +27,16 @@ func (c *Cluster) WaitEventChan(ctx context.Context, filter raft.FilterFn) <-cha
 	return out
 }
 
-// WaitEvent waits until one of the servers makes an observation that filter lets
-// pass, or until timeout has passed: that is no failure.
+// WaitEvent waits until a server emits an observation that matches filter, or until timeout has passed. A
+// timeout does not fail the test.
 func (c *Cluster) WaitEvent(filter raft.FilterFn, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	<-c.WaitEventChan(ctx, filter)
 }
 
-// observe returns a channel that has room for one and is filled by observations
-// that pass filter, until stop is called.
+// observe sends the servers' observations that match filter to a channel of capacity one, until stop is
+// called.
 func (c *Cluster) observe(filter raft.FilterFn) (seen <-chan raft.Observation, stop func()) {
 	ch := make(chan raft.Observation, 1)
 	var deregister []func()
@@ -53,9 +52,9 @@ func (c *Cluster) observe(filter raft.FilterFn) (seen <-chan raft.Observation, s
 	}
 }
 
-// GetInState waits until no server has changed its state for so long that no
-// timer is left that would make one do it, and returns those in state s, which
-// may be none.
+// GetInState waits until the cluster is stable, and returns the servers in state s, possibly none. The
+// cluster is stable when no server has changed its state for three heartbeat or election timeouts, whichever
+// is longer.
 func (c *Cluster) GetInState(s raft.RaftState) []*raft.Raft {
 	c.t.Helper()
 	changed, stop := c.observe(func(o *raft.Observation) bool {
@@ -101,8 +100,8 @@ func (c *Cluster) inState(s raft.RaftState) []*raft.Raft {
 
 func (c *Cluster) states() string { return fmt.Sprint(c.rafts()) }
 
-// Leader waits until exactly one server leads and a majority has confirmed it
-// since, and returns it.
+// Leader waits until exactly one server leads and a majority confirms its leadership, and returns that
+// server.
 func (c *Cluster) Leader() *raft.Raft {
 	c.t.Helper()
 	var leader *raft.Raft
@@ -117,8 +116,7 @@ func (c *Cluster) Leader() *raft.Raft {
 	return leader
 }
 
-// Followers waits until one server leads and all others follow it, and returns
-// those.
+// Followers waits until one server leads and all others follow it, and returns the followers.
 func (c *Cluster) Followers() []*raft.Raft {
 	c.t.Helper()
 	leader := c.Leader()
@@ -146,8 +144,8 @@ func (c *Cluster) leaderOf(r *raft.Raft) raft.ServerID {
 	return id
 }
 
-// WaitForFollowers waits until n servers are followers, of a leader or not, and
-// no server changes its state any more, as GetInState does.
+// WaitForFollowers waits until the cluster is stable, as GetInState does, and exactly n servers are
+// followers, with or without a leader. It returns these servers.
 func (c *Cluster) WaitForFollowers(n int) []*raft.Raft {
 	c.t.Helper()
 	var followers []*raft.Raft
@@ -174,8 +172,7 @@ func (c *Cluster) WaitForReplication(fsmLength int) {
 	})
 }
 
-// EnsureLeader waits until every server takes expect for the leader; "" stands
-// for no leader.
+// EnsureLeader waits until every server reports expect as the leader's address; "" stands for no leader.
 func (c *Cluster) EnsureLeader(t *testing.T, expect raft.ServerAddress) {
 	t.Helper()
 	c.waitFor(t, fmt.Sprintf("leader %q everywhere", expect), func() error {
@@ -188,9 +185,9 @@ func (c *Cluster) EnsureLeader(t *testing.T, expect raft.ServerAddress) {
 	})
 }
 
-// EnsureSame waits until the [MockFSM]s of all servers have the same commands,
-// and were told of the same configurations as far as they were told: an FSM that
-// was restored from a snapshot has not seen the earlier ones.
+// EnsureSame waits until the [MockFSM]s of all servers have recorded the same commands and configurations. It
+// compares only the latest configurations that two FSMs both have, because an FSM restored from a snapshot
+// has not seen the earlier ones.
 func (c *Cluster) EnsureSame(t *testing.T) {
 	t.Helper()
 	c.waitFor(t, "equal FSMs", func() error {
@@ -217,8 +214,8 @@ func sameFSM(idA, idB raft.ServerID, a, b *MockFSM) error {
 	return nil
 }
 
-// differentCommands is an error that looks for the difference when it is printed: most are not, as the commands are equal
-// soon.
+// differentCommands is the error for two FSMs with different commands. It computes the difference only when
+// printed, because a wait discards most such errors.
 type differentCommands struct {
 	idA, idB raft.ServerID
 	a, b     commands
@@ -259,8 +256,7 @@ func (c *Cluster) mock(n *Node) *MockFSM {
 	return m
 }
 
-// waitFor looks at a condition until it is nil, and ends the test with its last
-// error if that takes longer than the longstop.
+// waitFor polls condition until it returns nil. After LongstopTimeout it fails the test with the last error.
 func (c *Cluster) waitFor(t *testing.T, what string, condition func() error) {
 	t.Helper()
 	deadline := time.Now().Add(c.longstop)
@@ -276,7 +272,7 @@ func (c *Cluster) waitFor(t *testing.T, what string, condition func() error) {
 	}
 }
 
-// await waits for a future no longer than the longstop.
+// await returns the error of a future, or a timeout error after LongstopTimeout.
 func (c *Cluster) await(f raft.Future) error {
 	done := make(chan error, 2)
 	go func() { done <- f.Error() }()

@@ -9,16 +9,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is the waits that hashicorp/raft has not.
+// This file has the waiting helpers that hashicorp/raft lacks.
 
-// WaitFor waits until condition returns nil, and ends the test with its last error
-// if that takes longer than the longstop. what names what is waited for.
+// WaitFor polls condition until it returns nil. After [MakeClusterOpts].LongstopTimeout it fails the test
+// with the last error. The argument what describes the condition in that message.
 func (c *Cluster) WaitFor(what string, condition func() error) {
 	c.t.Helper()
 	c.waitFor(c.t, what, condition)
 }
 
-// LeaderNode waits as Leader does, and returns the server.
+// LeaderNode waits for a leader as [Cluster.Leader] does, and returns its Node.
 func (c *Cluster) LeaderNode() *Node {
 	c.t.Helper()
 	var leader *Node
@@ -31,7 +31,7 @@ func (c *Cluster) LeaderNode() *Node {
 	return leader
 }
 
-// nodeOf returns the server that a Raft is of at present, nil if there is none.
+// nodeOf returns the server that currently runs r, or nil.
 func (c *Cluster) nodeOf(r *raft.Raft) *Node {
 	for _, n := range c.started() {
 		if n.Raft() == r {
@@ -46,8 +46,7 @@ func (c *Cluster) started() []*Node {
 	return slices.DeleteFunc(c.Nodes(), func(n *Node) bool { return n.Raft() == nil })
 }
 
-// WaitForApplied waits until the FSMs of some servers, or of all that are up if none
-// is named, have applied the log up to index.
+// WaitForApplied waits until the given servers, by default all that are up, have applied the log up to index.
 func (c *Cluster) WaitForApplied(index uint64, nodes ...*Node) {
 	c.t.Helper()
 	c.WaitFor(fmt.Sprintf("application of entry %d", index), func() error {
@@ -60,8 +59,8 @@ func (c *Cluster) WaitForApplied(index uint64, nodes ...*Node) {
 	})
 }
 
-// WaitForConfiguration waits until the latest configuration of all servers that are
-// up is want, in any order.
+// WaitForConfiguration waits until every server that is up has want as its latest configuration. The order of
+// the members does not matter.
 func (c *Cluster) WaitForConfiguration(want raft.Configuration) {
 	c.t.Helper()
 	servers := byID(want)
@@ -80,8 +79,8 @@ func byID(c raft.Configuration) []raft.Server {
 	return slices.SortedFunc(slices.Values(c.Servers), func(a, b raft.Server) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// WaitForSnapshot waits until the newest snapshot of some servers, or of all that are
-// up if none is named, is at index or above.
+// WaitForSnapshot waits until the given servers, by default all that are up, have a snapshot at index or
+// above.
 func (c *Cluster) WaitForSnapshot(index uint64, nodes ...*Node) {
 	c.t.Helper()
 	c.WaitFor(fmt.Sprintf("snapshots at %d", index), func() error {
@@ -98,7 +97,7 @@ func (c *Cluster) WaitForSnapshot(index uint64, nodes ...*Node) {
 	})
 }
 
-// every checks some servers, or all that are up if there are none.
+// every calls check for the given servers, by default all that are up, and returns the first error.
 func (c *Cluster) every(nodes []*Node, check func(*Node, *raft.Raft) error) error {
 	if len(nodes) == 0 {
 		nodes = slices.DeleteFunc(c.Nodes(), func(n *Node) bool { return !n.Up() })
