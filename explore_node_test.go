@@ -26,9 +26,14 @@ const (
 	timeOut move = -1 - iota
 	finishWrite
 	crashAndStart
-	changeMembers
-	clientWrites // the first write; the next ones are the numbers below
+	changeMembers                              // the first planned change; the next ones are the numbers below
+	clientWrites  = changeMembers - maxChanges // likewise the first write
 )
+
+// maxChanges is how many changes of the membership a search can plan.
+const maxChanges = 4
+
+func (m move) isChange() bool { return clientWrites < m && m <= changeMembers }
 
 // message is a request, or the answer to one.
 type message struct {
@@ -325,8 +330,9 @@ func (n *exploredNode) do(m move) {
 		n.sends, n.calls = nil, nil
 		clear(n.expected)
 		n.start()
-	case m == changeMembers:
-		n.calls = append(n.calls, n.change(membershipCommands[n.x.change], nodeID(n.x.nodes-1), 0))
+	case m.isChange():
+		c := n.x.plan[changeMembers-m]
+		n.calls = append(n.calls, n.change(membershipCommands[c.command], c.server, 0))
 	default:
 		n.calls = append(n.calls, n.apply(writeName(m)))
 	}

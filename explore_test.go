@@ -18,10 +18,11 @@ import (
 // bounds say which clusters a search goes through.
 type bounds struct {
 	nodes   int
+	spares  int    // how many of the servers, the last ones, start empty and outside the configuration
 	terms   uint64 // the last one with an election; a cluster begins in term 1
 	writes  int    // by clients
 	crashes int    // each followed by a start
-	change  string // once, of the last server: add, remove or demote; empty for none
+	changes string // of the membership, in the order in which they are requested; see parseChanges
 	preVote bool
 	prompt  bool // disks finish each write before anything else happens
 }
@@ -36,10 +37,34 @@ func init() {
 	flag.Uint64Var(&explored.terms, "explore.terms", 0, "the last term of an election; 0 for a few small searches")
 	flag.IntVar(&explored.writes, "explore.writes", 0, "how many writes clients make")
 	flag.IntVar(&explored.crashes, "explore.crashes", 0, "how many times a server crashes and starts again")
-	flag.StringVar(&explored.change, "explore.change", "", "add, remove or demote the last server")
+	flag.IntVar(&explored.spares, "explore.spares", 0, "how many of the servers start outside the configuration")
+	flag.StringVar(&explored.changes, "explore.changes", "", "changes of the membership, each after its leader: 'n1 add n3, any remove n1'")
 	flag.BoolVar(&explored.preVote, "explore.prevote", false, "candidates ask for pre-votes")
 	flag.BoolVar(&explored.prompt, "explore.prompt", false, "disks finish each write before anything else happens")
 	flag.IntVar(&exploreLimit, "explore.limit", 100_000_000, "give up after so many states; each takes up to 100 bytes")
+}
+
+// plannedChange is a change of the membership that a search requests.
+type plannedChange struct {
+	leader  ServerID // receives the request while it leads; "any" for every server
+	command string   // a key of membershipCommands
+	server  ServerID
+}
+
+// parseChanges reads a list such as "n1 add n3, any remove n1".
+func parseChanges(t testing.TB, list string) (plan []plannedChange) {
+	for text := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }) {
+		var c plannedChange
+		_, err := fmt.Sscan(text, &c.leader, &c.command, &c.server)
+		if _, ok := membershipCommands[c.command]; err != nil || !ok {
+			t.Fatalf("change %q: want a leader or any, then add, remove or demote, then a server", text)
+		}
+		plan = append(plan, c)
+	}
+	if len(plan) > maxChanges {
+		t.Fatalf("%d changes: a search makes at most %d", len(plan), maxChanges)
+	}
+	return plan
 }
 
 // TestExplore takes a small cluster through every history within some bounds: messages arrive in any order
@@ -56,13 +81,20 @@ func init() {
 func TestExplore(t *testing.T) {
 	searches := []bounds{explored}
 	if explored.terms == 0 {
-		searches = []bounds{{nodes: 3, terms: 2}, {nodes: 2, terms: 3, crashes: 1, change: "remove"}}
+		searches = []bounds{
+			{nodes: 3, terms: 2},
+			{nodes: 2, terms: 3, crashes: 1, changes: "any remove n2"},
+			// The only voter commits a change by its own copy (R24), and the next leader makes another (R5, R8).
+			{nodes: 3, spares: 2, terms: 3, crashes: 1, changes: "n1 add n2, n2 add n3", prompt: true},
+		}
 		switch {
 		case race.Enabled: // there is one goroutine
 			searches = searches[:1]
 		case !testing.Short():
 			searches[0] = bounds{nodes: 3, terms: 2, writes: 1, crashes: 1, prompt: true}
-			searches = append(searches, bounds{nodes: 3, terms: 2, writes: 1, change: "remove", prompt: true})
+			searches = append(searches,
+				bounds{nodes: 3, terms: 2, writes: 1, changes: "any remove n3", prompt: true},
+				bounds{nodes: 3, spares: 1, terms: 3, changes: "n1 add n3, n2 remove n1", prompt: true})
 		}
 	}
 	for _, b := range searches {
@@ -72,7 +104,7 @@ func TestExplore(t *testing.T) {
 			start := time.Now()
 			err := x.run()
 			if err == nil {
-				err = errors.Join(x.checkEnds(), x.audit(1000))
+				err = errors.Join(x.checkEnds(), x.checkPlanDone(), x.audit(1000))
 			}
 			found := 0
 			for _, table := range x.tables {
@@ -102,6 +134,7 @@ type explorer struct {
 	bounds
 	t      testing.TB
 	hidden string // see walker
+	plan   []plannedChange
 
 	// What nodes do.
 	tables     []*nodeTable // by server
@@ -121,7 +154,7 @@ type explorer struct {
 }
 
 func newExplorer(t testing.TB, b bounds, hidden string) *explorer {
-	x := &explorer{bounds: b, t: t, hidden: hidden, seed: maphash.MakeSeed(), judged: map[[4]int32]bool{}}
+	x := &explorer{bounds: b, t: t, hidden: hidden, plan: parseChanges(t, b.changes), seed: maphash.MakeSeed(), judged: map[[4]int32]bool{}}
 	for i := range b.nodes {
 		x.tables = append(x.tables, &nodeTable{numbers: map[string]int32{}, live: map[int32]*exploredNode{}})
 		x.enter(x.boot(i), -1, 0)
@@ -130,12 +163,7 @@ func newExplorer(t testing.TB, b bounds, hidden string) *explorer {
 }
 
 // members is how many servers the cluster begins with.
-func (x *explorer) members() int {
-	if x.change == "add" {
-		return x.nodes - 1
-	}
-	return x.nodes
-}
+func (x *explorer) members() int { return x.nodes - x.spares }
 
 // run goes through all states, in order of the moves that they take.
 func (x *explorer) run() error {
@@ -149,7 +177,7 @@ func (x *explorer) run() error {
 			rest = rest[len(s)+1:]
 			x.graph = append(x.graph, -1-x.flags(s))
 			for _, m := range x.moves(s) {
-				if at == 0 && m.node > 0 && x.change == "" {
+				if at == 0 && m.node > 0 && len(x.plan) == 0 {
 					continue // the servers are still alike
 				}
 				st := x.step(m.node, s[m.node], m.move)
@@ -220,7 +248,9 @@ func (x *explorer) moves(s []int32) (all []nodeMove) {
 		}
 		add(i, timeOut, v.state != Leader && v.term < x.terms && !n.isAsking) // else it could ask without end
 		add(i, clientWrites-move(used%256), v.state == Leader && int(used%256) < x.writes)
-		add(i, changeMembers, v.state == Leader && x.change != "" && used < aChange)
+		if k := int(used / aChange); k < len(x.plan) {
+			add(i, changeMembers-move(k), v.state == Leader && (x.plan[k].leader == "any" || x.plan[k].leader == v.id))
+		}
 	}
 	for k, m := range s[x.nodes+1:] {
 		add(x.messages.values[m].to, move(m), k == 0 || m != s[x.nodes+k])
@@ -239,7 +269,7 @@ func (x *explorer) follow(buf, s []int32, m nodeMove, st *nodeStep) []int32 {
 		buf = slices.Delete(buf, k, k+1)
 	case m.move == crashAndStart:
 		buf[x.nodes] += aCrash
-	case m.move == changeMembers:
+	case m.move.isChange():
 		buf[x.nodes] += aChange
 	case m.move <= clientWrites:
 		buf[x.nodes] += aWrite
@@ -405,6 +435,22 @@ func (x *explorer) checkEnds() error {
 	return nil
 }
 
+// checkPlanDone fails unless some history commits all planned changes: the bounds would be too narrow to test them.
+func (x *explorer) checkPlanDone() error {
+	for _, n := range x.summaries.values {
+		changes := 0
+		for _, e := range n.entries[:n.view.commit] {
+			if e.Type == LogConfiguration && e.Index > 1 {
+				changes++
+			}
+		}
+		if changes >= len(x.plan) {
+			return nil
+		}
+	}
+	return fmt.Errorf("no history within the bounds commits all of %q; the longest is\n%s", x.changes, x.trace(int32(len(x.parents)-1)))
+}
+
 // wayTo returns the moves of a shortest way to a state, and the state.
 func (x *explorer) wayTo(to int32) (moves []nodeMove, s []int32) {
 	var way []int32
@@ -439,8 +485,8 @@ func (x *explorer) opening() string {
 	if x.preVote {
 		text = "option prevote=on\n" + text
 	}
-	if x.change == "add" {
-		text += fmt.Sprintf("add %s\n", nodeID(x.nodes-1))
+	for i := x.members(); i < x.nodes; i++ {
+		text += fmt.Sprintf("add %s\n", nodeID(i))
 	}
 	return text
 }
@@ -469,8 +515,9 @@ func (x *explorer) command(i int, m move) string {
 		return fmt.Sprintf("write %s\n", id)
 	case m == crashAndStart:
 		return fmt.Sprintf("crash %s\nstart %[1]s\n", id)
-	case m == changeMembers:
-		return fmt.Sprintf("change %s %s %s\n", id, x.change, nodeID(x.nodes-1))
+	case m.isChange():
+		c := x.plan[changeMembers-m]
+		return fmt.Sprintf("change %s %s %s\n", id, c.command, c.server)
 	default:
 		return fmt.Sprintf("apply %s %s\n", id, writeName(m))
 	}
@@ -479,7 +526,7 @@ func (x *explorer) command(i int, m move) string {
 // The simulated cluster of scripts does what the search says: nodes that talk to each other get where those do
 // that are stepped alone.
 func TestExploreScripts(t *testing.T) {
-	for _, b := range []bounds{{nodes: 3, terms: 2}, {nodes: 2, terms: 3, change: "remove", preVote: true}} {
+	for _, b := range []bounds{{nodes: 3, terms: 2}, {nodes: 2, terms: 3, changes: "any remove n2", preVote: true}} {
 		x := newExplorer(t, b, "")
 		must(t, x.run())
 		for k := range 20 {
