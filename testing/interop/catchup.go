@@ -13,7 +13,7 @@ import (
 func (n *nemesis) follow(ctx context.Context, p *process) error {
 	const more = 50
 	before, _ := n.c.last(p)
-	return n.c.await(ctx, recovery, p.id+" has applied more commands", func() bool {
+	return n.c.Await(ctx, recovery, p.id+" has applied more commands", func() bool {
 		s, _ := n.c.last(p)
 		return s.Count >= before.Count+more
 	})
@@ -29,7 +29,7 @@ func (n *nemesis) lag(ctx context.Context, p *process) (bool, error) {
 		return false, err
 	}
 	asked := time.Now()
-	err = n.c.await(ctx, recovery, "the leader has compacted past "+p.id, func() bool {
+	err = n.c.Await(ctx, recovery, "the leader has compacted past "+p.id, func() bool {
 		lead := n.c.leader()
 		if lead == nil {
 			return false

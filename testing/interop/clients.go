@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft/testing/internal/child"
 	"github.com/hashicorp/raft/testing/interop/node/control"
 )
 
@@ -72,16 +73,16 @@ func (w *writers) run(ctx context.Context, client uint32, rng *rand.Rand) {
 		if res.Outcome != control.Acked {
 			delay = 20*time.Millisecond + 2*w.pace
 		}
-		sleep(ctx, delay/2+rand.N(delay+1))
+		child.Sleep(ctx, delay/2+rand.N(delay+1))
 	}
 }
 
 // send sends one command and records what became of it. A command that was sent
 // is waited for even if the run ends: its outcome is part of the history.
 func (w *writers) send(p *process, call string, client, seq uint32, cmd []byte) control.Result {
-	start := w.c.now()
+	start := w.c.Now()
 	res := p.do(context.Background(), applyTimeout, call, nil, cmd)
-	rec := write{Client: client, Seq: seq, Sum: sum(cmd), Node: p.id, Start: start, End: w.c.now(), Result: res}
+	rec := write{Client: client, Seq: seq, Sum: sum(cmd), Node: p.id, Start: start, End: w.c.Now(), Result: res}
 	w.c.count(func(s *stats) {
 		s.writes[res.Outcome]++
 		if res.Passed {
@@ -139,16 +140,6 @@ func sum(cmd []byte) uint64 {
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
-// sleep waits for d or the end of ctx.
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
-	}
-}
-
 // verify asks every server that was last seen to lead, again and again, whether
 // it does. One that says yes must not be of an older term than a command that had
 // been acknowledged when it was asked: a reader would miss that command. It does
@@ -157,7 +148,7 @@ func sleep(ctx context.Context, d time.Duration) {
 func (w *writers) verify(ctx context.Context) {
 	var asked sync.WaitGroup
 	defer asked.Wait()
-	for ; ctx.Err() == nil; sleep(ctx, 100*time.Millisecond) {
+	for ; ctx.Err() == nil; child.Sleep(ctx, 100*time.Millisecond) {
 		for _, p := range w.c.members() {
 			if s, up := w.c.last(p); !up || s.State != "Leader" {
 				continue
@@ -185,7 +176,7 @@ func (c *cluster) noteVerified(p *process, lib library, term, acked uint64) {
 	}
 	c.mu.Unlock()
 	if stale && !lib.peer() {
-		c.fail(fmt.Errorf("%s (%s) was confirmed as leader in term %d after a command of term %d had been acknowledged",
+		c.Fail(fmt.Errorf("%s (%s) was confirmed as leader in term %d after a command of term %d had been acknowledged",
 			p.id, lib.name, term, acked))
 	}
 }

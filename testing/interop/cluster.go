@@ -18,12 +18,11 @@ import (
 // cluster is the servers and what is known of them. One goroutine per server,
 // watch, keeps the knowledge fresh; everybody else reads it.
 type cluster struct {
+	*child.Monitor
 	dir     string
-	epoch   time.Time // zero of the driver's clock
-	byAddr  bool      // IDs are addresses, as protocol versions below 3 want it
+	byAddr  bool // IDs are addresses, as protocol versions below 3 want it
 	flags   func(lib string) []string
 	joined  chan *process
-	failed  chan struct{}
 	covered *coverage
 
 	mu      sync.Mutex
@@ -33,14 +32,12 @@ type cluster struct {
 	leaders leaders
 	view    map[string]seen
 	stats   stats
-	fault   error // the first thing that must never happen
 }
 
 // seen is the last status that a server gave, and when it was asked for.
 type seen struct {
 	control.Status
-	at  time.Time
-	run *incarnation
+	child.Poll
 }
 
 // former is a server that was taken out for good, and what it had applied.
@@ -50,8 +47,7 @@ type former struct {
 }
 
 const (
-	pollInterval = 50 * time.Millisecond
-	pollTimeout  = 2 * time.Second
+	pollTimeout = 2 * time.Second
 	// fresh is how old a status may be to be believed.
 	fresh = 500 * time.Millisecond
 )
@@ -59,10 +55,11 @@ const (
 // newCluster lays out one server for each name in mix; none runs yet.
 func newCluster(dir string, o options, libs map[string]library) (*cluster, error) {
 	c := &cluster{
-		dir: dir, epoch: time.Now(), byAddr: o.byAddr, flags: o.flags, covered: o.covered,
-		joined: make(chan *process), failed: make(chan struct{}),
-		view: map[string]seen{}, stats: newStats(),
+		dir: dir, byAddr: o.byAddr, flags: o.flags, covered: o.covered,
+		joined: make(chan *process),
+		view:   map[string]seen{}, stats: newStats(),
 	}
+	c.Monitor = child.NewMonitor(c.describe)
 	var first []string
 	for _, name := range o.mix {
 		p, err := c.layOut(libs[name])
@@ -81,13 +78,14 @@ func newCluster(dir string, o options, libs map[string]library) (*cluster, error
 
 // layOut makes a server with an ID, an address and a directory of its own.
 func (c *cluster) layOut(lib library) (*process, error) {
-	addr, err := freeAddr()
+	addr, err := child.FreeAddr()
 	if err != nil {
 		return nil, err
 	}
 	c.laidOut++
 	name := fmt.Sprintf("n%d", c.laidOut)
 	p := &process{id: name, addr: addr, dir: filepath.Join(c.dir, name), lib: lib}
+	p.LogPath = filepath.Join(p.dir, "log")
 	if c.byAddr {
 		p.id = addr
 	}
@@ -130,8 +128,7 @@ func (c *cluster) retire(ctx context.Context, p *process) error {
 	c.gone = append(c.gone, former{p.id, recs})
 	c.procs = slices.DeleteFunc(slices.Clone(c.procs), func(q *process) bool { return q == p })
 	c.mu.Unlock()
-	p.kill()
-	return nil
+	return p.Kill()
 }
 
 // retired returns the servers that were taken out.
@@ -148,47 +145,10 @@ func (c *cluster) count(change func(*stats)) {
 	change(&c.stats)
 }
 
-// givenAddrs are those that freeAddr has returned, to any cluster of this process.
-var givenAddrs sync.Map
-
-// freeAddr finds an address that nobody listens on and that was not given away: its
-// server may be down.
-func freeAddr() (string, error) {
-	for {
-		addr, err := child.FreeAddr()
-		if err != nil {
-			return "", err
-		}
-		if _, given := givenAddrs.LoadOrStore(addr, true); !given {
-			return addr, nil
-		}
-	}
-}
-
-// now is the driver's clock.
-func (c *cluster) now() time.Duration { return time.Since(c.epoch) }
-
-// fail records the first thing that must never happen and ends the run.
-func (c *cluster) fail(err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.fault == nil {
-		c.fault = err
-		close(c.failed)
-	}
-}
-
-// failure returns what fail recorded.
-func (c *cluster) failure() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.fault
-}
-
 // killAll ends every process.
 func (c *cluster) killAll() {
 	for _, p := range c.members() {
-		p.kill()
+		c.Fail(p.Kill())
 	}
 }
 
@@ -209,29 +169,13 @@ func (c *cluster) observe(ctx context.Context) {
 	}
 }
 
-// watch asks p for its status until ctx ends or p has left, and holds it against
-// what is known.
+// watch asks p for its status until ctx ends, and holds it against what is known.
 func (c *cluster) watch(ctx context.Context, p *process) {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		if !slices.Contains(c.members(), p) {
-			return
-		}
-		if err := p.checkAlive(); err != nil {
-			c.fail(err)
-			return
-		}
-		asked, run := time.Now(), p.current()
+	c.Watch(ctx, &p.Server, func(poll child.Poll) {
 		if st, err := p.status(ctx, pollTimeout); err == nil {
-			c.learn(p, seen{st, asked, run})
+			c.learn(p, seen{st, poll})
 		}
-	}
+	})
 }
 
 // learn takes in a status. hashicorp/raft is known to let its term fall while it runs
@@ -244,17 +188,17 @@ func (c *cluster) learn(p *process, now seen) {
 		c.stats.elected[lib.name]++
 	}
 	old := c.view[p.id]
-	if errors.Is(err, errTermFell) && lib.peer() && old.run == now.run {
+	if errors.Is(err, errTermFell) && lib.peer() && old.Run == now.Run {
 		c.stats.fallen++
 		err = nil
 	}
-	if old.run == now.run && now.Installs > old.Installs || old.run != now.run && now.Installs > 0 {
+	if old.Run == now.Run && now.Installs > old.Installs || old.Run != now.Run && now.Installs > 0 {
 		c.noteInstall(p, now, max(now.Installs-old.Installs, 1))
 	}
 	c.view[p.id] = now
 	c.mu.Unlock()
 	if err != nil {
-		c.fail(fmt.Errorf("%s (%s): %w", p.id, lib.name, err))
+		c.Fail(fmt.Errorf("%s (%s): %w", p.id, lib.name, err))
 	}
 }
 
@@ -274,7 +218,7 @@ func (c *cluster) last(p *process) (seen, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.view[p.id]
-	return s, s.run != nil && s.run == p.current()
+	return s, s.IsCurrent(&p.Server)
 }
 
 // leader returns the server that was lately seen to lead the highest term, nil if
@@ -283,7 +227,7 @@ func (c *cluster) leader() *process {
 	var best *process
 	var term uint64
 	for _, p := range c.members() {
-		if s, ok := c.last(p); ok && s.State == "Leader" && s.Term > term && time.Since(s.at) < fresh {
+		if s, ok := c.last(p); ok && s.State == "Leader" && s.Term > term && time.Since(s.At) < fresh {
 			best, term = p, s.Term
 		}
 	}
@@ -297,27 +241,7 @@ func (c *cluster) describe() string {
 		s, up := c.last(p)
 		fmt.Fprintf(&b, "  %s %-14s up=%-5v %-9s term=%d leader=%-3s log=%d..%d commit=%d applied=%d count=%d chain=%s snapshot=%d seen %v ago %v\n",
 			p.id, p.library().name, up, s.State, s.Term, s.Leader, s.First, s.Last, s.Commit, s.Applied, s.Count,
-			s.Chain, s.Snapshot, time.Since(s.at).Round(time.Millisecond), s.Servers)
+			s.Chain, s.Snapshot, time.Since(s.At).Round(time.Millisecond), s.Servers)
 	}
 	return b.String()
-}
-
-// await waits until cond holds, at most timeout.
-func (c *cluster) await(ctx context.Context, timeout time.Duration, what string, cond func() bool) error {
-	deadline := time.NewTimer(timeout)
-	defer deadline.Stop()
-	tick := time.NewTicker(pollInterval / 2)
-	defer tick.Stop()
-	for !cond() {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-c.failed:
-			return c.failure()
-		case <-deadline.C:
-			return fmt.Errorf("waited %v in vain until %s\n%s", timeout, what, c.describe())
-		case <-tick.C:
-		}
-	}
-	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/hashicorp/raft/testing/internal/child"
 	"github.com/hashicorp/raft/testing/interop/node/control"
 )
 
@@ -59,7 +60,7 @@ func (n *nemesis) handOver(ctx context.Context, p, q *process) (*process, error)
 		return lead != nil && lead != p && (q == nil || lead == q)
 	}
 	for deadline := time.Now().Add(3 * time.Second); !arrived() && time.Now().Before(deadline); {
-		sleep(ctx, pollInterval/2)
+		child.Sleep(ctx, child.PollInterval/2)
 	}
 	if err := n.whole(ctx); err != nil {
 		return nil, err
@@ -81,12 +82,12 @@ func (n *nemesis) killLeader(ctx context.Context, p *process) (*process, error) 
 // pauseLeader stops the process of p, which leads, until there is another leader,
 // which it returns. p wakes up as a leader that time has passed by.
 func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error) {
-	if err := p.signal(syscall.SIGSTOP); err != nil {
+	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return nil, err
 	}
 	next, err := n.leader(ctx, p)
-	sleep(ctx, time.Duration(n.rng.IntN(1000))*time.Millisecond)
-	if err := p.signal(syscall.SIGCONT); err != nil {
+	child.Sleep(ctx, time.Duration(n.rng.IntN(1000))*time.Millisecond)
+	if err := p.Signal(syscall.SIGCONT); err != nil {
 		return nil, err
 	}
 	if err != nil {
@@ -99,18 +100,18 @@ func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error)
 // wakes up: of three servers only p has the newest log and can be elected, and it
 // needs voter's vote. It reports whether p was elected.
 func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, error) {
-	if err := voter.signal(syscall.SIGSTOP); err != nil {
+	if err := voter.Signal(syscall.SIGSTOP); err != nil {
 		return false, err
 	}
 	has, err := n.lastIndex(ctx, time.Now())
 	if err == nil {
-		err = n.c.await(ctx, recovery, "the others have gone on without "+voter.id, func() bool {
+		err = n.c.Await(ctx, recovery, "the others have gone on without "+voter.id, func() bool {
 			s, _ := n.c.last(lead)
 			return s.Commit > has
 		})
 	}
 	n.shoot(lead)
-	if err := voter.signal(syscall.SIGCONT); err != nil {
+	if err := voter.Signal(syscall.SIGCONT); err != nil {
 		return false, err
 	}
 	if err != nil {
@@ -126,14 +127,14 @@ func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, err
 // lastIndex returns the last index of the leader at some time after since.
 func (n *nemesis) lastIndex(ctx context.Context, since time.Time) (uint64, error) {
 	var last uint64
-	err := n.c.await(ctx, recovery, "the leader tells its last index", func() bool {
+	err := n.c.Await(ctx, recovery, "the leader tells its last index", func() bool {
 		lead := n.c.leader()
 		if lead == nil {
 			return false
 		}
 		s, _ := n.c.last(lead)
 		last = s.Last
-		return s.at.After(since)
+		return s.At.After(since)
 	})
 	return last, err
 }

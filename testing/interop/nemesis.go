@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft/testing/internal/child"
 	"github.com/hashicorp/raft/testing/interop/node/control"
 )
 
@@ -36,9 +37,9 @@ type step struct {
 // do runs a step.
 func (n *nemesis) do(ctx context.Context, s step) error {
 	n.progress(s.name)
-	start := n.c.now()
+	start := n.c.Now()
 	err := s.run(ctx)
-	took := n.c.now() - start
+	took := n.c.Now() - start
 	n.c.count(func(st *stats) {
 		a := st.actions[s.name]
 		st.actions[s.name] = action{a.times + 1, max(a.slowest, took)}
@@ -52,7 +53,7 @@ func (n *nemesis) do(ctx context.Context, s step) error {
 // leader waits until there is a leader other than not.
 func (n *nemesis) leader(ctx context.Context, not *process) (*process, error) {
 	var lead *process
-	err := n.c.await(ctx, recovery, "there is a leader", func() bool {
+	err := n.c.Await(ctx, recovery, "there is a leader", func() bool {
 		lead = n.c.leader()
 		return lead != nil && lead != not
 	})
@@ -65,7 +66,7 @@ func (n *nemesis) leader(ctx context.Context, not *process) (*process, error) {
 func (n *nemesis) whole(ctx context.Context) error {
 	var goal int
 	var stall stall
-	err := n.c.await(ctx, recovery, "all follow one leader and have caught up", func() bool {
+	err := n.c.Await(ctx, recovery, "all follow one leader and have caught up", func() bool {
 		lead := n.c.leader()
 		if lead == nil {
 			return false
@@ -78,7 +79,7 @@ func (n *nemesis) whole(ctx context.Context) error {
 		}
 		return !slices.ContainsFunc(n.c.members(), func(p *process) bool {
 			s, up := n.c.last(p)
-			return !up || time.Since(s.at) > fresh || s.Leader != lead.id || s.Count < goal
+			return !up || time.Since(s.At) > fresh || s.Leader != lead.id || s.Count < goal
 		})
 	})
 	if err != nil || !stall.found {
@@ -109,14 +110,14 @@ func (n *nemesis) converge(ctx context.Context) error {
 	}
 	var common essence
 	var since time.Time
-	return n.c.await(ctx, recovery, "all servers are the same", func() bool {
+	return n.c.Await(ctx, recovery, "all servers are the same", func() bool {
 		for i, p := range n.c.members() {
 			st, up := n.c.last(p)
 			now := essence{st.Count, st.Last, st.Chain, st.Leader}
 			if i == 0 && now != common || since.IsZero() {
 				common, since = now, time.Now()
 			}
-			if !up || now != common || st.at.Before(since) || st.Commit != st.Last {
+			if !up || now != common || st.At.Before(since) || st.Commit != st.Last {
 				return false
 			}
 		}
@@ -136,22 +137,22 @@ func (n *nemesis) throughout(ctx context.Context, p *process, f func() error) (b
 	}
 	asked := time.Now()
 	var after seen
-	err := n.c.await(ctx, recovery, p.id+" tells whether it led", func() bool {
+	err := n.c.Await(ctx, recovery, p.id+" tells whether it led", func() bool {
 		after, _ = n.c.last(p)
-		return after.at.After(asked)
+		return after.At.After(asked)
 	})
 	return before.State == "Leader" && after.State == "Leader" && before.Term == after.Term, err
 }
 
 // shoot kills p.
 func (n *nemesis) shoot(p *process) {
-	p.kill()
+	n.c.Fail(p.Kill())
 	n.c.count(func(s *stats) { s.kills++ })
 }
 
 // revive starts p after a while.
 func (n *nemesis) revive(ctx context.Context, p *process) error {
-	sleep(ctx, time.Duration(n.rng.IntN(1000))*time.Millisecond)
+	child.Sleep(ctx, time.Duration(n.rng.IntN(1000))*time.Millisecond)
 	return n.start(ctx, p)
 }
 

@@ -23,22 +23,15 @@ import (
 // process is one server of the cluster: an ID, an address and a data directory
 // that stay, and the operating system's process that runs on them now, if any.
 type process struct {
+	child.Server
 	id, addr, dir string
 	bootstrap     string
 
 	mu    sync.Mutex
 	lib   library
-	wrote library      // what ran last on the data
-	extra []string     // flags of its own
-	live  *incarnation // nil while down
-	runs  int
-}
-
-// incarnation is one run of a process.
-type incarnation struct {
-	*child.Child
-	base  string        // URL of the control interface
-	meant chan struct{} // closed before it is ended on purpose
+	wrote library  // what ran last on the data
+	extra []string // flags of its own
+	base  string   // URL of the control interface of the latest run
 }
 
 // startTimeout bounds the time until a started node answers: it opens its store,
@@ -49,21 +42,27 @@ const startTimeout = 60 * time.Second
 func (p *process) start() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.live != nil {
-		return fmt.Errorf("%s runs already", p.id)
-	}
-	logFile, err := os.OpenFile(p.logPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	cmd := exec.Command(p.lib.binary, append(p.args(), "-bootstrap", p.bootstrap)...)
+	stdout, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
 	}
-	defer logFile.Close()
-	p.runs++
-	fmt.Fprintf(logFile, "=== run %d of %s: %s\n", p.runs, p.id, p.lib.name)
-	live, err := launch(logFile, p.lib.binary, append(p.args(), "-bootstrap", p.bootstrap)...)
-	if err != nil {
-		return fmt.Errorf("%s (%s): %w", p.id, p.lib.name, err)
+	name := fmt.Sprintf("%s (%s)", p.id, p.lib.name)
+	if err := p.Start(name, cmd); err != nil {
+		return err
 	}
-	p.live, p.wrote = live, p.lib
+	greeting := make(chan error, 1)
+	var hello control.Hello
+	go func() { greeting <- json.NewDecoder(stdout).Decode(&hello) }()
+	select {
+	case err = <-greeting:
+	case <-time.After(startTimeout):
+		err = fmt.Errorf("no greeting within %v", startTimeout)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("%s did not start: %w", name, err), p.Kill())
+	}
+	p.base, p.wrote = "http://"+hello.Control, p.lib
 	return nil
 }
 
@@ -99,107 +98,9 @@ func (p *process) recover(ctx context.Context, lib library, servers []forced) er
 	return nil
 }
 
-// launch starts a node and waits for its greeting.
-func launch(logFile *os.File, binary string, args ...string) (*incarnation, error) {
-	cmd := exec.Command(binary, args...)
-	cmd.Stderr = logFile
-	cmd.Env = append(os.Environ(), "GORACE=halt_on_error=1") // a race is a crash
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	started, err := child.Start(cmd)
-	if err != nil {
-		return nil, err
-	}
-	greeting := make(chan error, 1)
-	var hello control.Hello
-	go func() { greeting <- json.NewDecoder(stdout).Decode(&hello) }()
-	select {
-	case err = <-greeting:
-	case <-time.After(startTimeout):
-		err = fmt.Errorf("no greeting within %v", startTimeout)
-	}
-	if err != nil {
-		started.Kill()
-		return nil, fmt.Errorf("did not start: %w", err)
-	}
-	return &incarnation{started, "http://" + hello.Control, make(chan struct{})}, nil
-}
-
-// end sends a signal that makes the incarnation end by itself and returns how it did.
-func (l *incarnation) end(s syscall.Signal) (*os.ProcessState, error) {
-	close(l.meant)
-	if err := l.Signal(s); err != nil {
-		return nil, err
-	}
-	select {
-	case <-l.Exited():
-	case <-time.After(stopTimeout):
-		return nil, fmt.Errorf("did not end within %v of %v", stopTimeout, s)
-	}
-	state := l.Crashed()
-	l.Kill() // releases what is left
-	return state, nil
-}
-
-// crashed returns how the incarnation ended if nobody wanted it to, else nil.
-func (l *incarnation) crashed() *os.ProcessState {
-	select {
-	case <-l.meant:
-		return nil
-	default:
-		return l.Crashed()
-	}
-}
-
-// kill ends the process as a power failure of its own would, but for what the
-// operating system still holds.
-func (p *process) kill() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.live != nil {
-		p.live.Kill()
-		p.live = nil
-	}
-}
-
-// stopTimeout bounds an orderly end.
-const stopTimeout = 30 * time.Second
-
 // stop ends the process as its operator would: it shuts Raft down and closes its
 // store.
-func (p *process) stop() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.live == nil {
-		return nil
-	}
-	state, err := p.live.end(syscall.SIGTERM)
-	if err != nil {
-		return fmt.Errorf("%s (%s): %w, see %s", p.id, p.lib.name, err, p.logPath())
-	}
-	p.live = nil
-	if state.ExitCode() != 0 {
-		return fmt.Errorf("%s (%s) ended with %v, see %s", p.id, p.lib.name, state, p.logPath())
-	}
-	return nil
-}
-
-// signal sends SIGSTOP or SIGCONT.
-func (p *process) signal(s syscall.Signal) error {
-	live := p.current()
-	if live == nil {
-		return fmt.Errorf("%s is down", p.id)
-	}
-	return live.Signal(s)
-}
-
-func (p *process) current() *incarnation {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.live
-}
+func (p *process) stop() error { return p.Stop(syscall.SIGTERM, 0) }
 
 // library returns what the process runs, or ran last.
 func (p *process) library() library {
@@ -236,32 +137,17 @@ func (p *process) writer() library {
 	return p.wrote
 }
 
-func (p *process) logPath() string { return filepath.Join(p.dir, "log") }
-
-// checkAlive returns an error if the process ended by itself.
-func (p *process) checkAlive() error {
-	live := p.current()
-	if live == nil {
-		return nil
-	}
-	if state := live.crashed(); state != nil {
-		return fmt.Errorf("%s (%s) ended by itself: %v, see %s", p.id, p.library().name, state, p.logPath())
-	}
-	return nil
-}
-
-var (
-	errDown = errors.New("process is down")
-	client  = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 32}}
-)
+var client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 32}}
 
 // call sends a request to the control interface and decodes the answer into out.
 func (p *process) call(ctx context.Context, method, path string, params url.Values, body []byte, out any) error {
-	live := p.current()
-	if live == nil {
-		return errDown
+	p.mu.Lock() // waits for a start to complete
+	base, isDown := p.base, p.Current() == nil
+	p.mu.Unlock()
+	if isDown {
+		return child.ErrDown
 	}
-	req, err := http.NewRequestWithContext(ctx, method, live.base+path+"?"+params.Encode(), bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, base+path+"?"+params.Encode(), bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
@@ -284,7 +170,7 @@ func (p *process) do(ctx context.Context, timeout time.Duration, path string, pa
 	var res control.Result
 	err := p.call(ctx, http.MethodPost, path, params, body, &res)
 	switch {
-	case errors.Is(err, errDown):
+	case errors.Is(err, child.ErrDown):
 		return control.Result{Outcome: control.Refused, Error: err.Error()}
 	case err != nil:
 		return control.Result{Outcome: control.Unknown, Error: err.Error()}

@@ -128,10 +128,10 @@ func (s *session) run(ctx context.Context) error {
 	s.c.killAll() // so that nobody waits for an answer
 	s.writers.wait()
 	group.Wait()
-	if fault := s.c.failure(); fault != nil && !errors.Is(err, fault) {
+	if fault := s.c.Failure(); fault != nil && !errors.Is(err, fault) {
 		err = errors.Join(fault, err)
 	}
-	fmt.Fprintf(s.o.out, "%v\n", s.c.now().Round(time.Second))
+	fmt.Fprintf(s.o.out, "%v\n", s.c.Now().Round(time.Second))
 	s.c.stats.print(s.o.out, true)
 	return err
 }
@@ -147,16 +147,16 @@ func (s *session) tell(ctx context.Context) error {
 		}
 	}
 	check := step{"check", s.checkpoint}
-	checked := s.c.now()
-	for s.c.now() < s.o.duration {
+	checked := s.c.Now()
+	for s.c.Now() < s.o.duration {
 		if err := s.nemesis.do(ctx, s.random()); err != nil {
 			return err
 		}
-		if s.c.now()-checked > checkpointInterval {
+		if s.c.Now()-checked > checkpointInterval {
 			if err := s.nemesis.do(ctx, check); err != nil {
 				return err
 			}
-			checked = s.c.now()
+			checked = s.c.Now()
 		}
 	}
 	return s.nemesis.do(ctx, check)
@@ -189,7 +189,7 @@ func (s *session) line() string {
 	defer s.c.mu.Unlock()
 	st := s.c.stats
 	return fmt.Sprintf("%6s %s: %d writes acknowledged, %d unknown, %d refused, %d kills, %s leads in term %d",
-		s.c.now().Round(time.Second), action, st.writes[control.Acked], st.writes[control.Unknown],
+		s.c.Now().Round(time.Second), action, st.writes[control.Acked], st.writes[control.Unknown],
 		st.writes[control.Refused], st.kills, lead, term)
 }
 

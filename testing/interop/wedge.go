@@ -1,13 +1,13 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"os"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/hashicorp/raft/testing/internal/child"
 )
 
 // A leader of hashicorp/raft can stop replicating to a server for good (hazard L4):
@@ -30,7 +30,7 @@ type stall struct {
 
 // lack is a follower that hears its leader and lacks what that has committed.
 type lack struct {
-	run   *incarnation
+	run   *child.Child
 	last  uint64    // index that it has
 	since time.Time // that this is so
 }
@@ -47,8 +47,8 @@ func (s *stall) see(c *cluster, lead *process) bool {
 			delete(s.behind, p)
 			continue
 		}
-		if old := s.behind[p]; old.run != f.run || old.last != f.Last {
-			s.behind[p] = lack{f.run, f.Last, time.Now()}
+		if old := s.behind[p]; old.run != f.Run || old.last != f.Last {
+			s.behind[p] = lack{f.Run, f.Last, time.Now()}
 		}
 		s.found = s.found || time.Since(s.behind[p].since) > stallPatience
 	}
@@ -64,7 +64,7 @@ func (n *nemesis) cure(ctx context.Context, p *process) error {
 	}
 	if !wedged(stacks) {
 		return fmt.Errorf("%s (%s) replicates no more, but its pipelines don't hang, see %s\n%s",
-			p.id, p.library().name, p.logPath(), n.c.describe())
+			p.id, p.library().name, p.LogPath, n.c.describe())
 	}
 	n.c.count(func(s *stats) { s.wedged++; s.kills++ })
 	if _, err := n.leader(ctx, p); err != nil {
@@ -86,19 +86,9 @@ func wedged(stacks string) bool {
 
 // quit ends the process and returns the stacks of all its goroutines.
 func (p *process) quit() (string, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.live == nil {
-		return "", errDown
-	}
-	before, err := os.ReadFile(p.logPath())
-	if err != nil {
+	before := p.LogSize()
+	if err := p.Stop(syscall.SIGQUIT, 2); err != nil {
 		return "", err
 	}
-	if _, err := p.live.end(syscall.SIGQUIT); err != nil {
-		return "", fmt.Errorf("%s (%s): %w", p.id, p.lib.name, err)
-	}
-	p.live = nil
-	after, err := os.ReadFile(p.logPath())
-	return string(bytes.TrimPrefix(after, before)), err
+	return p.LogSince(before)
 }

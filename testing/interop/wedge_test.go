@@ -1,9 +1,12 @@
 package main
 
 import (
+	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/testing/internal/child"
 	"github.com/hashicorp/raft/testing/interop/node/control"
 )
 
@@ -39,10 +42,16 @@ func TestStall(t *testing.T) {
 		{"peer, slow", peerPrefix + "1.0.0", true, false},
 	} {
 		lead, follower := &process{id: "a", lib: library{name: tt.library}}, &process{id: "b"}
-		lead.live, follower.live = &incarnation{}, &incarnation{}
+		for _, p := range []*process{lead, follower} {
+			p.LogPath = filepath.Join(t.TempDir(), "log")
+			if err := p.Start(p.id, exec.Command("cat")); err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(p.Current().Kill)
+		}
 		c := &cluster{procs: []*process{lead, follower}, view: map[string]seen{
-			"a": {Status: control.Status{ID: "a", Leader: "a", Commit: 9}, run: lead.live},
-			"b": {Status: control.Status{ID: "b", Leader: "a", Last: 5}, run: follower.live},
+			"a": {Status: control.Status{ID: "a", Leader: "a", Commit: 9}, Poll: child.Poll{Run: lead.Current()}},
+			"b": {Status: control.Status{ID: "b", Leader: "a", Last: 5}, Poll: child.Poll{Run: follower.Current()}},
 		}}
 		var s stall
 		if s.see(c, lead) {
@@ -52,7 +61,7 @@ func TestStall(t *testing.T) {
 			s.behind[p] = lack{l.run, l.last, l.since.Add(-stallPatience - time.Second)}
 		}
 		if tt.moves {
-			c.view["b"] = seen{Status: control.Status{ID: "b", Leader: "a", Last: 6}, run: follower.live}
+			c.view["b"] = seen{Status: control.Status{ID: "b", Leader: "a", Last: 6}, Poll: child.Poll{Run: follower.Current()}}
 		}
 		if got := s.see(c, lead); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/hashicorp/raft/testing/internal/child"
 )
 
 // attack is something that a stranger does to a cluster. It is bounded, in time and in
@@ -105,9 +107,9 @@ func (s *stranger) raiseTermWhileNobodyLeads(ctx context.Context) (err error) {
 	victim := now.victim()
 	others := s.c.others(victim)
 	defer func() {
-		err = errors.Join(err, each(others, func(n *node) error { return n.signal(syscall.SIGCONT) }))
+		err = errors.Join(err, each(others, func(n *node) error { return n.Signal(syscall.SIGCONT) }))
 	}()
-	if err := each(others, func(n *node) error { return n.signal(syscall.SIGSTOP) }); err != nil {
+	if err := each(others, func(n *node) error { return n.Signal(syscall.SIGSTOP) }); err != nil {
 		return err
 	}
 	err = s.c.await(ctx, victim.id+" follows nobody", func() bool {
@@ -145,7 +147,7 @@ func (s *stranger) campaign(ctx context.Context) error {
 		for _, n := range s.c.nodes {
 			s.tell(ctx, n, transferVote(outsider, now.Term+1))
 		}
-		sleep(ctx, pause)
+		child.Sleep(ctx, pause)
 	}
 	return nil
 }
@@ -286,7 +288,7 @@ func (s *stranger) forgeLogLines(ctx context.Context) error {
 	const forged = "\nthis line is forged"
 	from := identity{"x" + forged, "\x1b[2J\r" + forged}
 	for _, n := range now.followers {
-		size := n.logSize()
+		size := n.LogSize()
 		s.tell(ctx, n, vote(from, now.Term+1), transferVote(from, now.Term+1), preVote(from, now.Term+1), heartbeat(from, now.Term),
 			encode(timeoutNow, from), encode(installSnapshot, from, fields{"Term": now.Term}))
 		if n.logSays(size, forged) {

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/hashicorp/raft/testing/internal/child"
 )
 
 // clients is a set of clients, each asking for one operation after the other, and
@@ -82,7 +84,7 @@ func (c *clients) run(ctx context.Context, client int, rng *rand.Rand) {
 		if o.Outcome != done {
 			n, rest = c.nodes[rng.IntN(len(c.nodes))], pauseAfterFailure
 		}
-		sleep(ctx, rest/2+time.Duration(rng.Int64N(int64(rest))))
+		child.Sleep(ctx, rest/2+time.Duration(rng.Int64N(int64(rest))))
 	}
 }
 
@@ -267,15 +269,5 @@ func (k *keys) openDelete(key string) {
 		if use := &k.inUse[slot]; keyName(slot, use.generation) == key {
 			use.open++
 		}
-	}
-}
-
-// sleep waits for d or the end of ctx.
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
 	}
 }

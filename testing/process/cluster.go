@@ -18,10 +18,10 @@ import (
 // cluster is the nodes, what lies between them, and what is known of them. One
 // goroutine per node, watch, keeps the knowledge fresh; everybody else reads it.
 type cluster struct {
+	*child.Monitor
 	nodes []*node
 	net   *network
 	http  *http.Client
-	epoch time.Time // zero of the driver's clock
 
 	authority *certs.Authority // of the nodes' certificates; nil: they talk without TLS
 	disguises []disguise       // in which strangers can come to the nodes
@@ -31,19 +31,15 @@ type cluster struct {
 	states   states
 	view     map[*node]seen
 	installs int // snapshots that leaders have sent
-	fault    error
-	failed   chan struct{} // closed when fault is set
 }
 
 // seen is the last status that a node gave, when it was asked for, and of which run.
 type seen struct {
 	status
-	at  time.Time
-	run *child.Child
+	child.Poll
 }
 
 const (
-	pollInterval = 50 * time.Millisecond
 	// fresh is how old a status may be to be believed.
 	fresh = time.Second
 	// recovery bounds how long a cluster may take to be whole again. Requests
@@ -55,8 +51,9 @@ const (
 // The last one has a file system of its own if it can be had. The caller closes the
 // cluster, also after an error.
 func newCluster(dir, binary string, size int) (*cluster, error) {
-	c := &cluster{net: newNetwork(size), epoch: time.Now(), disguises: noDisguise, view: map[*node]seen{}, failed: make(chan struct{}),
+	c := &cluster{net: newNetwork(size), disguises: noDisguise, view: map[*node]seen{},
 		http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 4}}}
+	c.Monitor = child.NewMonitor(c.describe)
 	var addrs []addresses
 	for i := range size {
 		a, err := newAddresses(c.net, i)
@@ -103,7 +100,7 @@ func (c *cluster) secure(dir string) (err error) {
 // saved.
 func (c *cluster) close(failed bool) (err error) {
 	for _, n := range c.nodes {
-		err = errors.Join(err, n.kill())
+		err = errors.Join(err, n.Kill())
 	}
 	c.net.close()
 	for _, n := range c.nodes {
@@ -115,56 +112,27 @@ func (c *cluster) close(failed bool) (err error) {
 	return err
 }
 
-// now is the driver's clock.
-func (c *cluster) now() time.Duration { return time.Since(c.epoch) }
-
-// fail records the first thing that must never happen and ends the run.
-func (c *cluster) fail(err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.fault == nil {
-		c.fault = err
-		close(c.failed)
-	}
-}
-
-func (c *cluster) failure() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.fault
-}
-
 // watch asks n for its status until ctx ends and holds it against what is known.
 func (c *cluster) watch(ctx context.Context, n *node) {
-	for ; ctx.Err() == nil; sleep(ctx, pollInterval) {
-		if err := n.checkAlive(); err != nil {
-			c.fail(err)
-			return
-		}
-		asked, run := time.Now(), n.current()
-		if run == nil {
-			continue
-		}
+	c.Watch(ctx, &n.Server, func(poll child.Poll) {
 		if s, err := n.status(ctx, c.http); err == nil {
-			c.learn(n, seen{s, asked, run})
+			c.learn(n, seen{s, poll})
 		}
-	}
+	})
 }
 
 // learn takes in a status.
 func (c *cluster) learn(n *node, now seen) {
 	c.mu.Lock()
-	err := errors.Join(c.leaders.see(now.status, now.run), c.states.see(now.status))
+	err := errors.Join(c.leaders.see(now.status, now.Run), c.states.see(now.status))
 	old := c.view[n]
-	if old.run != now.run {
+	if old.Run != now.Run {
 		old.Installs = 0
 	}
 	c.installs += now.Installs - old.Installs
 	c.view[n] = now
 	c.mu.Unlock()
-	if err != nil {
-		c.fail(err)
-	}
+	c.Fail(err)
 }
 
 // terms is how many terms with a leader were seen.
@@ -179,7 +147,7 @@ func (c *cluster) last(n *node) (s seen, up bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s = c.view[n]
-	return s, s.run != nil && s.run == n.current()
+	return s, s.IsCurrent(&n.Server)
 }
 
 // leader returns the node that was lately seen to lead the highest term, nil if
@@ -187,7 +155,7 @@ func (c *cluster) last(n *node) (s seen, up bool) {
 func (c *cluster) leader() (best *node) {
 	var term uint64
 	for _, n := range c.nodes {
-		if s, up := c.last(n); up && s.State == "Leader" && s.Term > term && time.Since(s.at) < fresh {
+		if s, up := c.last(n); up && s.State == "Leader" && s.Term > term && time.Since(s.At) < fresh {
 			best, term = n, s.Term
 		}
 	}
@@ -211,7 +179,7 @@ func (c *cluster) whole() bool {
 	}
 	for _, n := range c.nodes {
 		s, up := c.last(n)
-		if !up || time.Since(s.at) > fresh || s.Leader != lead.id || s.voters() != len(c.nodes) {
+		if !up || time.Since(s.At) > fresh || s.Leader != lead.id || s.voters() != len(c.nodes) {
 			return false
 		}
 	}
@@ -244,20 +212,7 @@ func (c *cluster) newest() (index uint64) {
 
 // await waits until cond holds, at most for recovery.
 func (c *cluster) await(ctx context.Context, what string, cond func() bool) error {
-	deadline := time.NewTimer(recovery)
-	defer deadline.Stop()
-	for !cond() {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-c.failed:
-			return c.failure()
-		case <-deadline.C:
-			return fmt.Errorf("waited %v in vain until %s\n%s", recovery, what, c.describe())
-		case <-time.After(pollInterval / 2):
-		}
-	}
-	return nil
+	return c.Await(ctx, recovery, what, cond)
 }
 
 // describe is the state of all nodes on a few lines.
@@ -267,7 +222,7 @@ func (c *cluster) describe() string {
 		s, up := c.last(n)
 		fmt.Fprintf(&b, "  %s up=%-5v %-9s term=%d leader=%-3s last=%d commit=%d applied=%d snapshot=%d voters=%d seen %v ago\n",
 			n.id, up, s.State, s.Term, s.Leader, s.Last, s.Commit, s.Applied, s.Snapshot, s.voters(),
-			time.Since(s.at).Round(time.Millisecond))
+			time.Since(s.At).Round(time.Millisecond))
 	}
 	return b.String()
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/hashicorp/raft/testing/internal/child"
 )
 
 // serve waits until every node serves: until a client that asks it to write and to
@@ -25,7 +27,7 @@ func (c *clients) serve(ctx context.Context) error {
 // insist asks n until it is done.
 func (c *clients) insist(ctx context.Context, n *node, k kind) error {
 	var last op
-	for deadline := c.now() + recovery; c.now() < deadline && ctx.Err() == nil; sleep(ctx, pauseAfterFailure) {
+	for deadline := c.now() + recovery; c.now() < deadline && ctx.Err() == nil; child.Sleep(ctx, pauseAfterFailure) {
 		o := op{Client: driverClient, Kind: k, Key: "serves/" + n.id}
 		if k == put {
 			o.Value = c.value(0)
@@ -51,7 +53,7 @@ func (c *cluster) settle(ctx context.Context) (index uint64, err error) {
 			if i == 0 {
 				first = s
 			}
-			if !up || s.at.Before(asked) || s.Applied != s.Last || s.Last != first.Last || s.HashIndex != first.HashIndex {
+			if !up || s.At.Before(asked) || s.Applied != s.Last || s.Last != first.Last || s.HashIndex != first.HashIndex {
 				return false
 			}
 		}

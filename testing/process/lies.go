@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/hashicorp/raft/testing/internal/child"
 )
 
 // lies are well-formed messages in the leader's name. Without TLS nothing tells them from
@@ -50,14 +52,14 @@ func (s *stranger) whileLeaderIsSilent(ctx context.Context, f func(scene)) (err 
 	if err != nil {
 		return err
 	}
-	if err := now.lead.signal(syscall.SIGSTOP); err != nil {
+	if err := now.lead.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, now.lead.signal(syscall.SIGCONT)) }()
+	defer func() { err = errors.Join(err, now.lead.Signal(syscall.SIGCONT)) }()
 	stopped := time.Now()
 	err = s.c.await(ctx, fmt.Sprintf("the others have told what they have without %s", now.lead.id), func() bool {
 		for _, n := range now.followers {
-			if seen, _ := s.c.last(n); seen.at.Before(stopped) {
+			if seen, _ := s.c.last(n); seen.At.Before(stopped) {
 				return false
 			}
 		}
@@ -89,7 +91,7 @@ func (s *stranger) sendHeartbeats(ctx context.Context) error {
 			for _, n := range now.followers {
 				s.tell(ctx, n, heartbeat(now.lead.identity(), now.Term))
 			}
-			sleep(ctx, pause)
+			child.Sleep(ctx, pause)
 		}
 	})
 }

@@ -9,24 +9,10 @@ import (
 	"strings"
 )
 
-// logSize is the end of the node's log so far.
-func (n *node) logSize() int64 {
-	info, err := os.Stat(n.logPath)
-	if err != nil {
-		return 0
-	}
-	return info.Size()
-}
-
 // logSays reports whether the node's log has text somewhere behind offset.
 func (n *node) logSays(offset int64, text string) bool {
-	f, err := os.Open(n.logPath)
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	rest, err := io.ReadAll(io.NewSectionReader(f, offset, 1<<62))
-	return err == nil && strings.Contains(string(rest), text)
+	rest, err := n.LogSince(offset)
+	return err == nil && strings.Contains(rest, text)
 }
 
 // alarms are what Go's runtime and its race detector print, and net/http when a
@@ -54,10 +40,10 @@ func checkLog(name string, log io.Reader) error {
 
 // checkLog looks for alarms in the node's log.
 func (n *node) checkLog() error {
-	f, err := os.Open(n.logPath)
+	f, err := os.Open(n.LogPath)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	return checkLog(n.logPath, f)
+	return checkLog(n.LogPath, f)
 }

@@ -5,6 +5,8 @@ import (
 	"os"
 	"strconv"
 	"strings"
+
+	"github.com/hashicorp/raft/testing/internal/child"
 )
 
 // forgetPeak makes peakMemory count from now on, if the system lets it.
@@ -32,9 +34,9 @@ func (n *node) peakMemory() (size int64, err error) {
 // process calls f with the path of a file in which the system tells of the node's
 // process.
 func (n *node) process(file string, f func(path string) error) error {
-	live := n.current()
+	live := n.Current()
 	if live == nil {
-		return fmt.Errorf("%s: %w", n.id, errDown)
+		return fmt.Errorf("%s: %w", n.id, child.ErrDown)
 	}
 	if err := f(fmt.Sprintf("/proc/%d/%s", live.Pid(), file)); err != nil {
 		return fmt.Errorf("memory of %s: %w", n.id, err)

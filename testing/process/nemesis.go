@@ -9,6 +9,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/hashicorp/raft/testing/internal/child"
 )
 
 // nemesis does to the cluster what happens to clusters. Its faults come one after
@@ -49,7 +51,7 @@ func (n *nemesis) faults() []fault {
 
 // hold waits for up to a second, while a fault lasts.
 func (n *nemesis) hold(ctx context.Context) {
-	sleep(ctx, time.Duration(n.rng.Int64N(int64(time.Second))))
+	child.Sleep(ctx, time.Duration(n.rng.Int64N(int64(time.Second))))
 }
 
 // onFollower calls f with a node that doesn't lead.
@@ -64,7 +66,7 @@ func (n *nemesis) onFollower(ctx context.Context, f func(context.Context, *node)
 
 func (n *nemesis) killFollower(ctx context.Context) error {
 	return n.onFollower(ctx, func(ctx context.Context, p *node) error {
-		if err := p.kill(); err != nil {
+		if err := p.Kill(); err != nil {
 			return err
 		}
 		n.hold(ctx)
@@ -78,7 +80,7 @@ func (n *nemesis) killLeader(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := lead.kill(); err != nil {
+	if err := lead.Kill(); err != nil {
 		return err
 	}
 	if _, err := n.c.awaitLeader(ctx, lead); err != nil {
@@ -95,7 +97,7 @@ func (n *nemesis) killMost(ctx context.Context) error {
 		return err
 	}
 	victims := append(n.shuffled(n.c.others(lead))[:len(n.c.nodes)/2], lead)
-	if err := each(victims, (*node).kill); err != nil {
+	if err := each(victims, (*node).Kill); err != nil {
 		return err
 	}
 	n.hold(ctx)
@@ -109,7 +111,7 @@ func (n *nemesis) killAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := each(n.c.nodes, (*node).kill); err != nil {
+	if err := each(n.c.nodes, (*node).Kill); err != nil {
 		return err
 	}
 	if err := each(n.c.others(lead), (*node).start); err != nil {
@@ -164,12 +166,12 @@ func (n *nemesis) stopLeader(ctx context.Context) error {
 
 // stopped keeps p stopped while it waits.
 func (n *nemesis) stopped(ctx context.Context, p *node, wait func() error) error {
-	if err := p.signal(syscall.SIGSTOP); err != nil {
+	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
 	err := wait()
 	n.hold(ctx)
-	return errors.Join(err, p.signal(syscall.SIGCONT))
+	return errors.Join(err, p.Signal(syscall.SIGCONT))
 }
 
 // limits are sizes of files, beyond which a node's writes fail: nothing can be
@@ -188,9 +190,9 @@ func (n *nemesis) limitLeader(ctx context.Context) error {
 // limit makes writes of p fail with EFBIG until it has said so and another node
 // leads.
 func (n *nemesis) limit(ctx context.Context, p *node) error {
-	live := p.current()
+	live := p.Current()
 	if live == nil {
-		return fmt.Errorf("%s: %w", p.id, errDown)
+		return fmt.Errorf("%s: %w", p.id, child.ErrDown)
 	}
 	limit := limits[n.rng.IntN(len(limits))]
 	limitTo := func(limit uint64) error {
@@ -223,9 +225,9 @@ func (n *nemesis) fullDisk(ctx context.Context) error {
 // leads. The node may stop, if it can't save its vote, and is started again when
 // the disk is well; if it has not stopped it must recover by itself.
 func (n *nemesis) sickDisk(ctx context.Context, p *node, want error, fail, heal func() error) error {
-	p.excuse(true)
-	defer p.excuse(false)
-	log := p.logSize()
+	p.AllowFailure(true)
+	defer p.AllowFailure(false)
+	log := p.LogSize()
 	var wrong error
 	err := n.c.await(ctx, fmt.Sprintf("%s says %q and another node leads", p.id, want), func() bool {
 		wrong = fail() // again, because files may have been deleted
@@ -237,7 +239,7 @@ func (n *nemesis) sickDisk(ctx context.Context, p *node, want error, fail, heal 
 		return err
 	}
 	err = n.c.await(ctx, "all have recovered from the full disk of "+p.id, func() bool {
-		if p.current() == nil {
+		if p.Current() == nil {
 			wrong = p.start()
 		}
 		return wrong != nil || n.c.whole()
@@ -252,7 +254,7 @@ func (n *nemesis) resetAll(ctx context.Context) error {
 	before := ls.hits()
 	for range rounds {
 		ls.reset()
-		sleep(ctx, pause)
+		child.Sleep(ctx, pause)
 	}
 	if ls.hits() == before {
 		return errors.New("there was nothing to reset")

@@ -1,13 +1,11 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -20,7 +18,7 @@ func TestClusters(t *testing.T) {
 		t.Skip("starts processes")
 	}
 	binary := filepath.Join(t.TempDir(), "kv")
-	if _, err := program.Build(t.Context(), defaultKV, binary, raceEnabled); err != nil {
+	if _, err := program.Build(t.Context(), defaultKV, binary, program.Race); err != nil {
 		t.Fatal(err)
 	}
 	for _, nodes := range []int{3, 5} {
@@ -29,7 +27,7 @@ func TestClusters(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 			defer cancel()
 			o := options{binary: binary, nodes: nodes, faults: regexp.MustCompile(""),
-				seed: uint64(nodes), clients: 2 * nodes, out: &lines{t: t}}
+				seed: uint64(nodes), clients: 2 * nodes, out: t.Output()}
 			if err := run(ctx, o); err != nil {
 				t.Fatal(err)
 			}
@@ -56,7 +54,7 @@ func TestSiege(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 			defer cancel()
 			o := options{binary: binary, nodes: 3, fronts: []front{f}, faults: regexp.MustCompile(""),
-				seed: 1, clients: 6, out: &lines{t: t}}
+				seed: 1, clients: 6, out: t.Output()}
 			if err := run(ctx, o); err != nil {
 				t.Fatal(err)
 			}
@@ -94,17 +92,4 @@ func TestExercised(t *testing.T) {
 			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}
 	}
-}
-
-// lines writes to the log of a test.
-type lines struct {
-	mu sync.Mutex
-	t  *testing.T
-}
-
-func (l *lines) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.t.Logf("%s", bytes.TrimSuffix(b, []byte("\n")))
-	return len(b), nil
 }

@@ -96,7 +96,7 @@ type session struct {
 
 func newSession(c *cluster, o options, dir string) *session {
 	s := &session{o: o, dir: dir, c: c, doing: "start", felt: map[string]int{}, worst: map[string]time.Duration{}}
-	s.clients = newClients(c.nodes, c.now)
+	s.clients = newClients(c.nodes, c.Now)
 	s.nemesis = &nemesis{c: c, rng: rand.New(rand.NewPCG(o.seed, 0))}
 	s.faults = slices.DeleteFunc(s.nemesis.faults(), func(f fault) bool { return !o.faults.MatchString(f.name) })
 	return s
@@ -122,7 +122,7 @@ func (s *session) run(ctx context.Context) error {
 	stop()
 	s.clients.wait()
 	group.Wait()
-	if fault := s.c.failure(); fault != nil && !errors.Is(err, fault) {
+	if fault := s.c.Failure(); fault != nil && !errors.Is(err, fault) {
 		err = errors.Join(fault, err)
 	}
 	if err == nil {
@@ -138,9 +138,9 @@ func (s *session) run(ctx context.Context) error {
 // order that the seed decides, and checks after each round.
 func (s *session) story(ctx context.Context) error {
 	rng := rand.New(rand.NewPCG(s.o.seed, 1<<32))
-	for round := 0; round == 0 || s.c.now() < s.o.duration; round++ {
+	for round := 0; round == 0 || s.c.Now() < s.o.duration; round++ {
 		for _, i := range rng.Perm(len(s.faults)) {
-			if round > 0 && s.c.now() >= s.o.duration {
+			if round > 0 && s.c.Now() >= s.o.duration {
 				break
 			}
 			if err := s.suffer(ctx, s.faults[i]); err != nil {
@@ -170,14 +170,14 @@ func (s *session) suffer(ctx context.Context, f fault) error {
 	if err := f.run(ctx); err != nil {
 		return err
 	}
-	over := s.c.now()
+	over := s.c.Now()
 	if err := s.c.awaitWhole(ctx); err != nil {
 		return err
 	}
 	if err := s.clients.serve(ctx); err != nil {
 		return err
 	}
-	took := s.c.now() - over
+	took := s.c.Now() - over
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.felt[f.name]++

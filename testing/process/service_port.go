@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/hashicorp/raft/testing/internal/child"
 )
 
 // This file has the attacks on the port at which nodes listen for clients. What gives way there
@@ -72,6 +74,6 @@ func (s *stranger) announceUploads(ctx context.Context) error {
 			}
 		}
 	}
-	sleep(ctx, holdTime)
+	child.Sleep(ctx, holdTime)
 	return nil
 }

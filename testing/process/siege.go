@@ -172,7 +172,7 @@ func (g *siege) besiege(ctx context.Context, attacks []*besieger) error {
 			}})
 		}
 		err := s.run(ctx)
-		alarm = errors.Join(each(c.nodes, (*node).checkAlive), each(c.nodes, (*node).checkLog))
+		alarm = errors.Join(each(c.nodes, (*node).CheckAlive), each(c.nodes, (*node).checkLog))
 		return err
 	})
 	if beaten {
@@ -228,25 +228,25 @@ func (s *session) suffers(ctx context.Context, b *besieger) (time.Duration, erro
 // servesAgain waits until all nodes follow one leader and serve, and returns how long that
 // took.
 func (s *session) servesAgain(ctx context.Context) (time.Duration, error) {
-	start := s.c.now()
+	start := s.c.Now()
 	err := s.c.awaitWhole(ctx)
 	if err == nil {
 		err = s.clients.serve(ctx)
 	}
-	return s.c.now() - start, err
+	return s.c.Now() - start, err
 }
 
 // tookAnElection holds that an attack had an effect for no longer than an election takes on
 // this machine, busy as it is: the leader is killed to see that.
 func (s *session) tookAnElection(ctx context.Context, effect time.Duration) error {
-	start := s.c.now()
+	start := s.c.Now()
 	if err := s.nemesis.killLeader(ctx); err != nil {
 		return err
 	}
 	if _, err := s.servesAgain(ctx); err != nil {
 		return err
 	}
-	if usual := s.c.now() - start; effect > 2*usual {
+	if usual := s.c.Now() - start; effect > 2*usual {
 		return fmt.Errorf("the nodes served again after %v, and after an election %v", effect, usual)
 	}
 	return nil

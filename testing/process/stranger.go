@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/hashicorp/raft/testing/internal/child"
 )
 
 // stranger is somebody who reaches the ports at which nodes listen. What it knows of the
@@ -82,7 +84,7 @@ func (c *cluster) checkTarget(n *node, addr string) error {
 		return err
 	}
 	_, up := c.last(n)
-	if host != "127.0.0.1" || addr != n.raft && addr != n.http || !slices.Contains(c.nodes, n) || !up || n.checkAlive() != nil {
+	if host != "127.0.0.1" || addr != n.raft && addr != n.http || !slices.Contains(c.nodes, n) || !up || n.CheckAlive() != nil {
 		return fmt.Errorf("%s is no target: no node of this cluster listens there now", addr)
 	}
 	return nil
@@ -167,7 +169,7 @@ func (s *stranger) crowd(ctx context.Context, size int, talk func(*line, *rand.R
 		})
 	}
 	group.Wait()
-	sleep(ctx, holdTime)
+	child.Sleep(ctx, holdTime)
 }
 
 // repeat writes the same so many times, with pauses, unless the connection ends before.

@@ -3,6 +3,8 @@ package main
 import (
 	"crypto/tls"
 	"os/exec"
+	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft/testing/internal/child"
@@ -11,28 +13,28 @@ import (
 // TestTargets holds that strangers connect to running nodes of their own cluster, on this host,
 // and to nothing else.
 func TestTargets(t *testing.T) {
-	start := func() *child.Child {
-		live, err := child.Start(exec.Command("cat"))
-		if err != nil {
+	start := func(n *node) *node {
+		n.LogPath = filepath.Join(t.TempDir(), "log")
+		if err := n.Start(n.id, exec.Command("cat")); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(live.Kill)
-		return live
+		t.Cleanup(n.Current().Kill)
+		return n
 	}
-	running := &node{id: "running", raft: "127.0.0.1:1", http: "127.0.0.1:2", live: start()}
-	remote := &node{id: "remote", raft: "192.0.2.1:1", http: "localhost:2", live: start()}
-	starting := &node{id: "starting", raft: "127.0.0.1:3", live: start()}
-	crashed := &node{id: "crashed", raft: "127.0.0.1:4", live: start()}
-	foreign := &node{id: "foreign", raft: "127.0.0.1:5", live: start()}
+	running := start(&node{id: "running", raft: "127.0.0.1:1", http: "127.0.0.1:2"})
+	remote := start(&node{id: "remote", raft: "192.0.2.1:1", http: "localhost:2"})
+	starting := start(&node{id: "starting", raft: "127.0.0.1:3"})
+	crashed := start(&node{id: "crashed", raft: "127.0.0.1:4"})
+	foreign := start(&node{id: "foreign", raft: "127.0.0.1:5"})
 	down := &node{id: "down", raft: "127.0.0.1:6"}
 	c := &cluster{nodes: []*node{running, remote, starting, crashed, down}, view: map[*node]seen{}}
 	for _, n := range []*node{running, remote, crashed, foreign, down} {
-		c.view[n] = seen{run: n.live}
+		c.view[n] = seen{Poll: child.Poll{Run: n.Current()}}
 	}
-	if err := crashed.signal(9); err != nil {
+	if err := crashed.Signal(syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	<-crashed.live.Exited()
+	<-crashed.Current().Exited()
 	for _, tt := range []struct {
 		n    *node
 		addr string

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/hashicorp/raft/testing/internal/child"
 )
 
 // tally counts operations by kind and outcome.
@@ -57,14 +59,14 @@ func (s *session) setDoing(what string) {
 
 // report prints a line now and then.
 func (s *session) report(ctx context.Context) {
-	for sleep(ctx, progressInterval); ctx.Err() == nil; sleep(ctx, progressInterval) {
+	for child.Sleep(ctx, progressInterval); ctx.Err() == nil; child.Sleep(ctx, progressInterval) {
 		history, _ := s.clients.snapshot()
 		lead := "nobody"
 		if n := s.c.leader(); n != nil {
 			lead = n.id
 		}
 		s.mu.Lock()
-		fmt.Fprintf(s.o.out, "%5v %-14s %d operations, %s leads\n", s.c.now().Round(time.Second), s.doing, len(history), lead)
+		fmt.Fprintf(s.o.out, "%5v %-14s %d operations, %s leads\n", s.c.Now().Round(time.Second), s.doing, len(history), lead)
 		s.mu.Unlock()
 	}
 }
@@ -72,7 +74,7 @@ func (s *session) report(ctx context.Context) {
 // summary prints what the run has seen.
 func (s *session) summary(verdict error) {
 	history, _ := s.clients.snapshot()
-	fmt.Fprintf(s.o.out, "%v, %d operations\n", s.c.now().Round(time.Second), len(history))
+	fmt.Fprintf(s.o.out, "%v, %d operations\n", s.c.Now().Round(time.Second), len(history))
 	counts := tally(history)
 	for _, k := range []kind{put, remove, get, look} {
 		fmt.Fprintf(s.o.out, "  %-7s %6d done %5d refused %5d unknown\n", k, counts[k][done], counts[k][refused], counts[k][unknown])
@@ -86,7 +88,7 @@ func (s *session) summary(verdict error) {
 	}
 	stops := 0
 	for _, n := range s.c.nodes {
-		stops += n.stops
+		stops += n.AllowedFailures()
 	}
 	fmt.Fprintf(s.o.out, "%d terms with a leader, by node %s; %d snapshots sent; nodes stopped by a full disk: %d\n",
 		len(s.c.leaders.of), s.leadersByNode(), s.c.installs, stops)

@@ -14,17 +14,11 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 
+	"github.com/hashicorp/raft/testing/internal/child/suite"
 	"github.com/hashicorp/raft/testing/safety/scenarios/verdict"
-)
-
-// The modules with a library, and who is in the table's columns.
-const (
-	ours   = "ours"
-	theirs = "theirs"
 )
 
 func main() {
@@ -52,20 +46,16 @@ func compare(ctx context.Context, only string, parallel int) error {
 	defer os.RemoveAll(dir)
 	var list []verdict.Scenario
 	columns := map[string][]verdict.Verdict{}
-	for _, name := range []string{theirs, ours} {
-		lib, err := build(ctx, dir, name, false)
+	for _, library := range []string{suite.Theirs, suite.Ours} {
+		p, err := suite.Build(ctx, dir, "safety", library, false)
 		if err != nil {
 			return err
 		}
-		if list, err = lib.scenarios(ctx); err != nil {
-			return err
-		}
-		list = slices.DeleteFunc(list, func(s verdict.Scenario) bool { return !pattern.MatchString(s.ID) })
-		if columns[name], err = lib.runAll(ctx, list, parallel); err != nil {
+		if list, columns[library], err = play(ctx, p, pattern, parallel); err != nil {
 			return err
 		}
 	}
-	return printTable(list, columns[theirs], columns[ours])
+	return printTable(list, columns[suite.Theirs], columns[suite.Ours])
 }
 
 func printTable(list []verdict.Scenario, theirs, ours []verdict.Verdict) error {

@@ -1,31 +1,30 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/raft/testing/internal/child/program"
+	"github.com/hashicorp/raft/testing/internal/child/suite"
 	"github.com/hashicorp/raft/testing/safety/scenarios/verdict"
 )
 
 // This library is safe in every scenario, and README.md says so of each. With -race it is built with the detector too,
 // and a race ends its process.
 func TestOursIsSafe(t *testing.T) {
-	lib, err := build(t.Context(), t.TempDir(), ours, raceDetector)
+	p, err := suite.Build(t.Context(), t.TempDir(), "safety", suite.Ours, program.Race)
 	if err != nil {
 		t.Fatal(err)
 	}
-	list, err := lib.scenarios(t.Context())
+	list, verdicts, err := play(t.Context(), p, regexp.MustCompile(""), 8) // they wait more than they work
 	if err != nil {
 		t.Fatal(err)
 	}
 	checkReadme(t, list)
-	verdicts, err := lib.runAll(t.Context(), list, 8) // they wait more than they work
-	if err != nil {
-		t.Fatal(err)
-	}
 	for i, s := range list {
 		t.Run(s.ID, func(t *testing.T) {
 			if verdicts[i].Kind != verdict.Safe {
@@ -69,7 +68,11 @@ func TestJudge(t *testing.T) {
 		{"a signal", false, false, "", "", verdict.Verdict{Kind: verdict.Killed}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := judge(tt.late, tt.ok, []byte(tt.stdout), tt.stderr); got != tt.want {
+			r := suite.Result{Stdout: tt.stdout, Stderr: tt.stderr, TimedOut: tt.late}
+			if !tt.ok {
+				r.Exit = errors.New("exit status 2")
+			}
+			if got := judge(r); got != tt.want {
 				t.Errorf("got %+v, want %+v", got, tt.want)
 			}
 		})

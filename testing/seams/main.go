@@ -18,6 +18,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/hashicorp/raft/testing/internal/child/suite"
 )
 
 func main() {
@@ -57,18 +59,22 @@ func compare(ctx context.Context, only string, race bool) ([]*row, error) {
 	}
 	defer os.RemoveAll(dir)
 	var rows []*row
-	for column, name := range []string{"theirs", "ours"} {
-		lib, err := build(ctx, dir, name, race && name == "ours")
+	for column, library := range []string{suite.Theirs, suite.Ours} {
+		p, err := suite.Build(ctx, dir, "seams", library, race && library == suite.Ours)
 		if err != nil {
 			return nil, err
 		}
-		histories, err := lib.histories(ctx)
-		if err != nil {
+		var histories []string
+		if err := p.List(ctx, &histories); err != nil {
 			return nil, err
 		}
 		histories = slices.DeleteFunc(histories, func(h string) bool { return !pattern.MatchString(h) })
-		for i, found := range lib.findings(ctx, histories) {
-			for _, f := range found {
+		results, err := p.Run(ctx, histories, 2)
+		if err != nil {
+			return nil, err
+		}
+		for i, result := range results {
+			for _, f := range findings(histories[i], result) {
 				r := &row{part: f.Part, fact: f.Fact, explained: explained[[2]string{f.Part, f.Fact}]}
 				if at := slices.IndexFunc(rows, r.same); at >= 0 {
 					r = rows[at]

@@ -1,12 +1,16 @@
 package main
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/hashicorp/raft/testing/internal/child/program"
+)
 
 // Whatever a service's own parts can rely on with hashicorp/raft they can rely on here, or
 // docs/compatibility.md says why not. With -race this library is built with the detector, and a
 // race ends a history.
 func TestSeams(t *testing.T) {
-	rows, err := compare(t.Context(), ".", raceDetector)
+	rows, err := compare(t.Context(), ".", program.Race)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,6 @@
-// Package child runs the servers of a test cluster as processes that end with the
-// driver that started them, however it ends.
+// Package child drives the clusters of processes of testing/interop and testing/process. A [Server] is started,
+// signaled, stopped and killed, and has a log; a [Monitor] polls servers and waits for conditions; [FreeAddr]
+// reserves ports. Every process ends with the driver that started it, however the driver ends.
 package child
 
 import (

@@ -17,7 +17,7 @@ import (
 // through one and says what it found.
 func Main() {
 	list := flag.Bool("list", false, "list the histories")
-	name := flag.String("history", "", "go through the history with this name")
+	name := flag.String("run", "", "go through the history with this name")
 	timeline := flag.Bool("timeline", false, "write the timeline, and what the library logs, to standard error")
 	flag.Parse()
 	if *list {

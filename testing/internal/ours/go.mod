@@ -1,10 +1,14 @@
-module github.com/hashicorp/raft/testing/seams/theirs
+module github.com/hashicorp/raft/testing/internal/ours
 
 go 1.25.0
 
-require github.com/hashicorp/raft/testing/seams/histories v0.0.0
+require (
+	github.com/hashicorp/raft/testing/safety v0.0.0
+	github.com/hashicorp/raft/testing/seams v0.0.0
+)
 
 require (
+	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/fatih/color v1.13.0 // indirect
 	github.com/hashicorp/go-hclog v1.6.3 // indirect
 	github.com/hashicorp/go-immutable-radix v1.3.1 // indirect
@@ -17,4 +21,10 @@ require (
 	golang.org/x/sys v0.47.0 // indirect
 )
 
-replace github.com/hashicorp/raft/testing/seams/histories => ../histories
+replace github.com/hashicorp/raft => ../../..
+
+replace github.com/hashicorp/raft/testing/safety => ../../safety
+
+replace github.com/hashicorp/raft/testing/seams => ../../seams
+
+replace github.com/hashicorp/raft/testing/internal/child => ../child

@@ -1,6 +1,0 @@
-//go:build !race
-
-package main
-
-// raceEnabled makes the nodes of a test look for races if the test does.
-const raceEnabled = false
