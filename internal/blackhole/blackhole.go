@@ -1,0 +1,86 @@
+// Package blackhole lets a test cut a server off from its network, so that neither side is told.
+package blackhole
+
+import (
+	"net"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// Stream is a raft.StreamLayer that can be cut. While it is, dialing times out, and a connection that is used dies in
+// silence for good: it drops what is written or arrives, and the other end does not see it close.
+type Stream struct {
+	raft.StreamLayer
+	isCut atomic.Bool
+}
+
+// Wrap returns a Stream that is not cut.
+func Wrap(s raft.StreamLayer) *Stream { return &Stream{StreamLayer: s} }
+
+// SetCut cuts the network, or mends it.
+func (s *Stream) SetCut(isCut bool) { s.isCut.Store(isCut) }
+
+// Accept implements net.Listener.
+func (s *Stream) Accept() (net.Conn, error) { return s.wrap(s.StreamLayer.Accept()) }
+
+// Dial implements raft.StreamLayer.
+func (s *Stream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	if s.isCut.Load() {
+		time.Sleep(timeout)
+		return nil, os.ErrDeadlineExceeded
+	}
+	return s.wrap(s.StreamLayer.Dial(to, timeout))
+}
+
+func (s *Stream) wrap(c net.Conn, err error) (net.Conn, error) {
+	if err != nil {
+		return nil, err
+	}
+	return &conn{Conn: c, stream: s}, nil
+}
+
+type conn struct {
+	net.Conn
+	stream *Stream
+	died   atomic.Bool
+}
+
+func (c *conn) isDead() bool {
+	if c.stream.isCut.Load() {
+		c.died.Store(true)
+	}
+	return c.died.Load()
+}
+
+func (c *conn) Read(p []byte) (int, error) {
+	for {
+		n, err := c.Conn.Read(p)
+		if !c.isDead() {
+			return n, err
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+}
+
+func (c *conn) Write(p []byte) (int, error) {
+	if c.isDead() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}
+
+// keepAlive is the time after which the other end of a dead connection notices that it was closed.
+const keepAlive = time.Minute
+
+func (c *conn) Close() error {
+	if !c.isDead() {
+		return c.Conn.Close()
+	}
+	time.AfterFunc(keepAlive, func() { c.Conn.Close() })
+	return c.SetReadDeadline(time.Unix(1, 0))
+}

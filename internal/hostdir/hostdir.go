@@ -1,0 +1,31 @@
+// Package hostdir is the layout of the directory of a raftgroups.Host:
+//
+//	shared/                  the log of all groups, see package sharedlog
+//	groups/NAME/snapshots/   the snapshots of one group
+package hostdir
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+)
+
+// MaxName is the length of the longest name of a group, in bytes. Escaped, it still fits into a file name.
+const MaxName = 80
+
+// Log returns the directory of the shared log.
+func Log(dir string) string { return filepath.Join(dir, "shared") }
+
+// Group returns the directory of a group. Bytes of the name other than a-z, 0-9, '-' and '_' are written as %xx, so
+// names can't leave dir, and differ also on a file system that ignores case.
+func Group(dir, name string) string {
+	var escaped strings.Builder
+	for _, c := range []byte(name) {
+		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '-' || c == '_' {
+			escaped.WriteByte(c)
+		} else {
+			fmt.Fprintf(&escaped, "%%%02x", c)
+		}
+	}
+	return filepath.Join(dir, "groups", escaped.String())
+}

@@ -1,0 +1,223 @@
+package raftgroups
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/blackhole"
+	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/leaks"
+	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/raftnode"
+)
+
+func TestMain(m *testing.M) { leaks.Main(m) }
+
+var abc = []string{"a", "b", "c"}
+
+// cluster is a set of hosts on a simulated network and simulated disks. A host's ID is also its address.
+type cluster struct {
+	*testing.T
+	config  Config // the template for all hosts
+	network pipenet.Network[raft.ServerAddress]
+	hosts   map[string]*machine
+}
+
+// machine is a host with the parts that survive its restart.
+type machine struct {
+	*Host
+	stream *blackhole.Stream
+	drive  *crashtest.Disk
+	onSync atomic.Pointer[func() error]
+	fsms   map[string]*counter
+}
+
+// virtual runs a test in virtual time.
+func virtual(t *testing.T, test func(*cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Hour) }) // connections that were cut time out
+		test(newCluster(t))
+	})
+}
+
+func newCluster(t *testing.T) *cluster {
+	c := &cluster{T: t, hosts: map[string]*machine{}, config: Config{Dir: "/data", Logger: slog.New(slog.DiscardHandler)}}
+	c.network.Buffered = true
+	t.Cleanup(func() {
+		for id := range c.hosts {
+			c.kill(id)
+		}
+	})
+	return c
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// start starts hosts, with the groups that they have stored.
+func (c *cluster) start(ids ...string) {
+	for _, id := range ids {
+		m := &machine{drive: crashtest.NewDisk(), fsms: map[string]*counter{}, stream: blackhole.Wrap(c.network.Listen(raft.ServerAddress(id)))}
+		if old := c.hosts[id]; old != nil {
+			m.drive = old.drive.Restart()
+		}
+		config := c.config
+		config.ID, config.Stream = id, m.stream
+		var err error
+		m.Host, err = open(config, hookedDisk{m.drive, m})
+		must(c, err)
+		c.hosts[id] = m
+		for _, group := range m.Groups() {
+			c.open(id, group)
+		}
+	}
+}
+
+// kill ends a host without a transfer of leadership.
+func (c *cluster) kill(id string) {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	c.hosts[id].network.Close()
+	c.hosts[id].Close(ctx)
+}
+
+func (c *cluster) open(id, group string, join ...string) *raftnode.Node {
+	c.Helper()
+	m := c.hosts[id]
+	m.fsms[group] = new(counter)
+	node, err := m.Open(group, m.fsms[group], join...)
+	must(c, err)
+	return node
+}
+
+// found founds n groups on hosts, writes to each once, and lets them become idle.
+func (c *cluster) found(n int, hosts ...string) (groups []string) {
+	c.Helper()
+	for i := range n {
+		groups = append(groups, fmt.Sprint(hosts, i))
+		for _, id := range hosts {
+			if c.hosts[id] == nil {
+				c.start(id)
+			}
+			c.open(id, groups[i], hosts...)
+		}
+	}
+	c.write(hosts[0], time.Minute, groups...)
+	time.Sleep(2 * c.hosts[hosts[0]].config.Silence)
+	return groups
+}
+
+// write writes to groups through a host, all within a time.
+func (c *cluster) write(id string, within time.Duration, groups ...string) {
+	c.Helper()
+	ctx, cancel := context.WithTimeout(c.Context(), within)
+	defer cancel()
+	var writes sync.WaitGroup
+	for _, group := range groups {
+		writes.Go(func() {
+			if _, _, err := c.hosts[id].Node(group).Propose(ctx, nil); err != nil {
+				c.Errorf("write to %s on %s: %v", group, id, err)
+			}
+		})
+	}
+	if writes.Wait(); c.Failed() {
+		c.FailNow()
+	}
+}
+
+// roles returns the leader of a group on a, b and c, and its followers.
+func (c *cluster) roles(group string) (leader string, followers []string) {
+	leader = c.leader("a", group)
+	return leader, slices.DeleteFunc(slices.Clone(abc), func(id string) bool { return id == leader })
+}
+
+func (c *cluster) leader(witness, group string) string {
+	return string(c.hosts[witness].Node(group).Status().Leader.ID)
+}
+
+// awaitSuccessors waits until a host knows a leader other than gone for each of the groups.
+func (c *cluster) awaitSuccessors(witness, gone string, within time.Duration, groups ...string) {
+	c.Helper()
+	c.await("leaders other than "+gone, within, func() bool {
+		return !slices.ContainsFunc(groups, func(g string) bool { return slices.Contains([]string{"", gone}, c.leader(witness, g)) })
+	})
+}
+
+func (c *cluster) await(what string, within time.Duration, holds func() bool) {
+	c.Helper()
+	for deadline := time.Now().Add(within); !holds(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			c.Fatalf("no %s within %v", what, within)
+		}
+	}
+}
+
+// hookedDisk calls a machine's onSync, if it has one, before each sync of a file.
+type hookedDisk struct {
+	vfs.FS
+	machine *machine
+}
+
+type hookedFile struct {
+	vfs.File
+	machine *machine
+}
+
+func (d hookedDisk) Create(name string) (vfs.File, error) {
+	f, err := d.FS.Create(name)
+	return hookedFile{f, d.machine}, err
+}
+
+func (d hookedDisk) OpenReadWrite(name string) (vfs.File, error) {
+	f, err := d.FS.OpenReadWrite(name)
+	return hookedFile{f, d.machine}, err
+}
+
+func (f hookedFile) Sync() error {
+	if hook := f.machine.onSync.Load(); hook != nil {
+		if err := (*hook)(); err != nil {
+			return err
+		}
+	}
+	return f.File.Sync()
+}
+
+func (m *machine) beforeSync(hook func() error) { m.onSync.Store(&hook) }
+
+// logHook is a slog.Handler that passes each record from the level Info on to a function.
+type logHook func(slog.Record)
+
+func (h logHook) Enabled(_ context.Context, l slog.Level) bool  { return l >= slog.LevelInfo }
+func (h logHook) Handle(_ context.Context, r slog.Record) error { h(r); return nil }
+func (h logHook) WithAttrs([]slog.Attr) slog.Handler            { return h }
+func (h logHook) WithGroup(string) slog.Handler                 { return h }
+
+// counter is a state machine that counts its commands.
+type counter struct{ atomic.Int64 }
+
+func (c *counter) Apply(*raft.Log) any { return c.Add(1) }
+
+func (c *counter) Snapshot() (raft.FSMSnapshot, error) {
+	state := make([]byte, c.Load())
+	return raft.SnapshotFunc(func(w io.Writer) error { _, err := w.Write(state); return err }), nil
+}
+
+func (c *counter) Restore(r io.ReadCloser) error {
+	n, err := io.Copy(io.Discard, r)
+	c.Store(n)
+	return err
+}

@@ -1,0 +1,224 @@
+package raftgroups
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/certs"
+)
+
+// The groups of a dead machine get leaders at once, on both survivors, and the log is not flooded.
+func TestMachineDies(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		var lines atomic.Int64
+		c.config.Logger = slog.New(logHook(func(r slog.Record) {
+			if r.Message == "the leader is gone" {
+				lines.Add(1)
+			}
+		}))
+		groups := c.found(60, abc...)
+		before := map[string]int{}
+		for id, m := range c.hosts {
+			if before[id] = m.Status().Leading; before[id] < 12 {
+				c.Errorf("%s leads %d of 60 new groups", id, before[id])
+			}
+		}
+		c.kill("c")
+		c.awaitSuccessors("a", "c", 200*time.Millisecond, groups...)
+		time.Sleep(housekeepingInterval)
+		for _, id := range abc[:2] {
+			s := c.hosts[id].Status()
+			if s.Leading-before[id] < before["c"]/5 || s.Peers[1] != (Peer{ID: "c", Address: "c", Groups: 60, Unreachable: s.Leading}) {
+				c.Errorf("after %v: %+v", before, s)
+			}
+		}
+		if lines.Load() != 2*(maxRepeats+1) {
+			c.Errorf("two hosts have logged the same %d times", lines.Load())
+		}
+	})
+}
+
+func TestNetworkIsCutAndMended(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		groups := c.found(10, abc...)
+		c.hosts["c"].stream.SetCut(true)
+		time.Sleep(electionLimit)
+		c.write("a", time.Second, groups...)
+		if s := c.hosts["c"].Status(); !slices.Equal(s.Leaderless, groups) {
+			c.Errorf("the host that is cut off says %+v", s)
+		}
+		c.hosts["c"].stream.SetCut(false)
+		c.write("c", 4*silence, groups...)
+	})
+}
+
+// One write that hangs moves the leaders of all groups, also of those that write nothing. A short stall moves none.
+func TestDiskHangs(t *testing.T) {
+	for hang, moves := range map[time.Duration]bool{silence / 3: false, 3 * silence: true} {
+		virtual(t, func(c *cluster) {
+			groups, m := c.found(12, abc...), c.hosts["c"]
+			led, until := m.Status().Leading, time.Now().Add(hang)
+			m.beforeSync(func() error { time.Sleep(time.Until(until)); return nil })
+			c.write("a", time.Second, groups[slices.IndexFunc(groups, func(g string) bool { return c.leader("a", g) == "c" })])
+			time.Sleep(silence + time.Second)
+			if s := m.Status(); s.Disk.Stalled != moves || moves && s.Leading != 0 || !moves && s.Leading != led {
+				c.Errorf("a hang of %v on a host that led %d groups: %+v", hang, led, s)
+			}
+			c.write("a", time.Second, groups...)
+			c.await("recovery", 2*time.Minute, func() bool { return !m.disk.isStalled.Load() })
+		})
+	}
+}
+
+func TestDiskFails(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		groups, m := c.found(12, abc...), c.hosts["c"]
+		m.beforeSync(func() error { return syscall.EIO })
+		c.write("a", time.Second, groups[slices.IndexFunc(groups, func(g string) bool { return c.leader("a", g) != "c" })])
+		c.awaitSuccessors("a", "c", time.Second, groups...)
+		_, err := m.Open("new", new(counter))
+		if s := m.Status(); s.Running > 0 || s.Disk.Error == "" || !errors.Is(err, ErrClosed) || !errors.Is(err, syscall.EIO) {
+			c.Errorf("Open: %v; status %+v", err, s)
+		}
+	})
+}
+
+func TestCloseTransfersLeadership(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.config.Tune = func(_ string, conf *raft.Config) { conf.FastFailoverDisabled = true }
+		groups := c.found(10, abc...)
+		must(c, c.hosts["c"].Close(c.Context()))
+		c.awaitSuccessors("a", "c", 100*time.Millisecond, groups...)
+	})
+}
+
+// More groups than may send a snapshot at a time bring a host up to date by one.
+func TestSnapshots(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = 0 }
+		groups := c.found(16, abc...)
+		must(c, c.hosts["c"].Close(c.Context()))
+		c.write("a", time.Second, groups...)
+		c.write("b", time.Second, groups...)
+		for _, group := range groups {
+			c.hosts[c.leader("a", group)].snapshot(group)
+		}
+		time.Sleep(time.Second)
+		c.start("c")
+		c.await("restored groups", silence, func() bool {
+			return !slices.ContainsFunc(groups, func(g string) bool {
+				return c.hosts["c"].fsms[g].Load() != 3 || c.hosts["c"].Node(g).Status().SnapshotIndex == 0
+			})
+		})
+	})
+}
+
+// A host that restarts before its group is founded still waits for the others.
+func TestJoinListIsKept(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.start(abc...)
+		c.open("a", "g", abc...)
+		c.kill("a")
+		c.start("a")
+		time.Sleep(time.Minute)
+		if leader := c.leader("a", "g"); leader != "" {
+			c.Fatalf("%s has founded the group alone", leader)
+		}
+		c.open("b", "g", abc...)
+		c.open("c", "g", abc...)
+		c.write("a", time.Minute, "g")
+	})
+}
+
+func TestOpenAndRemove(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.start("a")
+		m, names := c.hosts["a"], []string{"../x", "G", "g"}
+		var opened atomic.Int32
+		var calls sync.WaitGroup
+		for _, name := range slices.Concat(names, names, []string{"", strings.Repeat("x", 81)}) {
+			calls.Go(func() {
+				if _, err := m.Open(name, new(counter)); err == nil {
+					opened.Add(1)
+				}
+			})
+		}
+		calls.Wait()
+		if _, err := m.Open("h", new(counter), "b", "c"); err == nil || opened.Load() != 3 || !slices.Equal(m.Groups(), names) {
+			c.Fatalf("%d calls have opened %q; without this host: %v", opened.Load(), m.Groups(), err)
+		}
+		c.write("a", time.Second, names...)
+		must(c, m.Node("g").Snapshot().Error())
+		if err := m.Remove("g"); !errors.Is(err, errRunning) {
+			c.Errorf("Remove of a running group: %v", err)
+		}
+		must(c, m.Node("g").Shutdown(c.Context()))
+		time.Sleep(2 * housekeepingInterval)
+		if s := m.Status(); !slices.Equal(s.Stopped, []string{"g"}) || len(m.allNodes()) != 2 {
+			c.Errorf("the host keeps %d nodes, and says %+v", len(m.allNodes()), s)
+		}
+		must(c, errors.Join(m.Remove("g"), m.Remove("g")))
+		c.kill("a")
+		c.start("a")
+		c.open("a", "g")
+		c.write("a", electionLimit, names...)
+		if fsms := c.hosts["a"].fsms; fsms["g"].Load() != 1 || fsms["G"].Load() != 2 {
+			c.Errorf("the removed group counts %d, another %d", fsms["g"].Load(), fsms["G"].Load())
+		}
+	})
+}
+
+func TestBadConfig(t *testing.T) {
+	dir := t.TempDir()
+	for want, config := range map[string]Config{
+		"no ID":         {Dir: dir, Listen: "127.0.0.1:0"},
+		"no Dir":        {ID: "a", Listen: "127.0.0.1:0"},
+		"set Advertise": {ID: "a", Dir: dir},
+		`at ":7000"`:    {ID: "a", Dir: dir, Listen: ":7000"},
+		"too short":     {ID: "a", Dir: dir, Listen: "127.0.0.1:0", Silence: 3},
+	} {
+		if _, err := Open(config); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+// Hosts work on real disks, over TCP with TLS, also with commands that take the connection for large requests.
+func TestTLS(t *testing.T) {
+	authority, err := certs.NewAuthority("test")
+	must(t, err)
+	var hosts []*Host
+	var join []string
+	for _, id := range abc {
+		config, err := authority.Config(id)
+		must(t, err)
+		h, err := Open(Config{
+			ID: id, Dir: t.TempDir() + "/new", Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
+			TLS: &raft.TransportTLS{Config: func() (*tls.Config, error) { return config, nil }},
+		})
+		must(t, err)
+		defer h.Close(t.Context())
+		hosts, join = append(hosts, h), append(join, h.Address())
+	}
+	for _, h := range hosts {
+		_, err := h.Open("g", new(counter), join...)
+		must(t, err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for i, h := range hosts {
+		if n, _, err := h.Node("g").Propose(ctx, make([]byte, 1<<20)); n != int64(i+1) {
+			t.Errorf("write %d has the result %v, %v", i+1, n, err)
+		}
+	}
+}

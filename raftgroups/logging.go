@@ -1,0 +1,66 @@
+package raftgroups
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+)
+
+// maxRepeats is how often the groups of a host may log the same message between two reports. When a machine dies,
+// thousands of groups have the same to say.
+const maxRepeats = 5
+
+// repeatLimiter counts the log messages of all groups.
+type repeatLimiter struct {
+	mu     sync.Mutex
+	counts map[message]int
+}
+
+type message struct {
+	level slog.Level
+	text  string
+}
+
+func (l *repeatLimiter) allows(m message) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.counts == nil {
+		l.counts = map[message]int{}
+	}
+	l.counts[m]++
+	return l.counts[m] <= maxRepeats
+}
+
+// report logs how often each message was left out, and starts counting anew.
+func (l *repeatLimiter) report(logger *slog.Logger) {
+	l.mu.Lock()
+	counts := l.counts
+	l.counts = nil
+	l.mu.Unlock()
+	for m, n := range counts {
+		if n > maxRepeats {
+			logger.Log(context.Background(), m.level, m.text, "more-times", n-maxRepeats)
+		}
+	}
+}
+
+// limitedHandler is the slog.Handler of a group. It leaves nothing out if debug messages are enabled.
+type limitedHandler struct {
+	slog.Handler
+	limiter *repeatLimiter
+}
+
+func (h limitedHandler) Handle(ctx context.Context, r slog.Record) error {
+	if !h.Enabled(ctx, slog.LevelDebug) && !h.limiter.allows(message{r.Level, r.Message}) {
+		return nil
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
+func (h limitedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return limitedHandler{h.Handler.WithAttrs(attrs), h.limiter}
+}
+
+func (h limitedHandler) WithGroup(name string) slog.Handler {
+	return limitedHandler{h.Handler.WithGroup(name), h.limiter}
+}

@@ -1,0 +1,104 @@
+package raftgroups
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/sharedlog"
+)
+
+// This file is the host's own goroutine: it judges the disk once for all groups, and does the periodic work.
+
+const (
+	// looksPerSilence is how often the disk is looked at within Config.Silence.
+	looksPerSilence = 12
+
+	// stallLooks is the number of looks at the same unfinished fsync after which the disk counts as stalled. Moving all
+	// leaders is worth it only for a long stall. Looks are counted, not time, so a stopped process blames no disk.
+	stallLooks = 8
+
+	// recoveryLooks is the number of looks after a stall for which the host still avoids leadership.
+	recoveryLooks = 20 * looksPerSilence
+
+	// housekeepingInterval is the time between reports of gauges and of repeated log messages.
+	housekeepingInterval = 10 * time.Second
+)
+
+// watch runs until the host closes.
+func (h *Host) watch() {
+	looks, housekeeping := time.Tick(h.config.Silence/looksPerSilence), time.Tick(housekeepingInterval)
+	for {
+		select {
+		case <-looks:
+			if stats := h.log.Stats(); stats.Err != nil {
+				h.abandon(stats.Err)
+				return
+			} else if h.disk.look(stats) {
+				h.reportDisk(stats)
+			}
+		case <-housekeeping:
+			h.repeats.report(h.config.Logger)
+			h.releaseStopped()
+			if metrics.Installed() {
+				h.Status().emit()
+			}
+		case <-h.closing:
+			return
+		}
+	}
+}
+
+// abandon closes a host whose disk has failed (R16). The port goes first: the other hosts then elect new leaders as
+// promptly as if this process had ended.
+func (h *Host) abandon(cause error) {
+	h.config.Logger.Error("the disk has failed, so all groups of this host stop: repair or replace it, and restart", "error", cause)
+	_ = h.network.Close()
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	go h.Close(ctx) // it waits for watch, and keeps its error for the owner's call
+}
+
+func (h *Host) reportDisk(stats sharedlog.Stats) {
+	isStalled := h.disk.isStalled.Load()
+	h.coordinator.SetDiskStalled(isStalled)
+	if isStalled {
+		h.config.Logger.Warn("the disk stalls: this host transfers the leadership of all its groups", "fsync-age", stats.FlushAge.String())
+	} else {
+		h.config.Logger.Info("the disk works again: this host may lead groups")
+	}
+}
+
+// releaseStopped frees the memory, stores and transports of nodes that have stopped.
+func (h *Host) releaseStopped() {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	for group, node := range h.nodes {
+		if !isRunning(node) {
+			h.goroutines.Go(func() { _ = h.reserve(group, func() error { return nil }) })
+		}
+	}
+}
+
+// diskJudge decides whether the shared disk stalls.
+type diskJudge struct {
+	isStalled atomic.Bool
+
+	// Owned by watch.
+	flushes  uint64 // finished at the last look
+	waited   int    // looks at the fsync under way
+	recovery int    // looks until the last stall is forgotten
+}
+
+// look takes the state of the log into account, and reports whether the verdict has changed.
+func (j *diskJudge) look(stats sharedlog.Stats) (changed bool) {
+	if j.waited++; stats.FlushAge == 0 || stats.Flushes != j.flushes {
+		j.waited = 0
+	}
+	j.flushes, j.recovery = stats.Flushes, max(0, j.recovery-1)
+	if j.waited >= stallLooks {
+		j.recovery = recoveryLooks
+	}
+	return j.isStalled.Swap(j.recovery > 0) != (j.recovery > 0)
+}
