@@ -1,0 +1,155 @@
+// Shards is a key-value service whose keys are spread over 100 Raft groups. Start three processes:
+//
+//	go build ./examples/shards
+//	HOSTS="127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003"
+//	for i in 1 2 3; do ./shards -dir data$i -raft 127.0.0.1:700$i -http 127.0.0.1:800$i $HOSTS & done
+//	curl -X PUT -d blue 127.0.0.1:8001/keys/colour
+//	curl 127.0.0.1:8002/keys/colour
+//
+// A process that is not among HOSTS starts without shards. Move one to it while clients write:
+//
+//	./shards -dir data4 -raft 127.0.0.1:7004 -http 127.0.0.1:8004 $HOSTS &
+//	curl -X PUT 127.0.0.1:8004/shards/17
+//	curl -X DELETE 127.0.0.1:8001/shards/17
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"log"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/raftnode"
+)
+
+const shards = 100
+
+func shardOf(key string) string { return strconv.Itoa(int(crc32.ChecksumIEEE([]byte(key)) % shards)) }
+
+type service struct {
+	host   *raftgroups.Host
+	hosts  []string // the hosts that found the shards
+	tables sync.Map // from the name of a shard to its *table
+}
+
+// start opens the stored shards, or all at the first start of a founding host, and returns the routes.
+func (s *service) start() (http.Handler, error) {
+	names := s.host.Groups()
+	if len(names) == 0 && slices.Contains(s.hosts, s.host.Address()) {
+		for i := range shards {
+			names = append(names, strconv.Itoa(i))
+		}
+	}
+	errs := make([]error, len(names))
+	var opened sync.WaitGroup
+	for i, name := range names {
+		opened.Go(func() { _, errs[i] = s.open(name) })
+	}
+	opened.Wait()
+	mux := http.NewServeMux()
+	mux.Handle("PUT /keys/{key}", handler(s.put))
+	mux.Handle("GET /keys/{key}", handler(s.get))
+	mux.Handle("PUT /shards/{shard}", handler(s.join))
+	mux.Handle("DELETE /shards/{shard}", handler(s.leave))
+	return mux, errors.Join(errs...)
+}
+
+func (s *service) open(shard string) (*raftnode.Node, error) {
+	t := &table{values: map[string][]byte{}}
+	node, err := s.host.Open(shard, t, append([]string{s.host.Address()}, s.hosts...)...)
+	if err == nil {
+		s.tables.Store(shard, t)
+	}
+	return node, err
+}
+
+func (s *service) find(shard string) (*raftnode.Node, *table, error) {
+	t, ok := s.tables.Load(shard)
+	if node := s.host.Node(shard); ok && node != nil {
+		return node, t.(*table), nil
+	}
+	return nil, nil, fmt.Errorf("shard %s is not on this host: ask another", shard)
+}
+
+func (s *service) put(r *http.Request) ([]byte, error) {
+	value, readErr := io.ReadAll(http.MaxBytesReader(nil, r.Body, 1<<20))
+	node, _, err := s.find(shardOf(r.PathValue("key")))
+	if err = errors.Join(readErr, err); err == nil {
+		_, _, err = node.Propose(r.Context(), setCommand(r.PathValue("key"), value))
+	}
+	return nil, err
+}
+
+func (s *service) get(r *http.Request) ([]byte, error) {
+	node, t, err := s.find(shardOf(r.PathValue("key")))
+	if err != nil {
+		return nil, err
+	}
+	_, err = node.ReadIndex(r.Context()) // the table is up to date then
+	return t.get(r.PathValue("key")), err
+}
+
+// join adds this host to a shard, and returns when it has caught up and votes.
+func (s *service) join(r *http.Request) ([]byte, error) {
+	if i, _ := strconv.Atoi(r.PathValue("shard")); strconv.Itoa(max(i, 0)%shards) != r.PathValue("shard") {
+		return nil, fmt.Errorf("the shards are 0 to %d", shards-1)
+	}
+	node, err := s.open(r.PathValue("shard"))
+	votes := func(m raft.Member) bool { return m.Voter && string(m.Address) == s.host.Address() }
+	for err == nil && !slices.ContainsFunc(node.Status().Members, votes) {
+		time.Sleep(100 * time.Millisecond)
+		err = r.Context().Err()
+	}
+	return nil, err
+}
+
+// leave takes this host out of a shard, and deletes its copy.
+func (s *service) leave(r *http.Request) ([]byte, error) {
+	shard := r.PathValue("shard")
+	node, _, err := s.find(shard)
+	if err != nil {
+		return nil, err
+	}
+	_ = node.LeadershipTransfer().Error() // a follower has nothing to transfer
+	if err := node.HaveServerRemoved(r.Context(), node.Status().ID); err != nil {
+		return nil, err
+	}
+	s.tables.Delete(shard)
+	return nil, errors.Join(node.Shutdown(r.Context()), s.host.Remove(shard))
+}
+
+// handler answers with the result of a function, or with its error.
+type handler func(*http.Request) ([]byte, error)
+
+func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if body, err := h(r); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	} else {
+		w.Write(body)
+	}
+}
+
+func main() {
+	dir := flag.String("dir", "data", "the host's `directory`")
+	web := flag.String("http", "127.0.0.1:8001", "the `address` of the service")
+	addr := flag.String("raft", "127.0.0.1:7001", "the `address` for the other hosts; those of the founding hosts are the arguments")
+	flag.Parse()
+	host, err := raftgroups.Open(raftgroups.Config{ID: "host-" + *addr, Dir: *dir, Advertise: *addr})
+	if err != nil {
+		log.Fatal(err)
+	}
+	routes, err := (&service{host: host, hosts: flag.Args()}).start()
+	if err != nil {
+		log.Fatal(err)
+	}
+	log.Fatal(http.ListenAndServe(*web, routes))
+}

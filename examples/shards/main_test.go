@@ -1,0 +1,86 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+// A shard moves from its leader to a fourth host, and back, while a client writes to it. No write fails or is lost.
+func TestMoveUnderLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, founders := &pipenet.Network[raft.ServerAddress]{Buffered: true}, []string{"a", "b", "c"}
+		hosts, routes := map[string]*raftgroups.Host{}, map[string]http.Handler{}
+		for _, id := range []string{"a", "b", "c", "d"} {
+			host, err := raftgroups.Open(raftgroups.Config{
+				ID: id, Dir: t.TempDir(), Stream: network.Listen(raft.ServerAddress(id)), Logger: slog.New(slog.DiscardHandler),
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer host.Close(context.Background())
+			hosts[id] = host
+			if routes[id], err = (&service{host: host, hosts: founders}).start(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		call := func(host, method, path, body string, want int) string {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			w := httptest.NewRecorder()
+			routes[host].ServeHTTP(w, httptest.NewRequestWithContext(ctx, method, path, strings.NewReader(body)))
+			if w.Code != want {
+				t.Errorf("%s %s at %s: %d %s", method, path, host, w.Code, w.Body)
+			}
+			return w.Body.String()
+		}
+		shard := shardOf("colour")
+		call("a", "PUT", "/keys/colour", "blue", http.StatusOK)
+		from := string(hosts["a"].Node(shard).Status().Leader.ID)
+		stays := founders[(slices.Index(founders, from)+1)%3]
+
+		moving, moved := context.WithCancel(t.Context())
+		written := make(chan []string)
+		go func() {
+			var keys []string
+			for i := 0; moving.Err() == nil; i++ {
+				if key := fmt.Sprint("key", i); shardOf(key) == shard {
+					call(stays, "PUT", "/keys/"+key, key, http.StatusOK)
+					keys = append(keys, key)
+					time.Sleep(100 * time.Millisecond)
+				}
+			}
+			written <- keys
+		}()
+		for _, move := range [][2]string{{from, "d"}, {"d", from}} {
+			call(move[1], "PUT", "/shards/"+shard, "", http.StatusOK)
+			call(move[0], "DELETE", "/shards/"+shard, "", http.StatusOK)
+			call(move[0], "GET", "/keys/colour", "", http.StatusServiceUnavailable)
+			if got := call(move[1], "GET", "/keys/colour", "", http.StatusOK); got != "blue" || slices.Contains(hosts[move[0]].Groups(), shard) {
+				t.Errorf("after the move %v the value is %q, and the old host has %v", move, got, hosts[move[0]].Groups())
+			}
+		}
+		moved()
+		keys := <-written
+		for _, key := range keys {
+			if got := call(from, "GET", "/keys/"+key, "", http.StatusOK); got != key {
+				t.Errorf("%s is %q", key, got)
+			}
+		}
+		if len(keys) < 10 {
+			t.Errorf("only %d writes during the moves", len(keys))
+		}
+		call("d", "PUT", "/shards/100", "", http.StatusServiceUnavailable)
+	})
+}
