@@ -1,0 +1,85 @@
+//go:build linux
+
+// Groups runs three processes of package raftgroups on the loopback interface, and measures or harasses them:
+//
+//	go run ./testing/groups -groups 10000 idle
+//	go run ./testing/groups -groups 1000 write kill cut starve
+//	go run ./testing/groups -groups 1000 -separate write
+//	go run ./testing/groups -groups 1000 -time 10m faults
+//
+// The scenarios run in the order given, on the same cluster:
+//
+//	idle    processor time, memory and descriptors of each process
+//	write   writes a second of 1,000 clients
+//	kill    how long the groups of a killed process have no leader, and who leads them then
+//	cut     the same for a process whose network is cut
+//	starve  how many groups change their term while the processes hardly run
+//	faults  kills, stops and cuts under load; fails if a group is not linearizable, or stuck afterwards
+package main
+
+import (
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"time"
+)
+
+// options are the settings of a run.
+type options struct {
+	Groups   int
+	Time     time.Duration
+	Silence  time.Duration
+	Separate bool
+	Profile  string
+}
+
+var scenarios = map[string]func(*cluster) error{
+	"idle":   (*cluster).idle,
+	"write":  (*cluster).write,
+	"kill":   func(c *cluster) error { return c.failover("kill", (*process).kill) },
+	"cut":    func(c *cluster) error { return c.failover("cut", (*process).cut) },
+	"starve": (*cluster).starve,
+	"faults": (*cluster).faults,
+}
+
+func main() {
+	serveIfChild()
+	var o options
+	flag.IntVar(&o.Groups, "groups", 1000, "number of groups")
+	flag.DurationVar(&o.Time, "time", 15*time.Second, "duration of idle, write, starve and faults")
+	flag.DurationVar(&o.Silence, "silence", 3*time.Second, "raftgroups.Config.Silence")
+	flag.BoolVar(&o.Separate, "separate", false, "give each group a raftwal of its own instead of the shared log")
+	flag.StringVar(&o.Profile, "profile", "", "`prefix` of the files for CPU and heap profiles of the first process in idle and write")
+	flag.Parse()
+	dir, err := os.MkdirTemp("", "groups")
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := run(o, dir, flag.Args(), os.Stdout); err != nil {
+		log.Fatalf("%v\nthe logs of the processes are in %s", err, dir)
+	}
+	os.RemoveAll(dir)
+}
+
+func run(o options, dir string, names []string, out io.Writer) error {
+	for _, name := range names {
+		if scenarios[name] == nil {
+			return fmt.Errorf("no scenario %q: see go doc ./testing/groups", name)
+		}
+	}
+	began := time.Now()
+	c, err := startCluster(o, dir, out)
+	defer c.stop()
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "%d groups are founded and take writes after %.1f s\n", o.Groups, time.Since(began).Seconds())
+	for _, name := range names {
+		if err := scenarios[name](c); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,150 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+func (c *cluster) idle() error {
+	time.Sleep(2 * c.Silence) // leaders release their replicators
+	var reports [len(c.processes)]string
+	err := forEach(len(reports), func(i int) error { return c.processes[i].call("Idle", true, &reports[i]) })
+	for _, report := range reports {
+		fmt.Fprintln(c.out, "idle:", report)
+	}
+	return err
+}
+
+func (c *cluster) write() error {
+	var total atomic.Int64
+	err := c.each(func(p *process) error {
+		var writes int64
+		err := p.call("Write", true, &writes)
+		total.Add(writes)
+		return err
+	})
+	for g := range c.histories {
+		c.histories[g].possible += total.Load() + clients // these writes were not counted by group
+	}
+	fmt.Fprintf(c.out, "write: %.0f a second by %d clients\n", float64(total.Load())/c.Time.Seconds(), clients)
+	return err
+}
+
+// failover applies a fault to the leader of the first group, and reports when another host knows a new leader for each
+// group that the victim has led.
+func (c *cluster) failover(name string, fault func(*process) error) error {
+	time.Sleep(c.Silence) // a follower that has just found its leader alive does not probe it again
+	before, err := c.processes[0].leaders()
+	if err != nil {
+		return err
+	}
+	i := 0
+	for i+1 < len(c.processes) && c.processes[i].config.ID != string(before[0].ID) {
+		i++
+	}
+	victim, witness, began := raft.ServerID(c.processes[i].config.ID), &c.processes[(i+1)%len(c.processes)], time.Now()
+	after := before
+	for err = fault(&c.processes[i]); err == nil && slices.ContainsFunc(after, func(l raft.LeaderInfo) bool { return l.ID == victim || l.ID == "" }); {
+		if time.Since(began) > stuckAfter {
+			return errors.New("some groups get no new leader")
+		}
+		time.Sleep(c.Silence / 3)
+		after, err = witness.leaders()
+	}
+	if err != nil {
+		return err
+	}
+	var waits []time.Duration
+	successors := map[raft.ServerID]int{}
+	for g, leader := range after {
+		if leader.Term != before[g].Term {
+			waits = append(waits, leader.Since.Sub(began).Round(time.Millisecond))
+			successors[leader.ID]++
+		}
+	}
+	if slices.Sort(waits); len(waits) > 0 {
+		fmt.Fprintf(c.out, "%s: of %d groups half have a new leader after %v, all after %v: %v\n", name, len(waits), waits[len(waits)/2], waits[len(waits)-1], successors)
+	}
+	return errors.Join(c.heal(), c.awaitGroups())
+}
+
+// starve stops one process for 6/7 of the time, then all of them, and then all of them without a break.
+func (c *cluster) starve() error {
+	for _, s := range []struct {
+		processes int
+		stopped   time.Duration
+	}{{1, c.Silence / 5}, {3, c.Silence / 5}, {3, c.Time}} {
+		before, beforeErr := c.processes[0].leaders()
+		starveErr := forEach(s.processes, func(i int) (err error) {
+			for end := time.Now().Add(c.Time); err == nil && time.Now().Before(end); {
+				time.Sleep(rand.N(c.Silence / 15))
+				err = c.processes[i].pause()
+				time.Sleep(s.stopped)
+				err = errors.Join(err, c.processes[i].resume())
+			}
+			return err
+		})
+		time.Sleep(2 * c.Silence) // elections that the starvation has caused take place
+		after, afterErr := c.processes[0].leaders()
+		if err := errors.Join(beforeErr, starveErr, afterErr); err != nil {
+			return err
+		}
+		changed := 0
+		for g := range after {
+			if after[g].Term != before[g].Term {
+				changed++
+			}
+		}
+		fmt.Fprintf(c.out, "starve: %d of 3 processes stopped for %v at a time, during %v: %d groups change their term\n", s.processes, s.stopped, c.Time, changed)
+	}
+	return nil
+}
+
+// faults harasses one process at a time, and sometimes two, while clients use all groups on all hosts.
+func (c *cluster) faults() error {
+	ctx, stop := context.WithCancelCause(context.Background())
+	var operations atomic.Int64
+	var running sync.WaitGroup
+	for i := range 60 {
+		running.Go(func() {
+			for pace := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-pace {
+				g := rand.IntN(1 + rand.IntN(1+rand.IntN(c.Groups))) // some groups are busy, and many idle
+				if err := c.operate(&c.processes[i%len(c.processes)], Operation{g, rand.IntN(3) > 0, c.Silence / 3}); err == nil {
+					operations.Add(1)
+				} else if errors.Is(err, errNotLinearizable) {
+					stop(fmt.Errorf("group %d: %w", g, err))
+				}
+			}
+		})
+	}
+	kinds, faults := []func(*process) error{(*process).kill, (*process).pause, (*process).cut}, 0
+	var err error
+	for end := time.Now().Add(c.Time); err == nil && (time.Now().Before(end) || faults < len(kinds)); {
+		for _, i := range rand.Perm(len(c.processes))[:1+rand.IntN(5)/4] {
+			err = errors.Join(err, kinds[faults%len(kinds)](&c.processes[i]))
+			faults++
+		}
+		time.Sleep(rand.N(3 * c.Silence))
+		err = errors.Join(err, c.heal(), context.Cause(ctx))
+		time.Sleep(rand.N(3 * c.Silence))
+	}
+	stop(nil)
+	running.Wait()
+	if cause := context.Cause(ctx); cause != context.Canceled {
+		return cause
+	}
+	if err = errors.Join(err, c.awaitGroups()); err == nil {
+		fmt.Fprintf(c.out, "faults: %d faults, %d successful operations; every group is linearizable and works on every host\n", faults, operations.Load())
+	}
+	return err
+}
