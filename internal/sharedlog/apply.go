@@ -57,6 +57,7 @@ func (l *Log) apply(h wal.Head, body []byte) error {
 		if err := l.applyOperation(g, op, end-int64(len(rest)+len(op.payload))); err != nil {
 			return err
 		}
+		l.forgetIfUnused(g)
 		body = rest
 	}
 	return nil
@@ -70,7 +71,7 @@ func (l *Log) applyOperation(g *group, op operation, at int64) error {
 	if op.next > 0 {
 		visible.first = max(op.first, g.first) // the group may have deleted a prefix during the flush
 	}
-	if !visible.isValid() || g.removed && op.kind != opRemoved || op.kind == opRemoved && op.next > 0 {
+	if !visible.isValid() {
 		return wal.ErrMisplaced
 	}
 	g.bounds = visible
@@ -78,9 +79,8 @@ func (l *Log) applyOperation(g *group, op operation, at int64) error {
 	case opBounds:
 	case opEntries:
 		return l.applyEntries(g, op, at)
-	case opValues, opRemoved:
+	case opValues:
 		g.setValues(l.active(), op.payload)
-		g.removed = op.kind == opRemoved
 	default:
 		return fmt.Errorf("an operation of kind %d, which this version does not know", op.kind)
 	}

@@ -153,11 +153,7 @@ type mover struct {
 // move appends the live data that a group has in the segment, until the budget is used up.
 func (m *mover) move(f io.ReaderAt, g *group) error {
 	if g.home == m.from {
-		op := operation{kind: opValues, bounds: g.bounds, payload: g.values}
-		if g.removed {
-			op.kind = opRemoved
-		}
-		m.record = op.append(m.record, g.name)
+		m.record = operation{kind: opValues, bounds: g.bounds, payload: g.values}.append(m.record, g.name)
 		m.budget -= g.overhead() + int64(len(g.values))
 	}
 	for _, r := range g.runs {

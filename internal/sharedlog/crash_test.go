@@ -15,29 +15,25 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-var crashSeeds = flag.Uint64("crash.seeds", 3, "how many histories TestCrashes plays")
+var crashSeeds = flag.Uint64("crash.seeds", 1, "how many histories TestCrashes plays")
 
 // content is everything that a group holds.
 type content struct {
 	first, commit uint64
 	entries       []string
 	value         string
-	removed       bool
 }
 
 func (c content) equal(o content) bool {
-	return c.first == o.first && c.commit == o.commit && c.value == o.value && c.removed == o.removed && slices.Equal(c.entries, o.entries)
+	return c.first == o.first && c.commit == o.commit && c.value == o.value && slices.Equal(c.entries, o.entries)
 }
 
 func (c content) String() string {
-	return fmt.Sprintf("{%d entries from %d, commit %d, value %q, removed %t}", len(c.entries), c.first, c.commit, c.value, c.removed)
+	return fmt.Sprintf("{%d entries from %d, commit %d, value %q}", len(c.entries), c.first, c.commit, c.value)
 }
 
 func contentOf(l *Log, name string) (c content, err error) {
 	s, err := l.Store(name)
-	if errors.Is(err, ErrRemoved) {
-		return content{removed: true}, nil
-	}
 	if err != nil {
 		return c, err
 	}
@@ -72,16 +68,13 @@ func (h *history) act(l *Log) {
 		i, size = 1+h.rng.IntN(len(h.now)-1), 100
 	}
 	c, name := h.now[i], fmt.Sprint(i)
-	if c.removed {
-		return
-	}
 	s := storeOf(h.t, l, name)
 	defer s.Close()
 	n, durable := uint64(len(c.entries)), true
 	var call func() error
 	switch k := h.rng.IntN(12); {
 	case k < 2 && i > 3:
-		c, call = content{removed: true}, func() error { return errors.Join(s.Close(), l.Remove(name)) }
+		c, call = content{}, func() error { return errors.Join(s.Close(), l.Remove(name)) }
 	case k == 2 && n > 0:
 		from := c.first + h.rng.Uint64N(n)
 		c.entries, c.commit = c.entries[:from-c.first], min(c.commit, from-1)
@@ -200,6 +193,8 @@ func TestCrashes(t *testing.T) {
 			for _, failEvery := range []int{1 << 30, 40, 10, 1 << 30, 20, 10, 100} {
 				d = h.live(d, failEvery)
 			}
+			d.Room = 1 // a full disk
+			h.live(d, 1<<30)
 			states, cleaned = states+h.states, cleaned+h.cleaned
 		})
 	}

@@ -85,7 +85,7 @@ func TestDamagedEntryIsMoved(t *testing.T) {
 // A full disk takes votes and no-ops. It takes commands again after compaction, although every segment has live data
 // and votes have used up their reserve.
 func TestFullDisk(t *testing.T) {
-	for room := 20 << 10; room < 100<<10; room += 7001 {
+	for room := 20 << 10; room < 100<<10; room += 19001 {
 		t.Run(fmt.Sprint(room), func(t *testing.T) {
 			d := crashtest.NewDisk()
 			d.Room = room

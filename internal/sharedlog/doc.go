@@ -18,15 +18,14 @@
 //	kind       payload
 //	1 bounds   none: the operation only deletes the entries outside [first, next)
 //	2 entries  frames of consecutive entries, new or moved, salted with the FNV-1a hash (64 bits) of the name
-//	3 values   all stable values of the group
-//	4 removed  none: the group is deleted, and its name is refused from now on
+//	3 values   all stable values of the group; a group without values and entries does not exist
 //
 // No operation depends on an earlier one, so replay can begin with any segment and no checkpoint of all groups is needed.
 // The same code applies a record after its fsync and when the log is opened.
 //
 // # Cleaning
 //
-// The entries within a group's bounds are live, and so is its latest operation of kind 3 or 4. Segments are removed oldest
+// The entries within a group's bounds are live, and so are its latest values. Segments are removed oldest
 // first, so a deletion outlives the data that it deletes, and only after a durable record says that they are not needed,
 // so a lost file is noticed. When the log is larger than four segments and than twice its live data, the live data of
 // the oldest segment is written again at the end, in small steps between the flushes of the groups (clean.go).

@@ -19,8 +19,8 @@ func FuzzOperations(f *testing.F) {
 		{kind: opEntries, bounds: bounds{1, 4, 0}, index: 2, payload: frame},
 		{kind: opValues, bounds: bounds{2, 3, 2}, payload: []byte{1, 'k', 1, 'v'}},
 		{kind: opBounds, bounds: bounds{2, math.MaxUint64, 0}},
-		{kind: opRemoved},
-		{kind: opRemoved + 1},
+		{kind: opValues},
+		{kind: opValues + 1},
 	} {
 		all = op.append(all, "b")
 		f.Add(all)

@@ -28,10 +28,9 @@ type group struct {
 	bounds       // as readers see them: first is ahead of the disk while the group is in Log.trimmed
 	runs   []run // by index; changed only by durable operations
 
-	values  []byte   // encoded; replaced, never modified
-	home    *segment // holds the values or the removal; nil if there are neither
-	removed bool
-	open    bool // a Store exists
+	values []byte   // encoded; replaced, never modified
+	home   *segment // holds the values; nil if there are none
+	open   bool     // a Store exists
 }
 
 // run is a sequence of consecutive entries in one segment, in ascending positions.
@@ -109,8 +108,11 @@ func (g *group) setValues(in *segment, values []byte) {
 	if g.home != nil {
 		g.home.live -= g.overhead() + int64(len(g.values))
 	}
-	g.home, g.values = in, append([]byte(nil), values...)
-	in.live += g.overhead() + int64(len(values))
+	g.home, g.values = nil, nil
+	if len(values) > 0 {
+		g.home, g.values = in, slices.Clone(values)
+		in.live += g.overhead() + int64(len(values))
+	}
 }
 
 // firstMissing returns the first index of the log that is in no run, or g.next if none is missing.

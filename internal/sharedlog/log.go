@@ -22,6 +22,11 @@ type Options struct {
 	// FS replaces the file system of the operating system. The directory is locked only if FS is nil.
 	FS vfs.FS
 
+	// ReadOnly opens a directory of the operating system without locking or changing it; FS is ignored. The log keeps a
+	// descriptor for each segment, and writes fail with [vfs.ErrReadOnly]. If a running host removes or reuses a segment
+	// meanwhile, Open or a read may fail with [wal.ErrChanged].
+	ReadOnly bool
+
 	// SegmentSize is the size in bytes at which a new file is started: 4 KiB to 1 GiB, or 0 for 64 MiB.
 	SegmentSize int64
 
@@ -51,9 +56,6 @@ var (
 
 	// ErrInUse is wrapped by the error of opening or removing a group that is open.
 	ErrInUse = errors.New("is open: close it first")
-
-	// ErrRemoved is wrapped by the error of opening a group that was removed.
-	ErrRemoved = errors.New("was removed from this host, which has forgotten its votes: use another name or another host")
 )
 
 var format = wal.Format{Name: "shared log", Magic: "raftgrp1", ErrCorrupt: ErrCorrupt, ErrLocked: ErrLocked}
@@ -102,6 +104,9 @@ func Open(dir string, options Options) (*Log, error) {
 	if options.Logger == nil {
 		options.Logger = hclog.NewNullLogger()
 	}
+	if options.ReadOnly {
+		options.FS = vfs.ReadOnly{}
+	}
 	isOS := options.FS == nil
 	if isOS {
 		options.FS = wal.OS
@@ -117,7 +122,7 @@ func Open(dir string, options Options) (*Log, error) {
 			return nil, err
 		}
 	}
-	config := wal.Config{Format: format, FS: options.FS, Path: l.path, SegmentSize: options.SegmentSize, Sync: true}
+	config := wal.Config{Format: format, FS: options.FS, Path: l.path, SegmentSize: options.SegmentSize, Sync: true, KeepOpen: options.ReadOnly}
 	if l.dir, err = wal.Open(config, l.replay, l.checkComplete); err != nil {
 		if errors.Is(err, ErrCorrupt) {
 			err = fmt.Errorf("%w; %s", err, remedy)
@@ -142,8 +147,6 @@ func (l *Log) Store(name string) (*Store, error) {
 	case g == nil:
 		g = newGroup(name)
 		l.groups[name] = g
-	case g.removed:
-		return nil, fmt.Errorf("group %q %w", name, ErrRemoved)
 	case g.open:
 		return nil, fmt.Errorf("group %q %w", name, ErrInUse)
 	}
@@ -151,12 +154,19 @@ func (l *Log) Store(name string) (*Store, error) {
 	return &Store{log: l, group: g}, nil
 }
 
+// forgetIfUnused frees the memory of a group that is neither open nor has data. The caller holds l.mu.
+func (l *Log) forgetIfUnused(g *group) {
+	if !g.open && g.isEmpty() {
+		delete(l.groups, g.name)
+	}
+}
+
 // Groups returns the sorted names of the groups that have entries or stable values, whether they are open or not.
 func (l *Log) Groups() []string {
 	var names []string
 	l.mu.Lock()
 	for name, g := range l.groups {
-		if !g.isEmpty() && !g.removed {
+		if !g.isEmpty() {
 			names = append(names, name)
 		}
 	}
@@ -165,18 +175,15 @@ func (l *Log) Groups() []string {
 	return names
 }
 
-// Remove durably deletes a group, which must not be open. Store refuses the name from then on, even if it was never used:
-// a server that came back empty could vote twice in one term. Removing a group again does nothing.
+// Remove durably deletes the entries and values of a group, which must not be open. A later Store of that name is empty,
+// like a new disk: its server has forgotten its votes and must join its cluster anew (R31). An unknown name is no error.
 func (l *Log) Remove(name string) error {
 	s, err := l.Store(name)
-	if errors.Is(err, ErrRemoved) {
-		return nil
-	}
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	return s.write(operation{kind: opRemoved})
+	return s.write(operation{kind: opValues})
 }
 
 // Stats describe a Log at one moment.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
 )
 
@@ -30,7 +31,7 @@ func TestGroups(t *testing.T) {
 	l := open(t, "d", small(d))
 	a, b := storeOf(t, l, "a"), storeOf(t, l, "b")
 	storeOf(t, l, "unused")
-	must(t, add(a, 10))
+	must(t, errors.Join(add(a, 10), a.Set([]byte("k"), nil)))
 	wantErr(t, errOf(l.Store("a")), ErrInUse)
 	wantErr(t, l.Remove("a"), ErrInUse)
 	must(t, a.Close())
@@ -39,7 +40,7 @@ func TestGroups(t *testing.T) {
 	must(t, a.Close())
 	wantErr(t, l.Remove("a"), ErrInUse)
 	must(t, errors.Join(again.Close(), l.Remove("a"), l.Remove("a")))
-	churn(t, b, 10)
+	must(t, add(b, 10))
 	must(t, l.Close())
 	wantErr(t, add(b, 10), ErrClosed)
 	wantErr(t, errOf(l.Store("c")), ErrClosed)
@@ -47,10 +48,29 @@ func TestGroups(t *testing.T) {
 		t.Errorf("%d files are open after Close", n)
 	}
 	l = open(t, "d", small(d))
-	wantErr(t, errOf(l.Store("a")), ErrRemoved)
+	wantErr(t, errOf(storeOf(t, l, "a").Get([]byte("k"))), ErrKeyNotFound)
 	if got := l.Groups(); !slices.Equal(got, []string{"b"}) {
 		t.Errorf("groups %q", got)
 	}
+}
+
+// A log in use can be read, and is not changed by that.
+func TestReadOnly(t *testing.T) {
+	dir := t.TempDir()
+	s := storeOf(t, open(t, dir, Options{SegmentSize: minSegmentSize}), "a")
+	must(t, errors.Join(add(s, 3000), add(s, 3000)))
+	reader := open(t, dir, Options{ReadOnly: true})
+	r := storeOf(t, reader, "a")
+	for _, err := range []error{add(r, 1), compact(r), r.DeleteRange(2, 2), reader.Remove("b")} {
+		wantErr(t, err, vfs.ErrReadOnly)
+	}
+	must(t, compact(s))
+	s.log.waitIdle()
+	checkLog(t, r, 2)
+	must(t, add(s, 3000)) // reuses the first file
+	wantErr(t, r.GetLog(1, new(raft.Log)), wal.ErrChanged)
+	must(t, reader.Close())
+	checkLog(t, s, 3)
 }
 
 func TestRefusals(t *testing.T) {

@@ -15,7 +15,6 @@ const (
 	opBounds opKind = iota + 1
 	opEntries
 	opValues
-	opRemoved
 )
 
 // maxOpHead is the most that an operation takes besides the name of its group and its payload.

@@ -66,7 +66,7 @@ func (s *Store) readPiece(index, last uint64, p *piece) error {
 			return nil
 		}
 		if err != wal.ErrRetired { // otherwise the entries were moved or deleted meanwhile
-			return fmt.Errorf("shared log: reading entry %d of group %q: %w", index, s.group.name, err)
+			return p.in.UnlessRecycled(fmt.Errorf("shared log: reading entry %d of group %q: %w", index, s.group.name, err))
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
 )
 
@@ -37,9 +38,7 @@ func (s *Store) Close() error {
 		return nil
 	}
 	s.closed, s.group.open = true, false
-	if s.group.isEmpty() {
-		delete(s.log.groups, s.group.name)
-	}
+	s.log.forgetIfUnused(s.group)
 	return nil
 }
 
@@ -171,6 +170,8 @@ func (s *Store) deletePrefix(first uint64) error {
 	switch {
 	case l.closed:
 		return ErrClosed
+	case l.options.ReadOnly:
+		return vfs.ErrReadOnly
 	case l.broken != nil:
 		return l.broken
 	}
