@@ -268,7 +268,7 @@ func TestLivingLeaderStays(t *testing.T) {
 		}
 		return time.Duration(w.rng.ExpFloat64() * float64(2*time.Millisecond))
 	}
-	w.patience = time.Second
+	w.rpcTimeout = time.Second
 	ids := []ServerID{"n1", "n2", "n3", "n4", "n5"}
 	w.bootstrap(ids...)
 	for _, id := range ids {

@@ -153,7 +153,7 @@ func TestAdmissionIsOverruled(t *testing.T) {
 
 // A server passes when it has kept up for as long as the leader's timeout (R30).
 func TestTrial(t *testing.T) {
-	const patience = 10
+	const timeout = 10
 	type look struct {
 		at, match, last int
 		live            bool
@@ -174,8 +174,8 @@ func TestTrial(t *testing.T) {
 		var trial trial
 		got := -1
 		for _, l := range tt.looks {
-			trial.look(at(l.at), patience, uint64(l.match), uint64(l.last), l.live)
-			if got < 0 && trial.passed(at(l.at), patience) {
+			trial.look(at(l.at), timeout, uint64(l.match), uint64(l.last), l.live)
+			if got < 0 && trial.passed(at(l.at), timeout) {
 				got = l.at
 			}
 		}

@@ -274,7 +274,7 @@ func (s *sim) drawPlan() {
 	}
 	ordered := r.IntN(2) == 0
 	s.ordered = func(a, b ServerID) bool { return ordered || s.peers[a] != nil || s.peers[b] != nil }
-	s.patience = time.Duration(100+r.IntN(900)) * time.Millisecond
+	s.rpcTimeout = time.Duration(100+r.IntN(900)) * time.Millisecond
 	s.window = []int{1, 2, 4, 8}[r.IntN(4)]
 	preVote, snaps := r.IntN(4), r.IntN(3)
 	for i := range p.size + 2 {
@@ -361,7 +361,7 @@ func (s *sim) drawLinger(resp interface{}) time.Duration {
 		return 0
 	}
 	s.count("late vote")
-	return time.Duration(s.rng.Int64N(int64(s.patience)))
+	return time.Duration(s.rng.Int64N(int64(s.rpcTimeout)))
 }
 
 func (s *sim) drawTear(payload []byte) []byte {
@@ -523,7 +523,7 @@ func (s *sim) forget(sv *simServer) {
 func (s *sim) beforeStep(n *simNode) {
 	s.steps++
 	if r := n.raft; r.state == Follower && !r.log.last.atLeast(s.server(n.id).forgets.last) {
-		r.election.at, r.election.failureDetector = n.clock().Add(r.election.patience), nil
+		r.election.at, r.election.failureDetector = n.clock().Add(r.election.timeout), nil
 	}
 }
 
@@ -687,7 +687,7 @@ func (s *sim) heal() {
 	s.tracef("# heal\n")
 	s.healed = true
 	s.loss, s.slow = 0, 0
-	s.patience = time.Second
+	s.rpcTimeout = time.Second
 	clear(s.cut)
 	for _, sv := range s.servers {
 		sv.crashIn, sv.errorIn, sv.badFSM, sv.slow = 0, 0, 0, 0
@@ -717,7 +717,7 @@ func (s *sim) heal() {
 func (s *sim) converge() error {
 	deadline := s.now.Add(time.Minute)
 	var probe *simCall
-	probed, patience := false, 30*time.Second
+	probed, timeout := false, 30*time.Second
 	for s.now.Before(deadline) {
 		if !s.tick() {
 			break
@@ -733,8 +733,8 @@ func (s *sim) converge() error {
 			s.countFound()
 			return nil
 		}
-		if deadline.Sub(s.now) < patience {
-			patience -= 10 * time.Second
+		if deadline.Sub(s.now) < timeout {
+			timeout -= 10 * time.Second
 			s.returnMoved()
 		}
 		if probe != nil && !s.waits(probe) {
