@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -37,11 +36,12 @@ type Coordinator struct {
 
 	mu      sync.RWMutex
 	members map[string]*groupMember // by the name of the group
+	ordered []*groupMember          // by age, which is roughly their order in memory
 }
 
 const (
 	// ticksPerTimeout is the number of batches of heartbeats within Coordinator.timeout.
-	ticksPerTimeout = 5
+	ticksPerTimeout = 4
 
 	// maxSnapshotSends is the number of snapshots that the nodes of a Coordinator send at a time.
 	maxSnapshotSends = 4
@@ -49,9 +49,9 @@ const (
 
 // NewCoordinator starts the Coordinator of the server id. trans reaches the Coordinators of the other servers at the
 // addresses of their nodes, and belongs to no node. timeout is the shortest LeaderLeaseTimeout that a node may have;
-// heartbeats are sent five times within it.
+// heartbeats are sent four times within it.
 func NewCoordinator(id ServerID, trans WithForwarding, timeout time.Duration) (*Coordinator, error) {
-	if id == "" || trans == nil || timeout < ticksPerTimeout*time.Millisecond {
+	if id == "" || trans == nil || timeout < 5*time.Millisecond {
 		return nil, errors.New("a Coordinator needs an ID, a transport, and a timeout of at least 5 ms")
 	}
 	c := newCoordinator(id, timeout, time.Now())
@@ -107,7 +107,7 @@ func (c *Coordinator) run(ctx context.Context) {
 				ctx, cancel := context.WithTimeout(ctx, c.timeout)
 				defer cancel()
 				resp := new(ForwardResponse)
-				b.settle(resp, c.trans.Forward(ctx, b.to.id, b.to.addr, b.request(c.header), resp), time.Now)
+				b.settle(resp, c.trans.Forward(ctx, b.to.id, b.to.addr, b.request(c.header), resp))
 			})
 		}
 	}
@@ -120,10 +120,11 @@ func (c *Coordinator) tick(clock func() time.Time) []*heartbeatBatch {
 	c.turns.expire()
 	batches := heartbeatBatches{sent: now}
 	c.mu.RLock()
-	members := slices.AppendSeq(make([]*groupMember, 0, len(c.members)), maps.Values(c.members))
-	c.mu.RUnlock()
-	for _, m := range members {
-		m.addHeartbeats(&batches, clock)
+	defer c.mu.RUnlock()
+	for _, m := range c.ordered {
+		if m.leads.Load() {
+			m.addHeartbeats(&batches, clock)
+		}
 	}
 	return batches.list
 }
@@ -148,7 +149,8 @@ func (c *Coordinator) checkConfig(conf *Config) error {
 type groupMember struct {
 	coordinator *Coordinator
 	name        string
-	node        *node // other goroutines than main use it between tryLock and unlock
+	node        *node       // other goroutines than main use it between tryLock and unlock
+	leads       atomic.Bool // as of the end of the last step
 
 	// Owned by the main goroutine; see coordinator_elections.go.
 	turn turnState
@@ -170,6 +172,7 @@ func (m *groupMember) register() {
 	m.coordinator.mu.Lock()
 	defer m.coordinator.mu.Unlock()
 	m.coordinator.members[m.name] = m
+	m.coordinator.ordered = append(m.coordinator.ordered, m)
 }
 
 // unregister makes the Coordinator forget a node that has stopped.
@@ -179,8 +182,17 @@ func (m *groupMember) unregister() {
 	}
 	m.coordinator.mu.Lock()
 	defer m.coordinator.mu.Unlock()
+	m.coordinator.ordered = slices.DeleteFunc(m.coordinator.ordered, func(o *groupMember) bool { return o == m })
 	if m.coordinator.members[m.name] == m {
 		delete(m.coordinator.members, m.name)
+	}
+}
+
+// flush tells the Coordinator what a step has changed.
+func (m *groupMember) flush() {
+	if m != nil {
+		m.leads.Store(m.node.state == Leader)
+		m.releaseTurn()
 	}
 }
 

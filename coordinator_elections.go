@@ -121,9 +121,9 @@ func (m *groupMember) handleTurn() {
 	}
 }
 
-// flush gives the turn back, at the end of a step, if the node has no use for it any more.
-func (m *groupMember) flush() {
-	if m == nil || m.turn != hasTurn {
+// releaseTurn gives the turn back if the node has no use for it any more.
+func (m *groupMember) releaseTurn() {
+	if m.turn != hasTurn {
 		return
 	}
 	if c := m.node.campaign; m.node.election.failureDetector == nil && (c == nil || c.refused >= c.needed) {

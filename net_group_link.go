@@ -57,7 +57,7 @@ const (
 	timeoutTicks = 4
 
 	// unusedTicks is the number of ticks without a call after which a link is closed.
-	unusedTicks = 20 * timeoutTicks
+	unusedTicks = 3 * timeoutTicks
 )
 
 func isBulk(req wireMessage) bool { return requestCost(req) > bulkRequest && !isUrgent(req) }

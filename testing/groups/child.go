@@ -223,8 +223,9 @@ func (c *Child) Write(_ bool, total *int64) error {
 
 // Idle waits, and describes what the process uses meanwhile.
 func (c *Child) Idle(_ bool, report *string) error {
-	runtime.GC()
-	debug.FreeOSMemory() // the runtime does so by itself within minutes
+	for range 4 {
+		debug.FreeOSMemory() // the runtime does so by itself within minutes; each collection halves idle stacks
+	}
 	defer c.profile()()
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)
