@@ -1,25 +1,16 @@
 package raftadmin
 
 import (
-	"archive/tar"
-	"bufio"
-	"compress/gzip"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/archive"
 )
 
-// This file reads backups: archives of hashicorp/raft-snapshot, which services write. They are a compressed tar file with
-// meta.json, which is a raft.SnapshotMeta, with state.bin, and with the checksums of both, SHA256SUMS.
-
-const sumsName = "SHA256SUMS"
+// This file verifies backup archives for raftctl inspect.
 
 // isArchive reports whether a file is compressed by gzip.
 func isArchive(path string) bool {
@@ -27,73 +18,45 @@ func isArchive(path string) bool {
 	if err != nil {
 		return false
 	}
-	defer f.Close() // is only read
+	defer f.Close()
 	b := make([]byte, 2)
 	_, err = io.ReadFull(f, b)
 	return err == nil && b[0] == 0x1f && b[1] == 0x8b
 }
 
-// inspectArchive says what a backup has, or what is wrong with it.
+// inspectArchive verifies a backup and prints its metadata, or the damage found.
 func (c *command) inspectArchive(path string) (isWhole bool) {
-	meta, size, err := readArchive(path)
+	meta, err := readArchive(path)
 	if err != nil {
 		fmt.Fprintf(c.out, "%s IS DAMAGED: %v\n", path, err)
 		return false
 	}
-	fmt.Fprintf(c.out, "%s is a whole backup, up to entry %d, of term %d: %d bytes.\n", path, meta.Index, meta.Term, size)
+	fmt.Fprintf(c.out, "%s is a whole backup, up to entry %d, of term %d: %d bytes.\n", path, meta.Index, meta.Term, meta.Size)
 	for _, s := range meta.Configuration.Servers {
 		fmt.Fprintf(c.out, "member  %s  %s  %v\n", s.ID, s.Address, s.Suffrage)
 	}
 	return true
 }
 
-// readArchive reads a backup to its end, and compares the checksums. size is that of the state.
-func readArchive(path string) (meta raft.SnapshotMeta, size int64, err error) {
+// readArchive reads a backup to its end, which verifies the checksums, and returns its metadata.
+func readArchive(path string) (meta raft.SnapshotMeta, err error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return meta, 0, err
+		return meta, err
 	}
-	defer f.Close() // is only read
-	unzipped, err := gzip.NewReader(f)
+	defer f.Close()
+	state, err := archive.NewReader(f)
 	if err != nil {
-		return meta, 0, err
+		return meta, err
 	}
-	found, sums := map[string]string{}, map[string]string{}
-	archive := tar.NewReader(unzipped)
-	for {
-		head, err := archive.Next()
-		if err == io.EOF {
-			break
-		}
-		if err != nil {
-			return meta, 0, err
-		}
-		sum := sha256.New()
-		content := io.TeeReader(archive, sum)
-		switch head.Name {
-		case "meta.json":
-			err = json.NewDecoder(content).Decode(&meta)
-		case "state.bin":
-			size = head.Size
-		case sumsName:
-			for lines := bufio.NewScanner(content); lines.Scan(); {
-				if sum, name, ok := strings.Cut(lines.Text(), "  "); ok {
-					sums[name] = sum
-				}
-			}
-		}
-		if _, err1 := io.Copy(io.Discard, content); errors.Join(err, err1) != nil {
-			return meta, 0, fmt.Errorf("%s: %w", head.Name, errors.Join(err, err1))
-		}
-		found[head.Name] = hex.EncodeToString(sum.Sum(nil))
+	if _, err := io.Copy(io.Discard, state); err != nil {
+		return meta, err
 	}
-	if _, err := io.Copy(io.Discard, unzipped); err != nil { // which compares the checksum of gzip
-		return meta, 0, err
+	if err := json.Unmarshal(state.Meta, &meta); err != nil {
+		return meta, fmt.Errorf("its metadata: %w", err)
 	}
-	for _, name := range []string{"meta.json", "state.bin"} {
-		if found[name] == "" || sums[name] != found[name] {
-			return meta, 0, fmt.Errorf("%s is missing, or is not what %s says", name, sumsName)
-		}
+	if meta.Size != state.Size {
+		return meta, fmt.Errorf("its state has %d bytes, and should have %d", state.Size, meta.Size)
 	}
-	return meta, size, nil
+	return meta, nil
 }

@@ -18,7 +18,7 @@ import (
 
 // A backup is whole, or one byte of it has changed or it was cut off, wherever that is.
 func TestInspectBackup(t *testing.T) {
-	meta, err := json.Marshal(raft.SnapshotMeta{Version: 1, Index: 1234, Term: 5, Configuration: testMembers})
+	meta, err := json.Marshal(raft.SnapshotMeta{Version: 1, Index: 1234, Term: 5, Size: 1200, Configuration: testMembers})
 	must(t, err)
 	var b bytes.Buffer
 	zipped := gzip.NewWriter(&b)
@@ -32,7 +32,7 @@ func TestInspectBackup(t *testing.T) {
 	}
 	add("meta.json", meta)
 	add("state.bin", bytes.Repeat([]byte("all there is"), 100))
-	add(sumsName, []byte(sums))
+	add("SHA256SUMS", []byte(sums))
 	must(t, archive.Close())
 	must(t, zipped.Close())
 

@@ -1,55 +1,91 @@
 package raftadmin
 
 import (
+	"context"
 	"errors"
-	"net"
+	"flag"
+	"fmt"
 	"strings"
-	"sync"
-	"time"
-
-	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/handwritten"
 	"github.com/hashicorp/raft/raftnode"
 )
 
-var errTLSFiles = errors.New("-tls takes two files: CERTIFICATE.pem,AUTHORITY.pem")
+// client is raftctl's connection to a running cluster.
+type client interface {
+	// report returns the current state of the cluster.
+	report() (Report, error)
 
-// newClient returns a transport that calls servers and is called by nobody. files are those of a certificate and of the
-// authority that has signed those of the servers, with a comma between; empty: the servers have no TLS.
-func newClient(files string) (*raft.NetworkTransport, error) {
-	config := &raft.NetworkTransportConfig{Stream: &caller{closed: make(chan struct{})}, MaxPool: 1, Timeout: patience, Logger: hclog.NewNullLogger()}
-	if files != "" {
-		certificate, authority, ok := strings.Cut(files, ",")
-		if !ok {
-			return nil, errTLSFiles
-		}
-		config.TLS = raftnode.TLSFiles(certificate, authority)
-		if _, err := config.TLS.Config(); err != nil {
-			return nil, err
+	// apply carries out op and waits for it to finish. r is the result of the preceding call of report.
+	apply(ctx context.Context, r *Report, op operation) error
+
+	close()
+}
+
+// newClient returns a client for one or more servers, given either all as Raft addresses or all as URLs of their
+// handlers.
+func newClient(creds *credentials, servers []string) (client, error) {
+	for _, s := range servers {
+		if isURL(s) != isURL(servers[0]) {
+			return nil, fmt.Errorf("only one of %s and %s is a URL: name servers in one way", servers[0], s)
 		}
 	}
-	return raft.NewNetworkTransportWithConfig(config), nil
+	if isURL(servers[0]) {
+		return newHTTPClient(creds, servers)
+	}
+	if creds.tokenFile != "" {
+		return nil, errors.New("-token-file is for URLs: a Raft address needs no token")
+	}
+	return newRaftClient(creds, servers)
 }
 
-// caller is a [raft.StreamLayer] that listens nowhere.
-type caller struct {
-	once   sync.Once
-	closed chan struct{}
+func isURL(arg string) bool { return strings.Contains(arg, "://") }
+
+// credentials holds the flags with which raftctl authenticates itself.
+type credentials struct {
+	tlsFiles  string
+	tokenFile string
 }
 
-func (c *caller) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	return net.DialTimeout("tcp", string(address), timeout)
+// credentialFlags adds -tls and -token-file to f.
+func credentialFlags(f *flag.FlagSet) *credentials {
+	c := new(credentials)
+	c.addTLSFlag(f)
+	f.StringVar(&c.tokenFile, "token-file", "", "`file` with a token that is sent to URLs as Authorization: Bearer TOKEN")
+	return c
 }
 
-func (c *caller) Accept() (net.Conn, error) {
-	<-c.closed
-	return nil, net.ErrClosed
+func (c *credentials) addTLSFlag(f *flag.FlagSet) {
+	f.StringVar(&c.tlsFiles, "tls", "", "`files` with your certificate and key, and with the servers' authority: OPS.pem,CA.pem")
 }
 
-func (c *caller) Close() error {
-	c.once.Do(func() { close(c.closed) })
-	return nil
+// tls loads and checks the files of -tls. It returns nil if the flag is not set.
+func (c *credentials) tls() (*raft.TransportTLS, error) {
+	if c.tlsFiles == "" {
+		return nil, nil
+	}
+	certificate, authority, ok := strings.Cut(c.tlsFiles, ",")
+	if !ok {
+		return nil, errors.New("-tls takes two files: CERTIFICATE.pem,AUTHORITY.pem")
+	}
+	tls := raftnode.TLSFiles(certificate, authority)
+	_, err := tls.Config()
+	return tls, err
 }
 
-func (c *caller) Addr() net.Addr { return &net.TCPAddr{} }
+// token reads the file of -token-file. It returns "" if the flag is not set.
+func (c *credentials) token() (string, error) {
+	if c.tokenFile == "" {
+		return "", nil
+	}
+	content, err := handwritten.ReadFile(c.tokenFile)
+	if err != nil {
+		return "", err
+	}
+	token := strings.TrimSpace(string(content))
+	if token == "" || strings.Contains(token, "\n") {
+		return "", fmt.Errorf("%s must contain one line, the token", c.tokenFile)
+	}
+	return token, nil
+}

@@ -1,3 +1,4 @@
-// Package raftadmin says how a cluster is and what to do, and does it: on the command line, as raftctl or as a part of
-// the service's own program ([Main]), and on a page that the service shows ([Handler]).
+// Package raftadmin reports the health of a cluster, advises the operator, and carries out administrative
+// changes. [Main] is the raftctl command, which a service can embed as a subcommand. [Handler] serves a status
+// page, metrics, backups and changes over HTTP. docs/operations.md is the manual for both.
 package raftadmin

@@ -28,16 +28,18 @@ func request(h http.Handler, method, path string, form url.Values, header ...str
 	return w
 }
 
+func requireToken(r *http.Request) error {
+	if r.Header.Get("Authorization") != "Bearer me" {
+		return errors.New("who are you?")
+	}
+	return nil
+}
+
 // Each path answers as documented, wherever the handler is mounted.
 func TestHandler(t *testing.T) {
 	node := openNode(t, raftnode.Config{ID: "n1", Advertise: freeAddresses(t, 1)[0]})
 	leaderOf(t, map[string]*raftnode.Node{"n1": node})
-	open := &Handler{Raft: node.Raft, Authorize: func(r *http.Request) error {
-		if r.Header.Get("Authorization") != "Bearer me" {
-			return errors.New("who are you?")
-		}
-		return nil
-	}}
+	open := &Handler{Raft: node.Raft, Authorize: requireToken}
 	me := []string{"Authorization", "Bearer me"}
 	for _, tt := range []struct {
 		handler http.Handler
@@ -69,7 +71,16 @@ func TestHandler(t *testing.T) {
 		{open, "POST /raft/members", url.Values{"add": {"n2"}}, me, 400, "add=ID&address=ADDRESS"},
 		{open, "POST /raft/members", url.Values{"add": {"n2"}, "address": {"x"}, "remove": {"n3"}}, me, 400, "add=ID&address=ADDRESS"},
 		{open, "POST /raft/members", url.Values{"remove": {strings.Repeat("n", maxForm)}}, me, 400, "too large"},
-		{open, "POST /raft/transfer", url.Values{"id": {"n2"}}, me, 503, ""},
+		{open, "POST /raft/transfer", url.Values{"id": {"n2"}}, me, 409, ""},
+		{open, "POST /raft/transfer", url.Values{"to": {"n2"}}, me, 400, "id=ID"},
+		{open, "POST /raft/transfer?id=n2", nil, me, 400, "id=ID"},
+
+		{&Handler{Raft: node.Raft}, "GET /raft/backup", nil, me, 403, "no Authorize"},
+		{open, "GET /raft/backup", nil, nil, 403, "who are you?"},
+		{open, "GET /raft/backup", nil, append(me, "Sec-Fetch-Site", "cross-site"), 403, "cross-origin"},
+		{open, "HEAD /raft/backup", nil, me, 405, ""},
+		{open, "POST /raft/restore", nil, nil, 403, "who are you?"},
+		{open, "POST /raft/restore", url.Values{"this is": {"no backup"}}, me, 409, "archive"},
 	} {
 		method, path, _ := strings.Cut(tt.request, " ")
 		w := request(tt.handler, method, path, tt.form, tt.header...)
@@ -78,6 +89,9 @@ func TestHandler(t *testing.T) {
 		}
 	}
 	stop(t, node)
+	if w := request(open, "GET", "/raft/backup", nil, me...); w.Code != 503 || w.Header().Get("Content-Disposition") != "" {
+		t.Errorf("a backup of a stopped server: %d %v %s", w.Code, w.Header(), w.Body)
+	}
 	if w := request(open, "GET", "/raft/ready", nil); w.Code != 503 || !strings.Contains(w.Body.String(), "stopped") {
 		t.Errorf("a server that has stopped is ready: %d %s", w.Code, w.Body)
 	}
@@ -135,6 +149,10 @@ func TestHandlerOfFollower(t *testing.T) {
 	post("/raft/members", url.Values{"remove": {"n4"}})
 	stop(t, nodes["n4"])
 	get("/raft/", "All is well.")
+
+	if w := request(h, "POST", "/raft/restore", nil); w.Code != 409 || !strings.Contains(w.Body.String(), "send the archive to "+others[1]) {
+		t.Errorf("a restore on a follower: %d %s", w.Code, w.Body)
+	}
 
 	stop(t, nodes[leader])
 	get("/raft/", "<title>Writes work without "+leader+". One more failure stops them.</title>")

@@ -9,17 +9,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// history is what a server remembers of the last hour: it shows when something began.
+// history is the part of the status page that covers the last hour, so that the reader sees when a problem began.
 type history struct {
 	Curves  []curve
-	Changes []leaderChange // the last ones, the newest first; none if the same server has led all the time
+	Changes []leaderChange // newest first; empty if the leader has not changed
 }
 
-// curve is one line of the picture.
+// curve is one time series of the chart.
 type curve struct {
 	About     string
 	Now, Most string
-	Path      string // of SVG, in a box of curveWidth and curveHeight
+	Path      string // SVG path in a box of curveWidth by curveHeight
 }
 
 type leaderChange struct{ When, What string }
@@ -29,11 +29,11 @@ const (
 	curveHeight = 60
 	maxChanges  = 5
 
-	// mostWrites is more than anybody writes in a second. Indexes leap further when a backup is restored.
+	// mostWrites exceeds any real rate of writes per second. A higher rate is the jump in indexes after a restore.
 	mostWrites = 10_000_000
 )
 
-// newHistory tells it from the samples of a server and from how that is now.
+// newHistory builds the history from a server's samples and its current status.
 func newHistory(samples []raft.Sample, own *raft.Status, now time.Time) (h history) {
 	if len(samples) > 2 {
 		writes, times := make([]float64, len(samples)), make([]float64, len(samples))
@@ -56,7 +56,7 @@ func newHistory(samples []raft.Sample, own *raft.Status, now time.Time) (h histo
 	return h
 }
 
-// newCurve draws values, one for each sample. Negative ones are not known.
+// newCurve plots one value for each sample. A negative value means unknown and leaves a gap.
 func newCurve(about string, samples []raft.Sample, values []float64, now time.Time, text func(float64) string) curve {
 	most := slices.Max(values)
 	var path strings.Builder
@@ -73,7 +73,7 @@ func newCurve(about string, samples []raft.Sample, values []float64, now time.Ti
 	return curve{about, text(max(0, values[len(values)-1])), text(max(0, most)), path.String()}
 }
 
-// lastChanges says who has led since when and why.
+// lastChanges lists the latest changes of leadership with their times and reasons.
 func lastChanges(samples []raft.Sample, own *raft.Status, now time.Time) (changes []leaderChange) {
 	var leaders []raft.LeaderInfo
 	for _, s := range samples {

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// inspect says what servers have on their disks, and whether all of it is whole. The exit status is 1 if something is not.
+// inspect runs raftctl inspect. The exit status is 1 if any path is damaged and 2 if any can't be read.
 func (c *command) inspect(name string, args []string) (exit int, err error) {
 	f := c.flagsOf(name)
 	entries := f.Bool("log", false, "print the entries of the log, too")
@@ -37,12 +37,12 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 	return exit, nil
 }
 
-// inspectOne prints what is at a path, with the entries if those are wanted.
+// inspectOne verifies and describes one path. If entries is set it also prints the log.
 func (c *command) inspectOne(path string, entries bool) (isWhole bool, err error) {
 	if isArchive(path) {
 		return c.inspectArchive(path), nil
 	}
-	l, err := look(path)
+	l, err := verify(path)
 	if err != nil {
 		return false, err
 	}
@@ -53,8 +53,8 @@ func (c *command) inspectOne(path string, entries bool) (isWhole bool, err error
 	return len(l.problems) == 0, err
 }
 
-// write writes what was found, for people.
-func (l *looked) write(w io.Writer, path string) error {
+// write prints the findings as human-readable text.
+func (l *inspection) write(w io.Writer, path string) error {
 	var b strings.Builder
 	if len(l.problems) == 0 {
 		fmt.Fprintf(&b, "%s is whole.\n", path)
@@ -86,7 +86,7 @@ func (l *looked) write(w io.Writer, path string) error {
 	for _, n := range l.notes {
 		line("note", "%s", n)
 	}
-	t.Flush() // to b, which takes all
+	t.Flush() // writing to a strings.Builder can't fail
 	_, err := io.WriteString(w, b.String())
 	return err
 }
@@ -98,7 +98,7 @@ func at(t time.Time) string {
 	return ", the last one from " + t.UTC().Format(time.DateTime) + " UTC"
 }
 
-func (l *looked) describeVote() string {
+func (l *inspection) describeVote() string {
 	if l.vote == "" {
 		return "no vote in it"
 	}
@@ -110,23 +110,23 @@ func (l *looked) describeVote() string {
 	return "vote for " + l.vote
 }
 
-// shown is how much of an entry is printed.
-const shown = 60
+// maxPrinted is the number of bytes printed of each entry's data.
+const maxPrinted = 60
 
-// writeLog prints the entries.
-func (l *looked) writeLog(w io.Writer) error {
+// writeLog prints one line for each entry of the log.
+func (l *inspection) writeLog(w io.Writer) error {
 	store, err := l.readLog()
 	if err != nil {
 		return err
 	}
-	defer store.Close() // is only read
+	defer store.Close()
 	for i := l.first; i <= l.last && i > 0; i++ {
 		var e raft.Log
 		if err := store.GetLog(i, &e); err != nil {
 			fmt.Fprintf(w, "%d\t%v\n", i, err)
 			continue
 		}
-		data := e.Data[:min(len(e.Data), shown)]
+		data := e.Data[:min(len(e.Data), maxPrinted)]
 		if _, err := fmt.Fprintf(w, "%d\tterm %d\t%v\t%d bytes\t%q\n", i, e.Term, e.Type, len(e.Data), data); err != nil {
 			return err
 		}

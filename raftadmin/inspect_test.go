@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftwal"
@@ -323,6 +324,30 @@ func TestInspectRunning(t *testing.T) {
 	}
 	if node.Status().StoreError != "" {
 		t.Error(node.Status().StoreError)
+	}
+}
+
+// Only a problem that persists is damage.
+func TestConfirm(t *testing.T) {
+	for rounds, want := range map[string]string{ // the problems of successive reads, a letter for each, repeated; ! is wal.ErrChanged
+		"": "[]", "a,": "[]", "a,b,": "[]", "a": "[a]", "ab,ac": "[a c]", "a,b": "try again", "!,!,": "[]",
+	} {
+		all, i := strings.Split(rounds, ","), -1
+		l, err := confirm(func() (*inspection, error) {
+			i++
+			l := &inspection{problems: strings.Split(all[i%len(all)], "")}
+			if all[i%len(all)] == "!" {
+				l.problem("%w", wal.ErrChanged)
+			}
+			return l, nil
+		})
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = fmt.Sprint(l.problems)
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%q: %s, want %s", rounds, got, want)
+		}
 	}
 }
 

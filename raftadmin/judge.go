@@ -5,52 +5,54 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-// This file judges: everything that a program, a page or an alert says about a cluster comes from judge.
+// This file turns the servers' answers into a Report. The verdict, the advice and the exit status of raftctl and
+// of the status page all come from judge.
 
-// answer is what came of asking a server for its status.
+// answer is the result of asking one server for its status.
 type answer struct {
-	address raft.ServerAddress // that was asked
-	status  *raft.Status       // nil if there is none
-	err     error              // matches errors.ErrUnsupported if the server is there and can't say
+	address raft.ServerAddress // the address that was asked
+	status  *raft.Status       // nil if the request failed
+	err     error              // matches errors.ErrUnsupported if the server runs but can't report its status
+
+	// askedAfter is the time from the start of the collection to the request. A LastContact in status that is
+	// shorter proves that the contacted server was still alive during the collection.
+	askedAfter time.Duration
 }
 
-// view is a cluster as the answers have it.
+// view combines the answers of all servers.
 type view struct {
 	now     time.Time
 	answers []answer
-	latest  *raft.Status // whose configuration and leader count
-	leader  *raft.Status // what the leader says; nil if there is none or it can't be asked
-	last    uint64       // the last entry that anybody has
+	latest  *raft.Status // the most up-to-date status, which determines the members and the leader
+	leader  *raft.Status // the leader's status; nil if there is no leader or it has not reported one
+	last    uint64       // the leader's last index or, without the leader's status, the highest of any server
 }
 
 const (
-	// farBehind is how many entries a server may lack that keeps up: under load some thousand are on their way.
+	// farBehind is the number of missing entries above which a server counts as behind. Under load a few
+	// thousand entries are in flight even to a healthy server.
 	farBehind = 10_000
 
-	// slowWrite is how long a write may take on a disk that is good for a log.
+	// slowWrite is the typical write time above which a disk counts as slow.
 	slowWrite = 100 * time.Millisecond
 
-	// hungWrite is how long one write takes at least on a disk that counts as hanging.
+	// hungWrite is the minimum age of an unfinished write at which a disk counts as hung.
 	hungWrite = 300 * time.Millisecond
 )
 
-// judge makes a report of what servers have answered. A server is taken for dead only if it answers neither here nor
-// its leader: whoever can't be asked, like a server of an older version, may well do its work.
+// judge builds a report from the servers' answers. While there is a leader, a server counts as dead only if the
+// leader can't reach it either: a server that is behind a firewall or runs an older version may work perfectly.
 func judge(answers []answer, now time.Time) Report {
 	v := newView(answers, now)
 	r := Report{At: now}
 	if v.latest == nil {
-		r.Health, r.Summary = Stopped, "No server says how it is."
-		for _, a := range answers {
-			r.Advice = append(r.Advice, fmt.Sprintf("%s: %s", a.address, cause(a.err)))
-		}
-		r.Advice = append(r.Advice, "Is this the Raft address of a member, not the one for clients? Then ask another member.")
+		r.Health, r.Summary = Stopped, "It is not known whether writes work: no server reports its status."
+		r.Advice = adviseWithoutStatus(answers)
 		return r
 	}
 	for _, m := range v.latest.Members {
@@ -62,7 +64,7 @@ func judge(answers []answer, now time.Time) Report {
 	}
 	r.Leader = v.describeLeader()
 	r.Health, r.Summary = v.summarize(r.Servers, q)
-	r.Advice = append(v.strangers(), v.advise(r.Servers, q)...)
+	r.Advice = slices.Concat(v.adviseNonmembers(), adviseSpace(r.Servers), v.advise(r.Servers, q))
 	return r
 }
 
@@ -82,7 +84,7 @@ func newView(answers []answer, now time.Time) *view {
 		}
 	}
 	if v.leader != nil && v.latest != nil && v.leader.Term < v.latest.Leader.Term {
-		v.leader = nil // it has been replaced, and does not know yet
+		v.leader = nil // a deposed leader that has not noticed yet
 	}
 	if v.leader != nil {
 		v.latest, v.last = v.leader, v.leader.LastIndex
@@ -90,7 +92,7 @@ func newView(answers []answer, now time.Time) *view {
 	return v
 }
 
-// isNewer reports whether a knows more of the cluster than b.
+// isNewer reports whether status a is more up to date than status b.
 func isNewer(a, b *raft.Status) bool {
 	if len(a.Members) == 0 || len(b.Members) == 0 {
 		return len(a.Members) > 0
@@ -98,23 +100,39 @@ func isNewer(a, b *raft.Status) bool {
 	return cmp.Or(cmp.Compare(a.Leader.Term, b.Leader.Term), cmp.Compare(a.LastIndex, b.LastIndex)) > 0
 }
 
-// strangers says what to do with servers that were asked, have a log and are no members: they were removed, or run on what
-// they had before a recovery.
-func (v *view) strangers() (advice []string) {
-	for _, a := range v.answers {
-		if s := a.status; s != nil && s.LastIndex > 0 && !slices.ContainsFunc(v.latest.Members, func(m raft.Member) bool { return m.ID == s.ID }) {
-			advice = append(advice, fmt.Sprintf("%s at %s is no member of this cluster: stop it, or start it on an empty directory.", s.ID, a.address))
-		}
-	}
-	return advice
-}
-
-// hasLeader reports whether somebody leads: the leader says so, or those who hear it.
+// hasLeader reports whether the cluster has a live leader: the leader has answered, or a follower has heard from
+// it during the collection.
 func (v *view) hasLeader() bool {
-	return v.leader != nil || v.latest.Leader.ID != "" && v.asked(v.latest.Leader.ID, v.latest.Leader.Address).isAlive()
+	l := v.latest.Leader
+	if v.leader != nil || l.ID == "" {
+		return v.leader != nil
+	}
+	return v.asked(l.ID, l.Address).isAlive() || slices.ContainsFunc(v.answers, func(a answer) bool {
+		return a.status != nil && a.status.Leader.ID == l.ID && a.status.LastContact.Duration < a.askedAfter
+	})
 }
 
-// asked returns what came of asking a member, under whatever address.
+// isSettled reports whether the answers agree on which servers are alive. They disagree for a moment after a
+// server has died: it does not answer, but its leader or its followers have not noticed yet.
+func (v *view) isSettled() bool {
+	if v.leader == nil {
+		return v.latest == nil || v.latest.Leader.ID == "" || v.hasLeader()
+	}
+	return !slices.ContainsFunc(v.leader.Members, func(m raft.Member) bool {
+		return v.isInDoubt(m.Replication, v.asked(m.ID, m.Address))
+	})
+}
+
+// isInDoubt reports whether a member has answered neither us nor its leader during the collection, although the
+// leader still considers it reachable. r is the leader's view of the member, if any, and a is the member's answer.
+func (v *view) isInDoubt(r *raft.Replication, a answer) bool {
+	if r == nil || r.Phase == phaseUnreachable || a.isAlive() {
+		return false
+	}
+	return r.Match == 0 || r.LastContact.Duration >= v.asked(v.latest.ID, v.latest.Address).askedAfter
+}
+
+// asked returns the answer of a member, which may have been asked at an address other than its own.
 func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 	found := answer{address: address, err: errNotAsked}
 	for _, a := range v.answers {
@@ -130,10 +148,10 @@ func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 
 var errNotAsked = errors.New("was not asked")
 
-// isAlive reports whether the server has answered, if only that it can't say how it is.
+// isAlive reports whether the server has answered, even if only by rejecting the request.
 func (a answer) isAlive() bool { return a.status != nil || errors.Is(a.err, errors.ErrUnsupported) }
 
-// server says how a member is.
+// server describes one member.
 func (v *view) server(m raft.Member) Server {
 	a := v.asked(m.ID, m.Address)
 	s := Server{ID: m.ID, Address: m.Address, Voter: m.Voter, Staging: m.Staging, Status: a.status}
@@ -141,7 +159,7 @@ func (v *view) server(m raft.Member) Server {
 		s.Error = a.err.Error()
 	}
 	switch r := m.Replication; {
-	case r != nil && r.Phase != phaseUnreachable:
+	case r != nil && r.Phase != phaseUnreachable && (r.Match > 0 || r.Behind > 0):
 		s.Behind = &r.Behind
 	case a.status != nil && v.last > 0:
 		behind := v.last - min(v.last, a.status.DurableIndex)
@@ -154,7 +172,7 @@ func (v *view) server(m raft.Member) Server {
 	} else if s.isBehind() {
 		s.Progress = 1 - float64(*s.Behind)/float64(max(v.last, *s.Behind))
 	}
-	s.fit = s.Level == Good || s.Level == Warning && !isInstalling && !s.isBehind()
+	s.active = s.Level == Good || s.Level == Warning && !isInstalling && !s.isBehind()
 	return s
 }
 
@@ -163,11 +181,21 @@ const phaseUnreachable = "unreachable"
 
 func (s *Server) isBehind() bool { return s.Behind != nil && *s.Behind > farBehind }
 
-// state says how a member is in a few words. r is what its leader knows of it, nil if nobody leads, or that can't be asked.
+// lacksSpace reports whether the server's disk is full or too small for the next snapshot.
+func (s *Server) lacksSpace() bool {
+	return s.Status != nil && s.Status.Space != nil && (s.Status.Space.Low || s.Status.Space.Full)
+}
+
+func (s *Server) isFull() bool { return s.lacksSpace() && s.Status.Space.Full }
+
+// state returns the level of a member and describes its state in a few words. r is the leader's view of the
+// member, or nil if the leader's status is not available.
 func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 	isReached := r != nil && r.Phase != phaseUnreachable
 	if a.status == nil {
 		switch {
+		case v.isInDoubt(r, a):
+			return Unknown, "not known: it does not answer here: " + cause(a.err)
 		case isReached && r.SnapshotSize > 0:
 			return Warning, installing(r)
 		case isReached && s.isBehind():
@@ -176,10 +204,12 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 			return Good, "up to date; its version can't say more"
 		case isReached:
 			return Good, "up to date; does not answer here: " + cause(a.err)
+		case v.leader == nil && s.ID == v.latest.Leader.ID && v.hasLeader():
+			return Good, "leads, according to its followers"
 		case errors.Is(a.err, errors.ErrUnsupported):
-			return Unknown, "runs; its version can't say how it is"
+			return Unknown, "not known: it runs a version that can't be asked"
 		case v.leader == nil && v.hasLeader():
-			return Unknown, "does not answer here: " + cause(a.err)
+			return Unknown, "not known: it does not answer here: " + cause(a.err)
 		default:
 			return Bad, "does not answer: " + cause(a.err)
 		}
@@ -189,6 +219,8 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 	switch {
 	case own.Role == raft.RoleStopped:
 		return Bad, "has stopped: " + cmp.Or(own.StoreError, "it was shut down")
+	case s.isFull():
+		return Bad, "its disk is full"
 	case own.StoreError != "":
 		return Bad, own.StoreError
 	case isStuck:
@@ -207,6 +239,8 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 		return Good, fmt.Sprintf("has %d entries, waits for a majority", own.LastIndex)
 	case own.Leader.ID == "":
 		return Bad, "hears no leader"
+	case s.lacksSpace():
+		return Warning, "its disk is filling up: the next snapshot may not fit"
 	case own.WriteTime.Duration > slowWrite:
 		return Warning, "its disk is slow"
 	default:
@@ -215,29 +249,28 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 }
 
 func installing(r *raft.Replication) string {
-	const mb = 1e6
 	if r.SnapshotSent < r.SnapshotSize {
-		return fmt.Sprintf("catches up: %.0f of %.0f MB of a snapshot have arrived", float64(r.SnapshotSent)/mb, float64(r.SnapshotSize)/mb)
+		return fmt.Sprintf("catches up: %s of a snapshot of %s have arrived", megabytes(r.SnapshotSent), megabytes(r.SnapshotSize))
 	}
-	return fmt.Sprintf("catches up: restores a snapshot of %.0f MB", float64(r.SnapshotSize)/mb)
+	return "catches up: restores a snapshot of " + megabytes(r.SnapshotSize)
 }
 
-// quorum counts the voters.
+// quorum counts the voters by state.
 type quorum struct {
-	voters int
-	need   int // for a write
-	fit    int // that take part in writes at present
-	open   int // of whom nobody knows
+	voters  int
+	need    int // size of a majority
+	active  int // voters that currently take part in writes
+	unknown int // voters whose state is not known
 }
 
 func quorumOf(servers []Server) (q quorum) {
 	for i := range servers {
 		if s := &servers[i]; s.Voter {
 			q.voters++
-			if s.fit {
-				q.fit++
+			if s.active {
+				q.active++
 			} else if s.Level == Unknown {
-				q.open++
+				q.unknown++
 			}
 		}
 	}
@@ -245,15 +278,15 @@ func quorumOf(servers []Server) (q quorum) {
 	return q
 }
 
-// mayStop reports whether writes go on without a server.
+// mayStop reports whether a majority is known to stay active without server s.
 func (q quorum) mayStop(s *Server) bool {
-	if s.Voter && s.fit {
-		return q.fit-1 >= q.need
+	if s.Voter && s.active {
+		return q.active-1 >= q.need
 	}
-	return q.fit >= q.need
+	return q.active >= q.need
 }
 
-// describeLeader says who leads and why.
+// describeLeader returns a sentence that names the leader and the reason for the last change of leadership.
 func (v *view) describeLeader() string {
 	l := v.latest.Leader
 	since := ""
@@ -267,152 +300,58 @@ func (v *view) describeLeader() string {
 	if l.ID == "" {
 		return "Nobody leads" + since + reason + "."
 	}
+	if !v.hasLeader() {
+		return "The last leader, " + string(l.ID) + ", does not answer."
+	}
 	return string(l.ID) + " leads" + since + reason + "."
 }
 
-// summarize says in one or two sentences whether writes work.
+// summarize returns the verdict, and one or two sentences on whether writes work.
 func (v *view) summarize(servers []Server, q quorum) (Health, string) {
-	out, trouble := without(servers, Bad), without(servers, Warning)
+	out, trouble := idsAt(servers, Bad), idsAt(servers, Warning)
+	var full []string
+	for _, s := range servers {
+		if s.Voter && s.isFull() {
+			full = append(full, string(s.ID))
+		}
+	}
+	isLeaderFull := slices.Contains(full, string(v.latest.Leader.ID))
 	switch {
-	case q.fit+q.open < q.need:
+	case isLeaderFull, q.active+q.unknown < q.need && q.active+q.unknown+len(full) >= q.need:
+		return Stopped, "Nothing can be written: " + subject(full, "has", "have") + " no disk space left."
+	case q.active+q.unknown < q.need:
 		var missing []string
 		for i := range servers {
-			if s := &servers[i]; s.Voter && !s.fit {
+			if s := &servers[i]; s.Voter && !s.active {
 				missing = append(missing, string(s.ID))
 			}
 		}
-		return Stopped, "Nothing can be written: " + and(missing) + areMissing(missing)
+		return Stopped, "Nothing can be written: " + subject(missing, "is", "are") + " missing."
 	case !v.hasLeader():
 		return Stopped, "Nothing can be written: nobody leads at the moment."
 	}
 	warning := ""
-	if q.fit == q.need && q.fit < q.voters && q.open == 0 {
+	if q.active == q.need && q.active < q.voters && q.unknown == 0 {
 		warning = " One more failure stops them."
 	}
 	switch {
 	case len(out) > 0:
 		return Degraded, "Writes work without " + and(out) + "." + warning
 	case len(trouble) > 0:
-		return Degraded, "Writes work. " + and(trouble) + needAttention(trouble) + warning
-	case q.open > 0:
+		return Degraded, "Writes work. " + subject(trouble, "needs", "need") + " attention." + warning
+	case q.unknown > 0 || v.leader == nil:
 		return Degraded, "Writes work, as far as can be known."
 	default:
 		return Well, "All is well."
 	}
 }
 
-func areMissing(names []string) string {
-	if len(names) == 1 {
-		return " is missing."
-	}
-	return " are missing."
-}
-
-func needAttention(names []string) string {
-	if len(names) == 1 {
-		return " does not do all that it should."
-	}
-	return " don't do all that they should."
-}
-
-// without returns the names of the servers of a level.
-func without(servers []Server, level Level) (names []string) {
+// idsAt returns the IDs of the servers at the given level.
+func idsAt(servers []Server, level Level) (names []string) {
 	for _, s := range servers {
 		if s.Level == level {
 			names = append(names, string(s.ID))
 		}
 	}
 	return names
-}
-
-// advise says what to do.
-func (v *view) advise(servers []Server, q quorum) (advice []string) {
-	if q.fit+q.open < q.need {
-		down := without(servers, Bad)
-		advice = append(advice, fmt.Sprintf("Start %s: with %d of %d voters writes go on, and nothing is lost.", or(down), q.need, q.voters))
-		return append(advice, "Only if their disks are lost for good: stop all servers, and `raftctl recover DIR...` says which one has most.")
-	}
-	if !v.hasLeader() {
-		return []string{"Ask again in a few seconds: the others elect a leader."}
-	}
-	for i := range servers {
-		s := &servers[i]
-		switch {
-		case s.Level == Bad && s.Status == nil && v.leader != nil: // neither here nor its leader has an answer
-			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, s.ID, v.leader.Address))
-		case s.Level == Bad && s.Status != nil && s.Restart:
-			advice = append(advice, fmt.Sprintf("See to %s: %s. Writes go on while it is stopped.", s.ID, s.State))
-		case s.Level == Bad:
-			advice = append(advice, fmt.Sprintf("See to %s: %s.", s.ID, s.State))
-		}
-	}
-	return append(advice, v.adviseRestart(servers))
-}
-
-// adviseRestart says which servers may be restarted, the leader last.
-func (v *view) adviseRestart(servers []Server) string {
-	var may []string
-	last := ""
-	for _, s := range servers {
-		switch {
-		case !s.Restart || s.Level == Bad:
-		case s.ID == v.latest.Leader.ID:
-			last = string(s.ID)
-		default:
-			may = append(may, string(s.ID))
-		}
-	}
-	switch {
-	case len(may) == 0 && last == "":
-		return "Restart no running server now: writes would stop."
-	case last != "":
-		return "Restart one at a time: " + strings.Join(append(may, last), ", ") + " (the leader last)."
-	default:
-		return "Restart one at a time: " + strings.Join(may, ", ") + "."
-	}
-}
-
-// and lists names in a sentence.
-func and(names []string) string { return list(names, " and ") }
-
-func or(names []string) string { return list(names, " or ") }
-
-func list(names []string, last string) string {
-	if n := len(names); n > 1 {
-		return strings.Join(names[:n-1], ", ") + last + names[n-1]
-	}
-	return strings.Join(names, "")
-}
-
-// cause is the part of an error that says what happened: what stands before it names addresses that the reader sees
-// beside it.
-func cause(err error) string {
-	if err == nil {
-		return "no answer"
-	}
-	return lastPart(err.Error())
-}
-
-func lastPart(text string) string { return strings.TrimSpace(text[strings.LastIndex(text, ": ")+1:]) }
-
-// span is a duration as one says it.
-func span(d time.Duration) string {
-	units := []struct {
-		size time.Duration
-		name string
-	}{{24 * time.Hour, "days"}, {time.Hour, "h"}, {time.Minute, "min"}, {time.Second, "s"}, {time.Millisecond, "ms"}}
-	i := slices.IndexFunc(units, func(u struct {
-		size time.Duration
-		name string
-	}) bool {
-		return d >= u.size
-	})
-	if i < 0 {
-		return "less than 1 ms"
-	}
-	n := float64(d) / float64(units[i].size)
-	if n < 10 && d < time.Minute {
-		return strings.TrimSuffix(fmt.Sprintf("%.1f", n), ".0") + " " + units[i].name
-	}
-	return fmt.Sprintf("%.0f %s", n, units[i].name)
 }

@@ -71,6 +71,14 @@ func (c cluster) dead(i int) cluster {
 	return c.silent(i, errRefused)
 }
 
+// askedAfter sets how long after the start of the collection the servers were asked.
+func (c cluster) askedAfter(d time.Duration) cluster {
+	for i := range c {
+		c[i].askedAfter = d
+	}
+	return c
+}
+
 // leaderless has nobody lead any more.
 func (c cluster) leaderless() cluster {
 	for i := range c {
@@ -85,6 +93,8 @@ func (c cluster) leaderless() cluster {
 }
 
 func TestJudge(t *testing.T) {
+	low := func(s *raft.Status) { s.Space = &raft.Space{Free: 2e7, Needed: 4e7, Low: true} }
+	full := func(s *raft.Status) { s.Space = &raft.Space{Needed: 4e7, Low: true, Full: true} }
 	hang := func(s *raft.Status) { s.WriteAge.Duration = 4 * time.Second }
 	for _, tt := range []struct {
 		about   string
@@ -94,27 +104,40 @@ func TestJudge(t *testing.T) {
 		states  string   // a letter for each level, * behind it if the server may be restarted
 		advice  []string // parts, in order
 	}{
-		{"three servers", of(3), Well, "All is well.", "g*g*g*", []string{"Restart one at a time: n1, n3, n2 (the leader last)."}},
-		{"one server", of(1), Well, "All is well.", "g", []string{"Restart no running"}},
+		{"three servers", of(3), Well, "All is well.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2 (the leader last)."}},
+		{"one server", of(1), Well, "All is well.", "g", []string{"Restart no server"}},
 		{"the old leader is dead", of(3).dead(1), Degraded, "Writes work without n1. One more failure stops them.", "b*gg",
-			[]string{"Start n1 again. If it is gone for good: `raftctl remove n1 10.0.0.2:7000`", "Restart no running server now"}},
-		{"one of five is dead", of(5).dead(4), Degraded, "Writes work without n4.", "g*g*g*b*g*", []string{"Start n4", "Restart one at a time: n1, n3, n5, n2"}},
-		{"a follower that is reached by its leader alone", of(3).silent(3, errRefused), Well, "All is well.", "g*g*g*", []string{"Restart one at a time: n1, n3, n2"}},
+			[]string{"Start n1 again. If it is gone for good: `raftctl remove n1 10.0.0.2:7000`", "Restart no other server now"}},
+		{"one of five is dead", of(5).dead(4), Degraded, "Writes work without n4.", "g*g*g*b*g*", []string{"Start n4", "Safe to restart, one at a time: n1, n3, n5, n2"}},
+		{"a follower that is reached by its leader alone", of(3).silent(3, errRefused).askedAfter(time.Second), Well, "All is well.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2"}},
 		{"a follower that its leader does not reach", of(3).replication(3, func(r *raft.Replication) { r.Phase = phaseUnreachable }), Degraded,
-			"Writes work without n3. One more failure stops them.", "ggb*", []string{"See to n3: does not answer the leader", "Restart no running"}},
+			"Writes work without n3. One more failure stops them.", "ggb*", []string{"See to n3: does not answer the leader", "Restart no other"}},
 		{"a disk that hangs", of(3).change(3, hang), Degraded, "Writes work without n3. One more failure stops them.", "ggb*",
 			[]string{"See to n3: its disk hangs: a write takes 4 s so far. Writes go on while it is stopped."}},
-		{"a slow disk", of(3).change(1, func(s *raft.Status) { s.WriteTime.Duration = time.Second }), Degraded, "Writes work. n1 does not do all that it should.", "w*g*g*", nil},
+		{"a slow disk", of(3).change(1, func(s *raft.Status) { s.WriteTime.Duration = time.Second }), Degraded, "Writes work. n1 needs attention.", "w*g*g*", []string{"See to n1: its disk is slow."}},
 		{"a snapshot that is being installed", of(3).replication(1, func(r *raft.Replication) { r.Phase, r.SnapshotSent, r.SnapshotSize = "installing", 0, 5e8 }),
-			Degraded, "Writes work. n1 does not do all that it should. One more failure stops them.", "w*gg", []string{"Restart one at a time: n1."}},
+			Degraded, "Writes work. n1 needs attention. One more failure stops them.", "w*gg", []string{"Wait for n1 to catch up.", "Restart no server"}},
 		{"two of three are dead", of(3).dead(2).dead(3).leaderless(), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb",
 			[]string{"Start n2 or n3: with 2 of 3 voters writes go on, and nothing is lost.", "raftctl recover"}},
 		{"two were killed a moment ago, and the leader does not know yet", of(3).dead(1).dead(3), Stopped, "Nothing can be written: n1 and n3 are missing.", "bgb", []string{"Start n1 or n3"}},
+		{"the leader and a follower were killed a moment ago", of(3).dead(2).dead(3), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb", nil},
+		{"a silent follower that its leader has not missed yet", of(3).silent(3, errRefused), Degraded, "Writes work, as far as can be known.", "ggu*", nil},
 		{"an election", of(3).leaderless(), Stopped, "Nothing can be written: nobody leads at the moment.", "ggg", []string{"Ask again"}},
 		{"a follower of another version", of(3).silent(1, errTheirs), Well, "All is well.", "g*g*g*", nil},
-		{"a leader of another version", of(3).silent(2, errTheirs), Degraded, "Writes work, as far as can be known.", "gu*g", []string{"Restart one at a time: n2 (the leader last)."}},
-		{"the same, and a server that does not answer here", of(3).silent(2, errTheirs).silent(3, errRefused), Degraded, "Writes work, as far as can be known.", "guu", []string{"Restart no running"}},
-		{"nobody answers", cluster{{address: "10.0.0.1:7000", err: errRefused}}, Stopped, "No server says how it is.", "", []string{"10.0.0.1:7000: connection refused", "ask another member"}},
+		{"a leader of another version", of(3).silent(2, errTheirs), Degraded, "Writes work, as far as can be known.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2 (the leader last)."}},
+		{"the same, and a server that does not answer here", of(3).silent(2, errTheirs).silent(3, errRefused), Degraded, "Writes work, as far as can be known.", "ggu*", []string{"Safe to restart, one at a time: n3."}},
+		{"two of five are upgraded, and the leader is not", of(5).silent(2, errTheirs).silent(4, errTheirs).silent(5, errTheirs), Degraded,
+			"Writes work, as far as can be known.", "gggu*u*", []string{"Safe to restart, one at a time: n4, n5."}},
+		{"a leader that only its followers reach", of(3).silent(2, errRefused).askedAfter(time.Second), Degraded, "Writes work, as far as can be known.", "g*g*g*", nil},
+		{"a disk fills up", of(3).change(1, low), Degraded, "Writes work. n1 needs attention.", "w*g*g*", []string{"Give n1 more disk space: it has 20 MB free and needs 40 MB."}},
+		{"a follower's disk is full", of(3).change(1, full), Degraded, "Writes work without n1. One more failure stops them.", "b*gg", []string{"Give n1"}},
+		{"the leader's disk is full", of(3).change(2, full), Stopped, "Nothing can be written: n2 has no disk space left.", "gb*g", []string{"Give n2"}},
+		{"two disks are full", of(3).change(1, full).change(3, full), Stopped, "Nothing can be written: n1 and n3 have no disk space left.", "bgb", []string{"Give n1", "Give n3"}},
+		{"two disks hang", of(3).change(1, hang).change(3, hang), Stopped, "Nothing can be written: n1 and n3 are missing.", "bgb", []string{"See to n1: its disk hangs", "See to n3"}},
+		{"four of five are dead", of(5).dead(2).dead(3).dead(4).dead(5).leaderless(), Stopped, "Nothing can be written: n2, n3, n4 and n5 are missing.", "gbbbb",
+			[]string{"Start n2, n3, n4 and n5: with 3 of 5", "raftctl recover"}},
+		{"only an older version is asked", of(1).silent(1, errTheirs), Stopped, "It is not known whether writes work: no server reports its status.", "", []string{"older version", "-tls"}},
+		{"nobody answers", cluster{{address: "10.0.0.1:7000", err: errRefused}}, Stopped, "It is not known whether writes work: no server reports its status.", "", []string{"10.0.0.1:7000: connection refused", "ask another member"}},
 	} {
 		t.Run(tt.about, func(t *testing.T) {
 			r := judge(tt.cluster, now)
@@ -123,6 +146,9 @@ func TestJudge(t *testing.T) {
 			}
 			states := ""
 			for _, s := range r.Servers {
+				if s.Level == Bad && s.Status == nil && strings.HasPrefix(r.Leader, string(s.ID)+" leads") {
+					t.Errorf("%s is dead, but: %s", s.ID, r.Leader)
+				}
 				states += string(s.Level[0])
 				if s.Restart {
 					states += "*"
@@ -161,9 +187,12 @@ n2      10.0.0.2:7000  leader    0       2.5 ms  up to date
 n3      10.0.0.3:7000  follower  0       2.5 ms  up to date
 
 Start n1 again. If it is gone for good: raftctl remove n1 10.0.0.2:7000
-Restart no running server now: writes would stop.
+Restart no other server now: writes would stop.
 `
 	if b.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", &b, want)
+	}
+	if !strings.Contains(readManual(t), want) {
+		t.Error("docs/operations.md shows a different report")
 	}
 }

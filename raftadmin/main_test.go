@@ -78,9 +78,6 @@ func TestRaftctl(t *testing.T) {
 	for _, wrong := range [][]string{nil, {"stauts"}, {"status"}, {"remove", "n1"}, {"remove", "n9", live[0]}, {"remove", live[0], live[0]}, {"status", live[0], "-json"}, {"add", "n1", live[0]}, {"status", "-tls", "x", live[0]}} {
 		call(2, wrong...)
 	}
-	if text := call(2, "remove", "n1", "http://"+live[0]+"/raft/"); !strings.Contains(text, "curl -d remove=ID") {
-		t.Errorf("a change by URL: %s", text)
-	}
 	call(0, "help")
 }
 

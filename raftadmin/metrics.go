@@ -9,14 +9,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// metric is what Prometheus is told of a server under one name. All are gauges.
+// metric is a Prometheus gauge that describes this server.
 type metric struct {
 	name  string
 	help  string
 	value func(*raft.Status) (value float64, isKnown bool)
 }
 
-// memberMetric is what a leader says of each other server.
+// memberMetric is a Prometheus gauge that the leader reports for each of the other members.
 type memberMetric struct {
 	name  string
 	help  string
@@ -25,12 +25,12 @@ type memberMetric struct {
 
 func metrics() []metric {
 	return []metric{
-		{"raft_has_leader", "1 if this server leads or hears a leader.", func(s *raft.Status) (float64, bool) {
+		{"raft_has_leader", "1 if this server is the leader or is in contact with one.", func(s *raft.Status) (float64, bool) {
 			return number(s.Leader.ID != "" && s.Role != raft.RoleStopped), true
 		}},
 		{"raft_is_leader", "1 if this server leads.", func(s *raft.Status) (float64, bool) { return number(s.Role == raft.RoleLeader), true }},
 		{"raft_term", "The latest term that this server has seen. It grows with every election.", func(s *raft.Status) (float64, bool) { return float64(s.Term), true }},
-		{"raft_members", "The servers of the cluster, as far as this one knows.", func(s *raft.Status) (float64, bool) {
+		{"raft_members", "The number of servers in this server's latest configuration.", func(s *raft.Status) (float64, bool) {
 			return float64(len(s.Members)), len(s.Members) > 0
 		}},
 		{"raft_last_index", "The last entry of this server's log.", func(s *raft.Status) (float64, bool) { return float64(s.LastIndex), true }},
@@ -40,19 +40,37 @@ func metrics() []metric {
 		{"raft_snapshot_index", "The last entry that the newest snapshot here covers.", func(s *raft.Status) (float64, bool) {
 			return float64(s.SnapshotIndex), s.SnapshotIndex > 0
 		}},
-		{"raft_leader_contact_seconds", "How long ago this server last heard of a leader.", func(s *raft.Status) (float64, bool) {
+		{"raft_leader_contact_seconds", "How long ago this server last heard from a leader.", func(s *raft.Status) (float64, bool) {
 			return s.LastContact.Seconds(), s.LastContact.Duration > 0
 		}},
-		{"raft_write_age_seconds", "How long the write to disk that is under way has taken by now; 0 if there is none.", func(s *raft.Status) (float64, bool) {
+		{"raft_write_age_seconds", "The age of the disk write in progress; 0 if there is none.", func(s *raft.Status) (float64, bool) {
 			return s.WriteAge.Seconds(), true
 		}},
-		{"raft_write_time_seconds", "How long writes to disk take at present.", func(s *raft.Status) (float64, bool) {
+		{"raft_write_time_seconds", "The typical duration of recent disk writes.", func(s *raft.Status) (float64, bool) {
 			return s.WriteTime.Seconds(), s.WriteTime.Duration > 0
 		}},
-		{"raft_store_failed", "1 if this server's stores are not used because one has failed.", func(s *raft.Status) (float64, bool) {
+		{"raft_last_write_seconds", "The duration of the latest finished disk write.", func(s *raft.Status) (float64, bool) {
+			return s.LastWriteTime.Seconds(), s.LastWriteTime.Duration > 0
+		}},
+		spaceMetric("raft_disk_total_bytes", "The size of the file system with this server's directory.", func(s *raft.Space) float64 { return float64(s.Total) }),
+		spaceMetric("raft_disk_free_bytes", "The free space on that file system.", func(s *raft.Space) float64 { return float64(s.Free) }),
+		spaceMetric("raft_disk_needed_bytes", "The free space that the next snapshot needs.", func(s *raft.Space) float64 { return float64(s.Needed) }),
+		spaceMetric("raft_disk_low", "1 if the next snapshot may not fit.", func(s *raft.Space) float64 { return number(s.Low) }),
+		spaceMetric("raft_disk_full", "1 if the log has no space left.", func(s *raft.Space) float64 { return number(s.Full) }),
+		{"raft_store_failed", "1 if a store or the state machine of this server has failed.", func(s *raft.Status) (float64, bool) {
 			return number(s.StoreError != ""), true
 		}},
 	}
+}
+
+// spaceMetric returns a metric that is known only on servers that watch their disk space.
+func spaceMetric(name, help string, value func(*raft.Space) float64) metric {
+	return metric{name, help, func(s *raft.Status) (float64, bool) {
+		if s.Space == nil {
+			return 0, false
+		}
+		return value(s.Space), true
+	}}
 }
 
 func memberMetrics() []memberMetric {
@@ -61,7 +79,7 @@ func memberMetrics() []memberMetric {
 		{"raft_member_behind", "How many entries of this leader's log the server lacks.", func(r *raft.Replication) (float64, bool) {
 			return float64(r.Behind), r.Match > 0 || r.Behind > 0
 		}},
-		{"raft_member_contact_seconds", "How long ago the last request was sent that the server has answered.", func(r *raft.Replication) (float64, bool) {
+		{"raft_member_contact_seconds", "The age of the latest request that the server has answered.", func(r *raft.Replication) (float64, bool) {
 			return r.LastContact.Seconds(), true
 		}},
 		{"raft_member_round_trip_seconds", "How long the last heartbeat took.", func(r *raft.Replication) (float64, bool) {
@@ -89,8 +107,8 @@ func (h *Handler) metrics(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprint(w, metricsText(&s))
 }
 
-// metricsText is how a server is in the text format of Prometheus. What is not known is left out: a 0 would be taken
-// for a value.
+// metricsText renders a status in the text format of Prometheus. It omits unknown values, because a 0 would be
+// mistaken for a measurement.
 func metricsText(s *raft.Status) string {
 	var b strings.Builder
 	write := func(name, labels string, value float64) {
@@ -123,7 +141,7 @@ func metricsText(s *raft.Status) string {
 	return b.String()
 }
 
-// labelValue is a text as it stands between the quotes of a label.
+// labelValue escapes a text for use as the value of a label.
 func labelValue(text string) string {
 	return strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`).Replace(strings.ToValidUTF8(text, "\uFFFD"))
 }

@@ -7,8 +7,6 @@ import (
 	"html/template"
 	"net/http"
 	"strings"
-
-	"github.com/hashicorp/raft"
 )
 
 //go:embed page.html
@@ -16,25 +14,25 @@ var pageText string
 
 var pageTemplate = template.Must(template.New("page").Parse(pageText))
 
-// page is what the template shows. It is made here to its last word: the browser exchanges what has changed, and knows
-// nothing of clusters.
+// page is the data of the status page. The server renders all text; the script in the browser only fetches the
+// page again and replaces the parts that have changed.
 type page struct {
 	Report
 	Rows   []row
 	Advice [][]phrase
 	Past   history
-	Nonce  string // of the one script that may run
+	Nonce  string // identifies the only script that the content security policy allows
 }
 
-// row is a server as the page shows it.
+// row is one line in the table of servers.
 type row struct {
 	Server
 	Role  string
-	Disk  string // how long a write takes
-	Heard string // how long ago the leader had an answer
+	Disk  string // typical duration of a disk write
+	Heard string // time since the leader last heard from the server
 }
 
-// phrase is a part of an advice.
+// phrase is a piece of one line of advice: either prose or a command.
 type phrase struct {
 	Text      string
 	IsCommand bool
@@ -42,12 +40,7 @@ type phrase struct {
 
 func newPage(r Report) page {
 	p := page{Report: r, Nonce: rand.Text()}
-	var leader *raft.Status
-	for _, s := range r.Servers {
-		if s.Status != nil && s.Status.Role == raft.RoleLeader && (leader == nil || s.Status.Term > leader.Term) {
-			leader = s.Status
-		}
-	}
+	leader := r.leader()
 	for _, s := range r.Servers {
 		next := row{Server: s}
 		if s.Status != nil {
@@ -57,7 +50,7 @@ func newPage(r Report) page {
 			}
 		}
 		if leader != nil {
-			for _, m := range leader.Members {
+			for _, m := range leader.Status.Members {
 				if m.ID == s.ID && m.Replication != nil {
 					next.Heard = span(m.Replication.LastContact.Duration) + " ago"
 				}

@@ -17,11 +17,13 @@ import (
 	"github.com/hashicorp/raft/raftwal"
 )
 
-// recover makes one server the only member of a cluster that has lost its majority for ever. Without -yes it says which
-// one, and what is lost.
+// recover runs raftctl recover, which makes one server the only member of a cluster that has permanently lost
+// its majority. Without -yes it only prints which server that would be and what would be lost.
 func (c *command) recover(name string, args []string) (exit int, err error) {
-	var files, id string
-	f := c.flags(name, &files)
+	var id string
+	var creds credentials
+	f := c.flagsOf(name)
+	creds.addTLSFlag(f)
 	yes := f.Bool("yes", false, "do it: the server that has most is alone from its next start on")
 	f.StringVar(&id, "id", "", "the `ID` of the server that has most, if its files don't say it")
 	if err := parse(f, args); err != nil {
@@ -38,7 +40,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		fmt.Fprintf(c.out, "Nothing is changed yet. If the others are gone for good: raftctl recover -yes%s %s\n", r.idFlag(), r.path)
 		return 0, nil
 	}
-	trans, err := newClient(files)
+	trans, err := newTransport(&creds)
 	if err != nil {
 		return 2, err
 	}
@@ -54,9 +56,9 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	return 0, nil
 }
 
-// recovery is what is to be done.
+// recovery is a directory from which the cluster could continue.
 type recovery struct {
-	*looked
+	*inspection
 	path string
 	self raft.Server
 }
@@ -68,13 +70,14 @@ func (r *recovery) idFlag() string {
 	return " -id " + string(r.self.ID)
 }
 
-// planRecovery finds the directory that has most, and prints what each has and what is lost.
+// planRecovery selects the directory with the most up-to-date log. It prints a line for each directory and
+// describes what a recovery would lose.
 func (c *command) planRecovery(paths []string, id raft.ServerID) (*recovery, error) {
 	var all []recovery
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "DIRECTORY\tSERVER\tTERM\tLAST ENTRY")
 	for _, path := range paths {
-		l, err := look(path)
+		l, err := verify(path)
 		switch {
 		case err != nil:
 			return nil, err
@@ -84,10 +87,10 @@ func (c *command) planRecovery(paths []string, id raft.ServerID) (*recovery, err
 			fmt.Fprintf(t, "%s\t%s\t\thas nothing\n", path, cmp.Or(l.id, "?"))
 		default:
 			fmt.Fprintf(t, "%s\t%s\t%d\t%d%s\n", path, cmp.Or(l.id, "?"), l.plan.LastTerm, l.plan.LastIndex, at(l.written))
-			all = append(all, recovery{looked: l, path: path})
+			all = append(all, recovery{inspection: l, path: path})
 		}
 	}
-	t.Flush() // to the output, whose errors nobody could be told
+	t.Flush() // there is nowhere to report a failure of the output
 	if len(all) == 0 {
 		return nil, errors.New("none of these directories can be used")
 	}
@@ -100,7 +103,7 @@ func (c *command) planRecovery(paths []string, id raft.ServerID) (*recovery, err
 	return &most, c.describeLoss(&most, all)
 }
 
-// identify finds out which member the server is.
+// identify sets r.self to the member that owns the directory. id is the value of the -id flag.
 func (r *recovery) identify(id raft.ServerID) error {
 	if r.id != "" && id != "" && r.id != id {
 		return fmt.Errorf("%s is the directory of %s, not of %s", r.path, r.id, id)
@@ -119,13 +122,14 @@ func (r *recovery) identify(id raft.ServerID) error {
 	return fmt.Errorf("%s is no member of the cluster that %s names: %s", cmp.Or(r.id, id), r.path, strings.Join(members, ", "))
 }
 
-// describeLoss says what only the servers had that are not there. It returns an error if those are no majority.
+// describeLoss prints which entries a recovery loses. It returns an error if a majority of the voters still have
+// their data, so that no recovery is needed.
 func (c *command) describeLoss(most *recovery, all []recovery) error {
 	var lost []string
 	voters, left := 0, 0
 	for _, r := range all {
 		if r.id == "" && r.path != most.path {
-			left++ // somebody's who has no name here
+			left++ // the directory records no ID: assume that it belongs to another voter
 		}
 	}
 	for _, s := range most.plan.Configuration.Servers {
@@ -152,10 +156,10 @@ func (c *command) describeLoss(most *recovery, all []recovery) error {
 	return nil
 }
 
-// findAlive asks members whether they run, and says which do. One that can't say it, or takes connections and does not
-// answer, may well go on.
+// findAlive describes the members that are still running. A server that accepts connections counts as running
+// even if it does not answer, because it may only be paused.
 func findAlive(trans raft.Transport, members []raft.Server) (alive []string) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	answers := make(chan string)
 	for _, s := range members {
@@ -170,7 +174,7 @@ func findAlive(trans raft.Transport, members []raft.Server) (alive []string) {
 	return alive
 }
 
-// describeLife returns an empty text if a member is gone, or runs without any data.
+// describeLife describes a running member. It returns "" if the member is down or has no data.
 func describeLife(ctx context.Context, trans raft.Transport, s raft.Server) string {
 	status, err := raft.AskStatus(ctx, trans, s.Address)
 	switch {
@@ -179,7 +183,7 @@ func describeLife(ctx context.Context, trans raft.Transport, s raft.Server) stri
 	case err == nil, errors.Is(err, errors.ErrUnsupported):
 		return fmt.Sprintf("%s runs at %s", s.ID, s.Address)
 	}
-	conn, err := new(caller).Dial(s.Address, patience)
+	conn, err := new(dialer).Dial(s.Address, statusTimeout)
 	if err != nil {
 		return ""
 	}
@@ -187,7 +191,7 @@ func describeLife(ctx context.Context, trans raft.Transport, s raft.Server) stri
 	return fmt.Sprintf("something takes connections at %s, the address of %s, and does not answer", s.Address, s.ID)
 }
 
-// run writes to the server's log.
+// run appends a configuration with r.self as the only member to the server's log.
 func (r *recovery) run() error {
 	store, err := r.openLog()
 	if err != nil {
@@ -204,7 +208,7 @@ func (r *recovery) run() error {
 	return errors.Join(err, store.Close())
 }
 
-// openLog opens the log of a server that must not run.
+// openLog opens the log for writing. The server must be stopped.
 func (s *stored) openLog() (logStore, error) {
 	if s.isBolt {
 		return raftboltdb.New(raftboltdb.Options{Path: s.log})

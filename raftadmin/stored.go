@@ -21,17 +21,17 @@ import (
 	"github.com/hashicorp/raft/raftwal"
 )
 
-// This file finds and opens what a server keeps on its disk, by what is in a directory: services choose the names.
+// This file locates and opens a server's files. It recognizes them by content, because services choose the names.
 
-// stored is where a server has its log and its snapshots.
+// stored holds the paths of a server's log and snapshots.
 type stored struct {
-	log       string // the directory of a raftwal.Store, or a file of BoltDB
+	log       string // directory of a raftwal.Store, or a BoltDB file; empty if there is no log
 	isBolt    bool
-	snapshots string // the directory in which there is one named snapshots; empty: there is none
-	isPart    bool   // the path that was given names the log alone, so the snapshots may be elsewhere
+	snapshots string // parent of the directory "snapshots"; empty if there is none
+	isPart    bool   // the user has named only the log, so the snapshots may be elsewhere
 }
 
-// logStore has the log and the stable values of a server.
+// logStore is a store for both the log and the stable values.
 type logStore interface {
 	raft.LogStore
 	raft.StableStore
@@ -44,7 +44,7 @@ const (
 	boltSuffix    = ".db"
 )
 
-// findStored looks for the files of a server in a directory. path may also name a log by itself.
+// findStored locates the files of a server. path is the server's directory, or its log.
 func findStored(path string) (s stored, err error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -89,7 +89,7 @@ func findStored(path string) (s stored, err error) {
 	return s, nil
 }
 
-// logsIn returns the logs in a directory, which may itself be one.
+// logsIn returns the paths of all logs in dir, including dir itself if it is a raftwal directory.
 func logsIn(dir string) (logs []string) {
 	below, _ := filepath.Glob(filepath.Join(escapeGlob(dir), "*"))
 	for _, d := range append([]string{dir}, below...) {
@@ -100,7 +100,7 @@ func logsIn(dir string) (logs []string) {
 	}
 	files, _ := filepath.Glob(filepath.Join(escapeGlob(dir), "*"+boltSuffix))
 	for _, f := range files {
-		if filepath.Base(f) == boltName || hasBoltMark(f) { // a service may have other files of that name
+		if filepath.Base(f) == boltName || hasBoltMark(f) { // a service may have other files with this suffix
 			logs = append(logs, f)
 		}
 	}
@@ -116,23 +116,26 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// hasBoltMark reports whether a file has the mark of BoltDB, which is in the first two pages, 4 KiB or more each.
+// hasBoltMark reports whether a file contains BoltDB's magic number, which is stored in each of the first two pages.
 func hasBoltMark(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
 		return false
 	}
-	defer f.Close() // is only read
+	defer f.Close()
 	b := make([]byte, 64<<10)
 	n, _ := io.ReadFull(f, b)
 	return bytes.Contains(b[:n], binary.NativeEndian.AppendUint32(nil, 0xED0CDAED))
 }
 
-// errInUse is wrapped by the error about a log that a server has open, and that nobody else can read meanwhile.
+// errInUse means that a running server holds an exclusive lock on the log.
 var errInUse = errors.New("is in use by a server that runs")
 
-// readLog opens the log without changing a byte of it. A raftwal.Store may be in use.
+// readLog opens the log read-only. A raftwal.Store may be in use by a running server.
 func (s *stored) readLog() (logStore, error) {
+	if s.log == "" {
+		return nil, errors.New("there are snapshots and no log: this server has lost it, and with it its term and its vote")
+	}
 	if !s.isBolt {
 		store, err := vfs.OpenLog(vfs.ReadOnly{}, s.log)
 		if err != nil {
@@ -143,7 +146,7 @@ func (s *stored) readLog() (logStore, error) {
 	if info, err := os.Stat(s.log); err == nil && info.Size() == 0 {
 		return nil, fmt.Errorf("%s is empty", s.log)
 	}
-	store, err := raftboltdb.New(raftboltdb.Options{Path: s.log, BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: lockPatience}})
+	store, err := raftboltdb.New(raftboltdb.Options{Path: s.log, BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: lockTimeout}})
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, fmt.Errorf("%s %w: ask that with raftctl status ADDR, or stop it first. A copy that is made meanwhile is of no use", s.log, errInUse)
 	}
@@ -153,10 +156,10 @@ func (s *stored) readLog() (logStore, error) {
 	return store, nil
 }
 
-// lockPatience is how long a file may be locked that nobody uses: somebody else may look at it.
-const lockPatience = 200 * time.Millisecond
+// lockTimeout is how long to wait for the lock of a BoltDB file, which another tool may hold briefly.
+const lockTimeout = 200 * time.Millisecond
 
-// readSnapshots opens the snapshots without changing a byte.
+// readSnapshots opens the snapshot store read-only.
 func (s *stored) readSnapshots() (raft.SnapshotStore, error) {
 	if s.snapshots == "" {
 		return raft.NewDiscardSnapshotStore(), nil
@@ -168,7 +171,7 @@ func (s *stored) readSnapshots() (raft.SnapshotStore, error) {
 	return store.(*raft.FileSnapshotStore), nil
 }
 
-// snapshotNames returns the names of all snapshots, whole or not. What ends in .tmp is none.
+// snapshotNames returns the names of all finished snapshots, including damaged ones.
 func (s *stored) snapshotNames() (names []string, err error) {
 	if s.snapshots == "" {
 		return nil, nil

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Write writes the report as text, for people.
+// Write writes the report as human-readable text.
 func (r *Report) Write(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintln(&b, r.Summary)
@@ -34,7 +34,7 @@ func (r *Report) Write(w io.Writer) error {
 			}
 			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", s.ID, s.Address, role, behind, disk, s.State)
 		}
-		t.Flush() // to b, which takes all
+		t.Flush() // writing to a strings.Builder can't fail
 	}
 	if len(r.Advice) > 0 {
 		fmt.Fprintln(&b)
@@ -46,12 +46,12 @@ func (r *Report) Write(w io.Writer) error {
 	return err
 }
 
-// mayRestart returns nil if a server may be restarted now, else what speaks against it.
+// mayRestart returns nil if the server may be restarted now, or else the reason why not.
 func (r *Report) mayRestart(id raft.ServerID) error {
-	s := r.Find(id)
-	switch {
-	case s == nil:
-		return fmt.Errorf("%s is no member of this cluster", id)
+	if err := r.checkMember(id); err != nil {
+		return err
+	}
+	switch s := r.Find(id); {
 	case !s.Restart && r.Health == Well:
 		return fmt.Errorf("writes would stop without %s", id)
 	case !s.Restart:

@@ -1,5 +1,5 @@
-// Raftctl says how a Raft cluster is and what to do, and changes it. See package raftadmin, which services use to have it
-// as a subcommand.
+// Raftctl reports the health of a Raft cluster, changes its members, and inspects and recovers the files of its
+// servers. Run "raftctl help" for the commands. A service can embed them all by calling raftadmin.Main.
 package main
 
 import (

@@ -8,74 +8,90 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/wal"
 )
 
-// This file reads all that a server has on its disk, and says what is wrong with it.
+// This file reads and verifies all files of a server.
 
-// looked is what was found of a server.
-type looked struct {
+// inspection is the result of reading a server's files.
+type inspection struct {
 	stored
-	isOpen   bool          // the log could be opened; nothing is known of it otherwise
-	id       raft.ServerID // empty: only the service knows it
+	isOpen   bool          // the log could be opened; otherwise the fields that describe it are zero
+	id       raft.ServerID // empty if the files don't record the ID
 	term     uint64
-	vote     string // the address of the server that has this one's vote in that term, empty if none has
+	vote     string // address of the candidate that the server voted for in term, if any
 	plan     raft.RecoveryPlan
-	first    uint64 // of the log, which is empty if last is 0
-	last     uint64
-	terms    [2]uint64 // of the first entry and the last one
-	written  time.Time // when a leader has got the last entry
-	whole    []*raft.SnapshotMeta
-	notes    []string // nothing is wrong with them
-	problems []string
+	first    uint64               // first index of the log
+	last     uint64               // last index of the log, 0 if the log is empty
+	terms    [2]uint64            // terms of the first and the last entry
+	written  time.Time            // when the leader appended the last entry
+	whole    []*raft.SnapshotMeta // intact snapshots, newest first
+	notes    []string             // findings that are unusual but harmless
+	changed  bool                 // a running server changed the log during the read, so the findings mean nothing
+	problems []string             // findings of damage
 }
 
-// look reads the files at a path. The server may be running, and change them meanwhile: only what is found twice is a
-// problem.
-func look(path string) (*looked, error) {
+// verify reads and checks the files of a server at path.
+func verify(path string) (*inspection, error) {
 	s, err := findStored(path)
 	if err != nil {
 		return nil, err
 	}
-	const attempts = 10
+	return confirm(func() (*inspection, error) {
+		l := &inspection{stored: s}
+		return l, l.read()
+	})
+}
+
+// confirm calls read until it finds no problem, or the same problem twice in a row. A running server deletes
+// segments and snapshots while they are being read, which looks like damage, but each time in another place.
+func confirm(read func() (*inspection, error)) (*inspection, error) {
+	const attempts = 20
 	var before []string
-	for i := 0; ; i++ {
-		l := &looked{stored: s}
-		if err := l.read(); err != nil {
+	for range attempts {
+		l, err := read()
+		if err != nil {
 			return nil, err
 		}
-		if len(l.problems) == 0 || slices.Equal(l.problems, before) || i == attempts {
+		if l.changed {
+			continue
+		}
+		if len(l.problems) == 0 || slices.ContainsFunc(l.problems, func(p string) bool { return slices.Contains(before, p) }) {
 			return l, nil
 		}
 		before = l.problems
 	}
+	return nil, errors.New("the files change faster than they can be checked: try again, or stop the server first")
 }
 
-func (l *looked) problem(format string, args ...any) {
-	l.problems = append(l.problems, fmt.Sprintf(format, args...))
+func (l *inspection) problem(format string, args ...any) {
+	err := fmt.Errorf(format, args...)
+	l.changed = l.changed || errors.Is(err, wal.ErrChanged)
+	l.problems = append(l.problems, err.Error())
 }
 
-// read returns an error if the files can't be read. What is damaged is a problem.
-func (l *looked) read() error {
+// read checks the files once and records any damage in l.problems. It returns an error only if access to the files
+// is denied.
+//
+// The log is opened before the snapshots are listed. In the other order, a running server could take a snapshot
+// and compact its log in between, which would look like a gap.
+func (l *inspection) read() error {
+	store, logErr := l.readLog()
+	switch {
+	case errors.Is(logErr, errInUse), errors.Is(logErr, fs.ErrPermission):
+		return logErr
+	case logErr != nil:
+		l.problem("%w", logErr)
+	default:
+		defer store.Close()
+	}
 	snaps, err := l.readSnapshots()
 	if err != nil {
 		return err
 	}
-	if err := l.checkSnapshots(snaps); err != nil {
+	if err := l.checkSnapshots(snaps); err != nil || logErr != nil {
 		return err
 	}
-	if l.log == "" {
-		l.problem("there are snapshots and no log: this server has lost it, and with it its term and its vote")
-		return nil
-	}
-	store, err := l.readLog()
-	if errors.Is(err, errInUse) || errors.Is(err, fs.ErrPermission) {
-		return err
-	}
-	if err != nil {
-		l.problem("%v", err)
-		return nil
-	}
-	defer store.Close() // was only read
 	l.isOpen = true
 	l.checkValues(store)
 	l.checkLog(store)
@@ -84,15 +100,15 @@ func (l *looked) read() error {
 		return nil
 	}
 	_, trans := raft.NewInmemTransport("")
-	defer trans.Close() // nobody knows it
+	defer trans.Close()
 	if l.plan, err = raft.PlanRecovery(store, store, snaps, trans); err != nil && !l.isPart {
-		l.problem("%v", err)
+		l.problem("%w", err)
 	}
 	return nil
 }
 
-// checkSnapshots reads all of each snapshot, which compares its checksum.
-func (l *looked) checkSnapshots(snaps raft.SnapshotStore) error {
+// checkSnapshots opens every snapshot, which verifies its checksum.
+func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 	names, err := l.snapshotNames()
 	if err != nil {
 		return err
@@ -103,10 +119,10 @@ func (l *looked) checkSnapshots(snaps raft.SnapshotStore) error {
 			return err
 		}
 		if err != nil {
-			l.problem("snapshot %s: %v", name, err)
+			l.problem("snapshot %s: %w", name, err)
 			continue
 		}
-		_ = state.Close() // was only read
+		_ = state.Close() // read only
 		l.whole = append(l.whole, meta)
 	}
 	slices.SortFunc(l.whole, func(a, b *raft.SnapshotMeta) int {
@@ -115,19 +131,19 @@ func (l *looked) checkSnapshots(snaps raft.SnapshotStore) error {
 	return nil
 }
 
-// checkValues reads term, vote and ID.
-func (l *looked) checkValues(store raft.StableStore) {
+// checkValues reads the term, the vote and the ID from the stable store.
+func (l *inspection) checkValues(store raft.StableStore) {
 	number := func(key string) uint64 {
 		n, err := store.GetUint64([]byte(key))
 		if err != nil && err.Error() != "not found" {
-			l.problem("%s: %v", key, err)
+			l.problem("%s: %w", key, err)
 		}
 		return n
 	}
 	text := func(key string) string {
 		b, err := store.Get([]byte(key))
 		if err != nil && err.Error() != "not found" {
-			l.problem("%s: %v", key, err)
+			l.problem("%s: %w", key, err)
 		}
 		return string(b)
 	}
@@ -140,12 +156,12 @@ func (l *looked) checkValues(store raft.StableStore) {
 	}
 }
 
-// checkLog reads every entry.
-func (l *looked) checkLog(store raft.LogStore) {
+// checkLog reads every entry and checks that none is missing and that terms never decrease.
+func (l *inspection) checkLog(store raft.LogStore) {
 	first, err1 := store.FirstIndex()
 	last, err2 := store.LastIndex()
 	if err := errors.Join(err1, err2); err != nil {
-		l.problem("the log: %v", err)
+		l.problem("the log: %w", err)
 		return
 	}
 	l.first, l.last = first, last
@@ -176,17 +192,17 @@ func (l *looked) checkLog(store raft.LogStore) {
 		l.problem("%s are missing in the log, which has %d to %d", &missing, first, last)
 	}
 	if damaged.count > 0 {
-		l.problem("%s can't be read: %v", &damaged, damaged.err)
+		l.problem("%s can't be read: %w", &damaged, damaged.err)
 	}
 	if before.Term > l.term {
 		l.problem("its term is %d, and it has an entry of term %d: it has forgotten its votes", l.term, before.Term)
 	}
 }
 
-// gaps are entries that are not as they should be.
+// gaps summarizes a set of missing or unreadable entries.
 type gaps struct {
 	first, last, count uint64
-	err                error // of the first
+	err                error // the error of the first entry
 }
 
 func (g *gaps) add(index uint64, err error) {
@@ -204,8 +220,8 @@ func (g *gaps) String() string {
 	return fmt.Sprintf("%d entries between %d and %d", g.count, g.first, g.last)
 }
 
-// checkFit compares the log with the newest snapshot, and both with the term.
-func (l *looked) checkFit(store raft.LogStore) {
+// checkFit checks that the newest snapshot is consistent with the log and with the current term.
+func (l *inspection) checkFit(store raft.LogStore) {
 	if len(l.whole) == 0 {
 		if l.first > 1 && l.isPart {
 			l.notes = append(l.notes, fmt.Sprintf("what was before entry %d is in a snapshot, which is not here", l.first))

@@ -1,0 +1,124 @@
+package raftadmin
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file words the advice in a Report.
+
+// advise returns the advice on the members, the most urgent first.
+func (v *view) advise(servers []Server, q quorum) (advice []string) {
+	if q.active+q.unknown < q.need {
+		return adviseWithoutMajority(servers, q)
+	}
+	if !v.hasLeader() {
+		return []string{"Ask again in a few seconds: the others elect a leader."}
+	}
+	for i := range servers {
+		s := &servers[i]
+		switch {
+		case s.isFull(): // covered by adviseSpace
+		case s.Level == Bad && s.Status == nil && v.leader != nil: // the leader can't reach the server either
+			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, s.ID, v.leader.Address))
+		case s.Level == Bad && s.Status != nil && s.Restart:
+			advice = append(advice, fmt.Sprintf("See to %s: %s. Writes go on while it is stopped.", s.ID, s.State))
+		case s.Level == Warning && (!s.active || s.Staging):
+			advice = append(advice, fmt.Sprintf("Wait for %s to catch up.", s.ID))
+		case s.Level == Bad, s.Level == Warning && !s.lacksSpace():
+			advice = append(advice, fmt.Sprintf("See to %s: %s.", s.ID, s.State))
+		}
+	}
+	return append(advice, v.adviseRestart(servers))
+}
+
+// adviseSpace returns advice on every server that is short of disk space.
+func adviseSpace(servers []Server) (advice []string) {
+	for _, s := range servers {
+		if s.lacksSpace() {
+			space := s.Status.Space
+			advice = append(advice, fmt.Sprintf("Give %s more disk space: it has %s free and needs %s. Delete none of its files; it needs no restart.",
+				s.ID, megabytes(space.Free), megabytes(space.Needed)))
+		}
+	}
+	return advice
+}
+
+// adviseWithoutMajority returns the advice for a cluster with too few active voters. It mentions a recovery,
+// which loses data, only if the running voters can't become a majority.
+func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
+	var down []string
+	for _, s := range servers {
+		switch {
+		case !s.Voter || s.active || s.Level == Unknown || s.isFull():
+		case s.Level == Bad && s.Status == nil:
+			down = append(down, string(s.ID))
+		default:
+			advice = append(advice, fmt.Sprintf("See to %s: %s.", s.ID, s.State))
+		}
+	}
+	if len(down) > 0 {
+		which := and(down)
+		if q.need-q.active-q.unknown == 1 {
+			which = or(down)
+		}
+		advice = append(advice, fmt.Sprintf("Start %s: with %d of %d voters writes go on, and nothing is lost.", which, q.need, q.voters))
+	}
+	if q.voters-len(down) < q.need {
+		advice = append(advice, "Only if their disks are lost for good: stop all servers, and `raftctl recover DIR...` says which one has most.")
+	}
+	return advice
+}
+
+// adviseRestart returns a sentence that lists the servers that may be restarted, the leader last.
+func (v *view) adviseRestart(servers []Server) string {
+	var may []string
+	last := ""
+	for _, s := range servers {
+		switch {
+		case !s.Restart || !s.active && s.Level != Unknown:
+		case s.ID == v.latest.Leader.ID:
+			last = string(s.ID)
+		default:
+			may = append(may, string(s.ID))
+		}
+	}
+	switch {
+	case len(may) == 0 && last == "" && len(idsAt(servers, Unknown)) > 0:
+		return "Restart no server now: writes might stop."
+	case len(may) == 0 && last == "" && len(idsAt(servers, Bad)) > 0:
+		return "Restart no other server now: writes would stop."
+	case len(may) == 0 && last == "":
+		return "Restart no server now: writes would stop."
+	case last != "":
+		return "Safe to restart, one at a time: " + strings.Join(append(may, last), ", ") + " (the leader last)."
+	default:
+		return "Safe to restart, one at a time: " + strings.Join(may, ", ") + "."
+	}
+}
+
+// adviseWithoutStatus explains why none of the servers has reported its status.
+func adviseWithoutStatus(answers []answer) (advice []string) {
+	for _, a := range answers {
+		why := cause(a.err)
+		if a.isAlive() {
+			why = "runs, but is of an older version or of hashicorp/raft, or needs `-tls`"
+		}
+		advice = append(advice, fmt.Sprintf("%s: %s", a.address, why))
+	}
+	return append(advice, "Is this the Raft address of a member, not the one for clients? Then ask another member.")
+}
+
+// adviseNonmembers returns advice on servers that have a log but are not members. Such a server was removed, or
+// runs on its directory from before a recovery.
+func (v *view) adviseNonmembers() (advice []string) {
+	for _, a := range v.answers {
+		if s := a.status; s != nil && s.LastIndex > 0 && !slices.ContainsFunc(v.latest.Members, func(m raft.Member) bool { return m.ID == s.ID }) {
+			advice = append(advice, fmt.Sprintf("%s at %s is no member of this cluster: stop it, or start it on an empty directory.", s.ID, a.address))
+		}
+	}
+	return advice
+}

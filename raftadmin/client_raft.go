@@ -1,0 +1,85 @@
+package raftadmin
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/hashicorp/raft"
+)
+
+// raftClient reaches a cluster through the Raft ports of its servers.
+type raftClient struct {
+	trans   *raft.NetworkTransport
+	servers []raft.ServerAddress
+}
+
+func newRaftClient(creds *credentials, addresses []string) (client, error) {
+	trans, err := newTransport(creds)
+	if err != nil {
+		return nil, err
+	}
+	c := &raftClient{trans: trans}
+	for _, a := range addresses {
+		c.servers = append(c.servers, raft.ServerAddress(a))
+	}
+	return c, nil
+}
+
+func (c *raftClient) report() (Report, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
+	defer cancel()
+	return Collect(ctx, c.trans, c.servers...), nil
+}
+
+func (c *raftClient) apply(ctx context.Context, r *Report, op operation) error {
+	switch leader := r.leader(); {
+	case leader == nil:
+		return fmt.Errorf("there is no leader that can be asked. %s %s", r.Summary, r.Leader)
+	case op.kind == opAdd:
+		return raft.AskToAdd(ctx, c.trans, leader.Address, op.id, op.address)
+	case op.kind == opRemove:
+		return raft.AskToRemove(ctx, c.trans, leader.Address, op.id)
+	default:
+		return raft.AskToTransfer(ctx, c.trans, leader.Address, op.id)
+	}
+}
+
+func (c *raftClient) close() { _ = c.trans.Close() }
+
+// newTransport returns a transport that only makes outgoing connections.
+func newTransport(creds *credentials) (*raft.NetworkTransport, error) {
+	tls, err := creds.tls()
+	if err != nil {
+		return nil, err
+	}
+	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: &dialer{closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: statusTimeout, Logger: hclog.NewNullLogger(),
+	}), nil
+}
+
+// dialer is a [raft.StreamLayer] that dials TCP connections and never accepts any.
+type dialer struct {
+	once   sync.Once
+	closed chan struct{}
+}
+
+func (c *dialer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	return net.DialTimeout("tcp", string(address), timeout)
+}
+
+func (c *dialer) Accept() (net.Conn, error) {
+	<-c.closed
+	return nil, net.ErrClosed
+}
+
+func (c *dialer) Close() error {
+	c.once.Do(func() { close(c.closed) })
+	return nil
+}
+
+func (c *dialer) Addr() net.Addr { return &net.TCPAddr{} }

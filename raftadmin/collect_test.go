@@ -1,0 +1,64 @@
+package raftadmin
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// A server that fails just before the collection is reported as failed, although the others notice only later.
+func TestCollectAwaitsAgreement(t *testing.T) {
+	const noticed = 500 * time.Millisecond
+	const withoutN1 = "Writes work without n1. One more failure stops them."
+	followerFails := func(err error) func(time.Duration) cluster {
+		return func(elapsed time.Duration) cluster {
+			if elapsed >= noticed {
+				return of(3).dead(1).silent(1, err)
+			}
+			return of(3).silent(1, err).replication(1, func(r *raft.Replication) { r.LastContact.Duration = elapsed })
+		}
+	}
+	for _, tt := range []struct {
+		about   string
+		cluster func(elapsed time.Duration) cluster
+		summary string
+		took    time.Duration // in virtual time
+	}{
+		{"healthy", func(time.Duration) cluster { return of(3) }, "All is well.", 0},
+		{"killed long ago", func(time.Duration) cluster { return of(3).dead(1) }, withoutN1, 0},
+		{"behind a firewall", func(time.Duration) cluster { return of(3).silent(1, errRefused) }, "All is well.", refreshInterval},
+		{"just killed", followerFails(errRefused), withoutN1, 3 * refreshInterval},
+		{"just paused", followerFails(context.DeadlineExceeded), withoutN1, statusTimeout},
+		{"leader just killed", func(elapsed time.Duration) cluster {
+			c := of(3).dead(1)
+			for i := 2; i <= 3 && elapsed < noticed; i++ {
+				c.change(i, func(s *raft.Status) {
+					s.Role, s.Leader, s.LastContact.Duration = raft.RoleFollower, raft.LeaderInfo{ID: "n1", Address: c[0].address}, elapsed
+				})
+			}
+			return c
+		}, withoutN1, 3 * refreshInterval},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), statusTimeout)
+			defer cancel()
+			began := time.Now()
+			r := collect(ctx, of(3)[2].status.Members[2:], func(m raft.Member) (raft.Status, error) {
+				a := tt.cluster(time.Since(began))[m.ID[1]-'1']
+				if a.status != nil {
+					return *a.status, nil
+				}
+				if a.err == context.DeadlineExceeded {
+					<-ctx.Done()
+				}
+				return raft.Status{}, a.err
+			})
+			if took := time.Since(began); r.Summary != tt.summary || took != tt.took {
+				t.Errorf("%s: %q after %v, want %q after %v", tt.about, r.Summary, took, tt.summary, tt.took)
+			}
+		})
+	}
+}

@@ -1,0 +1,81 @@
+package raftadmin
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file compares the tables of docs/operations.md with the code.
+
+func compareWithManual(t *testing.T, documented, actual []string) {
+	t.Helper()
+	for _, s := range actual {
+		if !slices.Contains(documented, s) {
+			t.Errorf("docs/operations.md lacks %s", s)
+		}
+	}
+	for _, s := range documented {
+		if !slices.Contains(actual, s) {
+			t.Errorf("docs/operations.md has %s, but the code does not", s)
+		}
+	}
+}
+
+func TestManualRoutes(t *testing.T) {
+	var actual []string
+	for _, r := range routes() {
+		actual = append(actual, "`"+r.method+" /raft/"+r.name+"` | "+map[bool]string{true: "no", false: "yes"}[r.isPublic])
+	}
+	compareWithManual(t, captures("(`\\w+ /raft/\\w*` \\| \\w+)", readManual(t)), actual)
+}
+
+func TestManualHandlerMetrics(t *testing.T) {
+	second := raft.Duration{Duration: time.Second}
+	c := of(3).replication(1, func(r *raft.Replication) { r.RoundTrip, r.SnapshotSize = second, 1 }).
+		change(2, func(s *raft.Status) {
+			s.SnapshotIndex, s.LastContact, s.LastWriteTime, s.Space = 1, second, second, new(raft.Space)
+		})
+	manual, text := readManual(t), metricsText(c[1].status)
+	emitted := captures("# HELP (.*)", text)
+	if want := len(metrics()) + len(memberMetrics()); len(emitted) != want {
+		t.Fatalf("the test's status yields %d of %d metrics", len(emitted), want)
+	}
+	rows := strings.NewReplacer("{member}` |", "", "` |", "").Replace(manual)
+	compareWithManual(t, captures("(?m)^\\| `(raft_.*) \\|$", rows), emitted)
+	compareWithManual(t, captures(`\b(raft_\w+)`, manual), captures(`# HELP (\w+)`, text)) // includes the alert rules
+}
+
+// Many go-metrics are emitted only on rare faults, so their names are taken from the source.
+func TestManualGoMetrics(t *testing.T) {
+	const parts = `("\w+"(?:, "\w+")*)`
+	var emitted []string
+	for _, form := range []struct{ dir, pattern, prefix, suffix string }{
+		{".", `\[\]string\{"raft", ` + parts + `\}`, "raft.", ""},
+		{".", `\bmetric\(` + parts + `\)`, "raft.replication.", ""},
+		{".", `\bThread(?::| =) ` + parts, "raft.thread.", ".saturation"},
+		{"raftboltdb", `\bname\(` + parts + `\)`, "raft.boltdb.", ""},
+		{"raftboltdb", parts + `, delta\.`, "raft.boltdb.txstats.", ""},
+	} {
+		files, err := filepath.Glob(filepath.Join("..", form.dir, "*.go"))
+		must(t, err)
+		for _, file := range slices.DeleteFunc(files, regexp.MustCompile(`_test\.go$`).MatchString) {
+			source, err := os.ReadFile(file)
+			must(t, err)
+			for _, list := range captures(form.pattern, string(source)) {
+				name := form.prefix + strings.Join(captures(`(\w+)`, list), ".") + form.suffix
+				if name != "raft.replication" { // only a prefix
+					emitted = append(emitted, name)
+				}
+			}
+		}
+	}
+	cells := captures("(?m)^\\| (`raft\\.[^|]*)", readManual(t))
+	compareWithManual(t, captures(`(raft[\w.]+)`, strings.Join(cells, " ")), emitted)
+}

@@ -1,0 +1,236 @@
+package raftadmin
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/raftwal"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// This file runs the commands of docs/operations.md.
+
+func readManual(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile("../docs/operations.md")
+	must(t, err)
+	return string(text)
+}
+
+// captures returns the first group of every match of pattern.
+func captures(pattern, text string) (all []string) {
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		all = append(all, m[1])
+	}
+	return all
+}
+
+// The blocks of commands run in order against one cluster, which must be healthy again after each.
+func TestManual(t *testing.T) {
+	needTools(t, "bash", "curl")
+	t.Parallel()
+	manual, s := readManual(t), newSite(t)
+	for _, file := range captures("(?s)```yaml\n# (.*?)```", manual) {
+		name, content, _ := strings.Cut(file, "\n")
+		s.write(name, []byte(content))
+	}
+	blocks := captures("(?s)```sh\n(.*?)```", manual)
+	if len(blocks) < 10 {
+		t.Fatalf("found only %d blocks of commands", len(blocks))
+	}
+	s.run(t, "..", blocks[0]) // installs raftctl
+	s.awaitHealth()
+	s.propose("kept")
+	for i, block := range blocks[1:] {
+		var lost []string
+		switch {
+		case strings.Contains(block, "/raft/restore"):
+			s.propose("written after the backup")
+		case strings.Contains(block, "raftctl recover"):
+			lost = []string{"n2", "n3"}
+		}
+		for _, id := range lost {
+			must(t, errors.Join(s.systemctl("stop", id), os.RemoveAll(filepath.Join(s.dir, id))))
+		}
+		if !t.Run(fmt.Sprint(i+1), func(t *testing.T) { s.run(t, s.dir, block) }) {
+			return
+		}
+		for _, id := range lost {
+			must(t, s.systemctl("start", id))
+		}
+		s.awaitHealth()
+	}
+	s.propose("last")
+	if got := fmt.Sprintf("%s", s.running()["n3"].fsm.Logs()); got != "[kept last]" {
+		t.Errorf("the state is %s, want [kept last]", got)
+	}
+}
+
+func needTools(t *testing.T, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		if _, err := exec.LookPath(name); err != nil {
+			t.Skipf("there is no %s", name)
+		}
+	}
+}
+
+// site stands in for the manual's machines n1 to n4. The directory dir/ID is a machine's /var/lib.
+type site struct {
+	t         *testing.T
+	dir       string
+	addresses []string // Raft addresses
+	web       string   // URL that serves /ID/raft/ and /ID/systemctl/VERB
+	authority *certs.Authority
+
+	mu       sync.Mutex
+	services map[string]service
+}
+
+type service struct {
+	*raftnode.Node
+	fsm *rafttest.MockFSM
+}
+
+func newSite(t *testing.T) *site {
+	mux := http.NewServeMux()
+	web := httptest.NewServer(mux)
+	authority, err := certs.NewAuthority("cluster")
+	must(t, err)
+	s := &site{t: t, dir: t.TempDir(), addresses: freeAddresses(t, 4), web: web.URL, authority: authority, services: map[string]service{}}
+	t.Cleanup(func() {
+		for _, service := range s.running() {
+			stop(t, service.Node)
+		}
+		web.Close()
+	})
+	mux.HandleFunc("/{id}/raft/", func(w http.ResponseWriter, r *http.Request) {
+		(&Handler{Raft: s.running()[r.PathValue("id")].Raft, Authorize: requireToken}).ServeHTTP(w, r)
+	})
+	mux.HandleFunc("/{id}/systemctl/{verb}", func(w http.ResponseWriter, r *http.Request) {
+		respond(w, "", s.systemctl(r.PathValue("verb"), r.PathValue("id")))
+	})
+	cert, key, err := authority.PEM()
+	must(t, err)
+	s.write("ca.pem", cert)
+	s.write("ca.key", key)
+	s.write("token", []byte("me\n"))
+	must(t, errors.Join(s.systemctl("start", "n1"), s.systemctl("start", "n2"), s.systemctl("start", "n3")))
+	return s
+}
+
+func (s *site) write(name string, content []byte) {
+	must(s.t, os.WriteFile(filepath.Join(s.dir, name), content, 0o600))
+}
+
+func (s *site) running() map[string]service {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.services)
+}
+
+// systemctl starts, stops or restarts a server. Servers accept connections with and without TLS.
+func (s *site) systemctl(verb, id string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if verb != "start" {
+		stop(s.t, s.services[id].Node)
+		delete(s.services, id)
+	}
+	if verb == "stop" {
+		return nil
+	}
+	n, dir := int(id[1]-'0'), filepath.Join(s.dir, id, "myservice")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	log, err := raftwal.New(raftwal.Options{Dir: filepath.Join(dir, "log"), NoSync: true})
+	if err != nil {
+		return err
+	}
+	fsm := new(rafttest.MockFSM)
+	node, err := raftnode.Open(raftnode.Config{
+		ID: id, Dir: dir, Advertise: s.addresses[n-1], Join: s.addresses[:max(3, n)], Store: raftnode.Store{Log: log},
+		TLS:    &raft.TransportTLS{AllowPlain: true, Config: func() (*tls.Config, error) { return s.authority.Config(id) }},
+		Logger: slog.New(slog.NewTextHandler(s.t.Output(), nil)).With("server", id),
+	}, fsm)
+	if err == nil {
+		s.services[id] = service{node, fsm}
+	}
+	return err
+}
+
+// prelude makes ssh act on the site, and shortens the manual's polling.
+const prelude = `
+ssh() {
+	local id=$1; shift
+	if [ "$1" = systemctl ]; then curl -sS --fail-with-body "$SITE/$id/systemctl/$2"; else "${@/\/var\/lib/$id}"; fi
+}
+sleep() { command sleep 0.05; }
+PATH=$GOBIN:$PATH
+`
+
+// run runs a block of commands in dir, with the manual's addresses replaced by those of the site.
+func (s *site) run(t *testing.T, dir, block string) {
+	t.Helper()
+	needTools(t, captures(`(?m)^(openssl|promtool) `, block)...)
+	for i, address := range s.addresses {
+		block = strings.ReplaceAll(block, fmt.Sprintf("10.0.0.%d:7000", i+1), address)
+		block = strings.ReplaceAll(block, fmt.Sprintf("http://10.0.0.%d:8000", i+1), fmt.Sprintf("%s/n%d", s.web, i+1))
+	}
+	if strings.Contains(block, "10.0.0.") {
+		t.Fatalf("an address is not one of the site:\n%s", block)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", "-euc", prelude+block)
+	cmd.Dir, cmd.WaitDelay = dir, time.Minute
+	cmd.Env = append(cmd.Environ(), "GOBIN="+s.dir, "SITE="+s.web, "no_proxy=127.0.0.1")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%s%v\n%s", block, err, out)
+	}
+}
+
+// awaitHealth waits until the running servers are exactly the members, and all are healthy voters that lack nothing.
+func (s *site) awaitHealth() {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	isUnready := func(s Server) bool { return !s.Voter || s.Status == nil || s.Behind == nil || *s.Behind > 0 }
+	for range time.Tick(20 * time.Millisecond) {
+		r := collectFrom(ctx, s.running()["n1"].Raft)
+		if r.Health == Well && len(r.Servers) == len(s.running()) && !slices.ContainsFunc(r.Servers, isUnready) {
+			return
+		}
+		if ctx.Err() != nil {
+			s.t.Fatalf("the cluster is not healthy: %+v", r)
+		}
+	}
+}
+
+// propose writes a command and waits until n3 has applied it.
+func (s *site) propose(command string) {
+	s.t.Helper()
+	n3 := s.running()["n3"]
+	_, index, err := n3.Propose(s.t.Context(), []byte(command))
+	must(s.t, err)
+	must(s.t, n3.WaitApplied(s.t.Context(), index))
+}

@@ -1,0 +1,64 @@
+package raftadmin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// This file formats lists, errors, sizes and durations for use in sentences.
+
+// and formats names as "a, b and c".
+func and(names []string) string { return list(names, " and ") }
+
+// or formats names as "a, b or c".
+func or(names []string) string { return list(names, " or ") }
+
+func list(names []string, last string) string {
+	if n := len(names); n > 1 {
+		return strings.Join(names[:n-1], ", ") + last + names[n-1]
+	}
+	return strings.Join(names, "")
+}
+
+// subject formats names followed by the matching form of a verb.
+func subject(names []string, singular, plural string) string {
+	if len(names) == 1 {
+		return names[0] + " " + singular
+	}
+	return and(names) + " " + plural
+}
+
+// cause returns the innermost message of an error. The outer ones repeat addresses that the report already shows.
+func cause(err error) string {
+	if err == nil {
+		return "no answer"
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return "timed out"
+	}
+	return lastPart(err.Error())
+}
+
+func lastPart(text string) string { return strings.TrimSpace(text[strings.LastIndex(text, ": ")+1:]) }
+
+func megabytes(bytes int64) string { return fmt.Sprintf("%.0f MB", float64(bytes)/1e6) }
+
+// span formats a duration in its largest unit, such as "2.5 ms" or "3 min".
+func span(d time.Duration) string {
+	for _, unit := range []struct {
+		size time.Duration
+		name string
+	}{{24 * time.Hour, "days"}, {time.Hour, "h"}, {time.Minute, "min"}, {time.Second, "s"}, {time.Millisecond, "ms"}} {
+		switch n := float64(d) / float64(unit.size); {
+		case n < 1:
+		case n < 10 && d < time.Minute:
+			return strings.TrimSuffix(fmt.Sprintf("%.1f", n), ".0") + " " + unit.name
+		default:
+			return fmt.Sprintf("%.0f %s", n, unit.name)
+		}
+	}
+	return "less than 1 ms"
+}
