@@ -82,8 +82,7 @@ func (s *FileSnapshotSink) Close() error {
 	if err := s.closeOnTrial(); err != nil {
 		return err
 	}
-	s.endTrial(true)
-	return nil
+	return s.endTrial(true)
 }
 
 // closeOnTrial is like Close, but keeps all older snapshots.
@@ -103,13 +102,13 @@ func (s *FileSnapshotSink) closeOnTrial() error {
 
 // endTrial removes the snapshots beyond the retention count if this snapshot is good, and otherwise removes
 // this snapshot.
-func (s *FileSnapshotSink) endTrial(good bool) {
-	if good {
-		_ = s.store.reap(s.meta.ID) // logs its failures; this snapshot is safe whatever becomes of the others
-	} else {
-		_ = s.store.remove(s.meta.ID) // likewise
+func (s *FileSnapshotSink) endTrial(good bool) error {
+	defer s.store.refillReserve()
+	if !good {
+		return s.store.remove(s.meta.ID)
 	}
-	s.store.refillReserve()
+	_ = s.store.reap(s.meta.ID) // logs its failures, which do not affect this snapshot
+	return nil
 }
 
 func (s *FileSnapshotSink) reconfigure(config configEntry, trans Transport) {

@@ -149,7 +149,8 @@ type trialSink interface {
 	closeOnTrial() error
 
 	// endTrial removes the snapshots beyond the store's retention if good is set, and otherwise this snapshot.
-	endTrial(good bool)
+	// It returns an error only if this snapshot may have survived its removal.
+	endTrial(good bool) error
 
 	// reconfigure replaces the configuration of a snapshot that is not closed yet. It does not block: trans is
 	// called only when the sink is closed.
@@ -181,6 +182,6 @@ func closeOnTrial(sink SnapshotSink) error {
 // all snapshots stay and the next start decides, as after a crash.
 func (e *environment) endTrial(sink SnapshotSink, err error) {
 	if s, ok := trialOf(sink); ok && err != ErrRaftShutdown {
-		e.spawn(func() { s.endTrial(err == nil) })
+		e.spawn(func() { _ = s.endTrial(err == nil) })
 	}
 }

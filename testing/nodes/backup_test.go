@@ -4,12 +4,15 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/archive"
 )
 
 // acks are commands that were acknowledged.
@@ -98,14 +101,43 @@ func TestDamagedBackup(t *testing.T) {
 		good := archive.Bytes()
 		for i := range good {
 			refused(fmt.Sprintf("cut off at %d of %d", i, len(good)), good[:i])
-			if i < 4 || i > 9 { // flags, time and system of the gzip header mean nothing
-				changed := bytes.Clone(good)
-				changed[i] ^= 0x55
-				refused(fmt.Sprintf("byte %d of %d changed", i, len(good)), changed)
-			}
+			changed := bytes.Clone(good)
+			changed[i] ^= 0x55
+			refused(fmt.Sprintf("byte %d of %d changed", i, len(good)), changed)
 		}
 		refused("no archive", []byte("a state that somebody has saved"))
 		lead.apply("d")
 		c.expect("a", "b", "c", "d")
 	})
+}
+
+// An intact archive of another service is refused, and the cluster continues with its own state.
+func TestBackupOfAnotherService(t *testing.T) {
+	var foreign bytes.Buffer
+	if err := archive.Write(&foreign, []byte(`{"Version":1,"Size":6}`), strings.NewReader("<html>"), 6); err != nil {
+		t.Fatal(err)
+	}
+	files := func(n *node) {
+		var err error
+		if n.snaps, err = raft.NewFileSnapshotStore(t.TempDir(), 1, io.Discard); err != nil {
+			n.c.t.Fatal(err)
+		}
+	}
+	for _, opts := range []options{{size: 1, prepare: files}, {size: 3}} {
+		bubble(t, opts, func(t *testing.T, c *cluster) {
+			lead := c.leader()
+			lead.apply("a")
+			err := lead.RestoreBackup(t.Context(), bytes.NewReader(foreign.Bytes()))
+			if !errors.Is(err, raft.ErrNoEffect) || !strings.Contains(err.Error(), "the FSM refused") {
+				t.Errorf("RestoreBackup: %v", err)
+			}
+			if list, err := lead.snaps.List(); err != nil || len(list) != 1 || list[0].Index > lead.LastIndex() {
+				t.Errorf("the store has %v, %v", list, err)
+			}
+			lead.apply("b")
+			lead.restart()
+			c.leader()
+			c.expect("a", "b")
+		})
+	}
 }

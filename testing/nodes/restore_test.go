@@ -253,7 +253,7 @@ func TestNodeRestoreDeposed(t *testing.T) {
 	})
 }
 
-// A Restore that the FSM refuses fails, and the leader steps down: its FSM is of no use.
+// A leader whose FSM refuses a Restore, and then its own previous state, steps down.
 func TestNodeRestoreFSMFails(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
