@@ -205,17 +205,17 @@ type simCall struct {
 
 // simPlan is what a seed is about.
 type simPlan struct {
-	size       int
-	mixed      bool          // some servers are legacyPeers
-	pace       time.Duration // between the actions of clients
-	failureLog time.Duration // between faults
-	odd        bool          // servers have different timeouts
-	leases     bool          // leaders read by promises, and clocks differ
-	avoid      int           // how many of four servers avoid leadership
-	duplicate  float64
-	latency    time.Duration
-	sync       time.Duration // of a disk
-	apply      time.Duration
+	size      int
+	mixed     bool          // some servers are legacyPeers
+	pace      time.Duration // between the actions of clients
+	faultGap  time.Duration // between faults
+	odd       bool          // servers have different timeouts
+	leases    bool          // leaders read by promises, and clocks differ
+	avoid     int           // how many of four servers avoid leadership
+	duplicate float64
+	latency   time.Duration
+	sync      time.Duration // of a disk
+	apply     time.Duration
 }
 
 func newSim(t testing.TB, seed uint64, steps int) *sim {
@@ -256,7 +256,7 @@ func (s *sim) drawPlan() {
 	p.leases = r.IntN(2) == 0
 	p.avoid = []int{0, 0, 1, 2, 4}[r.IntN(5)]
 	p.pace = time.Duration(2+r.IntN(20)) * time.Millisecond
-	p.failureLog = time.Duration(20+r.IntN(200)) * time.Millisecond
+	p.faultGap = time.Duration(20+r.IntN(200)) * time.Millisecond
 	p.latency = []time.Duration{200 * time.Microsecond, time.Millisecond, 4 * time.Millisecond}[r.IntN(3)]
 	p.sync = []time.Duration{100 * time.Microsecond, 2 * time.Millisecond, 10 * time.Millisecond}[r.IntN(3)]
 	p.apply = []time.Duration{0, time.Millisecond, 10 * time.Millisecond}[r.IntN(3)]
@@ -386,7 +386,7 @@ func (s *sim) play() (err error) {
 	s.tracef("# %+v\n", s.plan)
 	s.boot()
 	s.in(s.plan.pace, s.act)
-	s.in(s.plan.failureLog, s.disturb)
+	s.in(s.plan.faultGap, s.disturb)
 	for s.steps < s.limit && s.elapsed() < time.Minute && s.tick() {
 	}
 	s.heal()
@@ -1487,7 +1487,7 @@ func (s *sim) disturb() {
 	if s.healed {
 		return
 	}
-	s.in(s.around(s.plan.failureLog), s.disturb)
+	s.in(s.around(s.plan.faultGap), s.disturb)
 	sv := s.servers[s.rng.IntN(len(s.servers))]
 	if s.rng.IntN(3) == 0 {
 		sv = s.anyLeader()

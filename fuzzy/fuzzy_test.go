@@ -19,6 +19,7 @@ var (
 	first    = flag.Uint64("first", 1, "the first seed")
 	minutes  = flag.Float64("minutes", 5, "virtual minutes of troubles in each seed")
 	nodes    = flag.Int("nodes", 0, "voters at the start; 0 for five, now and then three or seven")
+	groups   = flag.Bool("groups", false, "batch heartbeats in every seed, as hosts of many groups do")
 	workers  = flag.Int("workers", 2, "processes that play at the same time")
 	failures = flag.String("failures", "failures", "the directory for what is known of failures")
 	seed     = flag.Uint64("seed", 0, "play this seed alone, and show what happens")
@@ -37,7 +38,7 @@ func TestSeed(t *testing.T) {
 		logger = hclog.New(&hclog.LoggerOptions{Output: os.Stdout, Level: hclog.Debug, TimeFormat: "04:05.000"})
 	}
 	begin := time.Now()
-	o := run(t, *seed, settings{span(), *nodes, os.Stdout, logger})
+	o := run(t, *seed, settings{span(), *nodes, os.Stdout, logger, *groups})
 	fmt.Printf("%v virtual, %v real\n%v\n%+v\n", o.Virtual, time.Since(begin), &o.Counts, o.Searches)
 	for _, f := range o.Failures {
 		t.Errorf("%s: %s", f.Property, f.Detail)
@@ -109,7 +110,8 @@ func playAll(t *testing.T, wanted time.Duration, tell func(*total)) *total {
 // work plays seeds in a process of its own.
 func work(take func() (uint64, bool), done func(outcome)) {
 	p := &player{command: func() *exec.Cmd {
-		cmd := exec.Command(os.Args[0], "-test.run=^TestPlayer$", "-test.timeout=0", "-player", fmt.Sprintf("-minutes=%v", *minutes), fmt.Sprintf("-nodes=%v", *nodes))
+		cmd := exec.Command(os.Args[0], "-test.run=^TestPlayer$", "-test.timeout=0", "-player",
+			fmt.Sprintf("-groups=%v", *groups), fmt.Sprintf("-minutes=%v", *minutes), fmt.Sprintf("-nodes=%v", *nodes))
 		// A simulated cluster does one thing after the other, so more than one
 		// processor mostly makes goroutines wait for locks.
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
@@ -127,7 +129,7 @@ func TestPlayer(t *testing.T) {
 		t.Skip("no test by itself: TestFuzz starts processes that run it, with -player")
 	}
 	err := serve(os.Stdin, os.Stdout, func(seed uint64) (o outcome) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { o = run(t, seed, settings{virtual: span(), nodes: *nodes}) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { o = run(t, seed, settings{virtual: span(), nodes: *nodes, groups: *groups}) })
 		return o
 	})
 	if err != nil {

@@ -30,18 +30,23 @@ type settings struct {
 	nodes   int           // 0: five, or now and then three or seven
 	trace   io.Writer
 	logger  hclog.Logger
+	groups  bool // every seed has batched heartbeats, and not only each fourth
 }
 
 // run plays one seed.
 func run(t *testing.T, seed uint64, set settings) outcome {
 	rng := rand.New(rand.NewPCG(seed, 7))
 	w, batches, restores := newWatch(), rng.IntN(2) == 0, rng.IntN(4) == 0
+	group, slowdown := "", time.Duration(1)
+	if set.groups || seed%4 == 0 {
+		group, slowdown = "g", time.Duration(1+rng.IntN(40)) // only idle groups are batched
+	}
 	report, err := rafttest.SimulateWithErr(t, rafttest.SimulateOptions{
 		Seed:     seed,
 		Nodes:    cmp.Or(set.nodes, []int{5, 5, 5, 5, 5, 5, 3, 7}[rng.IntN(8)]),
 		Duration: set.virtual,
 		Clients:  clients,
-		Pace:     time.Duration(100+rng.IntN(400)) * time.Millisecond,
+		Pace:     time.Duration(100+rng.IntN(400)) * time.Millisecond * slowdown,
 		NewFSM:   func() raft.FSM { return newKV(w) },
 		Command:  drawCommand,
 		Query:    func(rng *rand.Rand, _ int) any { return drawKey(rng) },
@@ -52,10 +57,13 @@ func run(t *testing.T, seed uint64, set settings) outcome {
 			}
 			return w.makeStores(id, batches), nil
 		},
-		Configure: func(c *raft.Config) { c.RestoreCommittedLogs = restores },
-		Trace:     set.trace,
-		Logger:    set.logger,
-		Hooks:     rafttest.SimulateHooks{Request: w.request, Started: w.started, Looked: w.looked},
+		Configure: func(c *raft.Config) {
+			c.RestoreCommittedLogs, c.Group = restores, group
+			c.LeaseReads = c.LeaseReads && slowdown < 5 // a leader with leases is never idle
+		},
+		Trace:  set.trace,
+		Logger: set.logger,
+		Hooks:  rafttest.SimulateHooks{Request: w.request, Started: w.started, Looked: w.looked},
 	})
 	err = errors.Join(err, w.Found())
 	done, unordered := search(report.History)

@@ -39,6 +39,7 @@ type endpoint struct {
 	backlog   []raft.RPC                           // the overflow of requests; pump runs while it is not empty
 	heartbeat func(raft.RPC)                       // of SetHeartbeatHandler; may be nil
 	forwarded func(raft.RPC)                       // of SetForwardHandler; may be nil
+	batches   func(raft.RPC)                       // of a Coordinator; may be nil
 	lost      func(raft.ServerID)                  // of SetConnectionLossHandler; may be nil
 	sources   map[raft.ServerAddress]raft.ServerID // the servers that have sent AppendEntries here, by address
 }
@@ -138,8 +139,12 @@ func (e *endpoint) put(rpc raft.RPC) {
 		go e.beat(e.heartbeat, rpc)
 		return
 	}
-	if _, ok := rpc.Command.(*raft.ForwardRequest); ok && e.forwarded != nil {
-		go e.beat(e.forwarded, rpc)
+	if req, ok := rpc.Command.(*raft.ForwardRequest); ok && e.forwarded != nil {
+		handle := e.forwarded
+		if req.Kind == raft.ForwardHeartbeats && e.batches != nil {
+			handle = e.batches
+		}
+		go e.beat(handle, rpc)
 		return
 	}
 	if len(e.backlog) == 0 {

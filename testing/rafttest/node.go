@@ -31,6 +31,8 @@ type run struct {
 	raft     *raft.Raft
 	endpoint *endpoint
 	hold     *gate.Gate // blocks calls of the FSM while the server is paused
+
+	coordinator *raft.Coordinator // nil unless the configuration names a Group
 }
 
 // ID returns the server's ID, which does not change.
@@ -97,9 +99,12 @@ func (n *Node) Start() error {
 	conf, disk, fsm := *n.conf, n.Disk(), n.newFSM()
 	r := &run{endpoint: n.cluster.network.join(n.addr), hold: new(gate.Gate)}
 	conf.Logger = r.endpoint.held(loggerOf(&conf))
-	var err error
-	r.raft, err = raft.NewRaft(&conf, heldBy(fsm, r.hold), disk.LogStore(), disk.StableStore(), disk.SnapshotStore(), r.endpoint)
+	err := r.coordinate(&conf)
+	if err == nil {
+		r.raft, err = raft.NewRaft(&conf, heldBy(fsm, r.hold), disk.LogStore(), disk.StableStore(), disk.SnapshotStore(), r.endpoint)
+	}
 	if err != nil {
+		r.closeCoordinator()
 		r.endpoint.close()
 		return err
 	}
@@ -125,6 +130,7 @@ func (n *Node) takeDown() *run {
 	defer n.mu.Unlock()
 	r := n.run
 	n.run = nil
+	r.closeCoordinator()
 	return r
 }
 

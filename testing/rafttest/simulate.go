@@ -49,7 +49,7 @@ type SimulateOptions struct {
 	SettleWithin time.Duration
 
 	// Configure adjusts a server's randomly drawn configuration. It is called once for each server, and must
-	// not change LocalID.
+	// not change LocalID. If it sets Group, each server gets a [raft.Coordinator].
 	Configure func(*raft.Config)
 
 	// MakeStores makes the empty stores of a server, once for a new server and again

@@ -1,0 +1,131 @@
+package raft
+
+import (
+	"cmp"
+	"fmt"
+	"testing"
+	"time"
+)
+
+// coordinated gives each simulated node a Coordinator of its own, whose ticks and batches are events of the world.
+type coordinated struct {
+	*world
+	isCrowded func() bool // whether other groups take all free election turns at this tick; may be nil
+	confirmed int         // batched heartbeats
+}
+
+// coordinate applies to the nodes that start afterwards.
+func coordinate(w *world, timeout time.Duration) *coordinated {
+	c, plain := &coordinated{world: w}, w.conf
+	w.conf = func(id ServerID) *Config {
+		conf, n := plain(id), w.nodes[id]
+		coordinator := newCoordinator(id, timeout, n.clock())
+		conf.Group, conf.Coordinator = "g", coordinator
+		w.in(0, func() {
+			if hasCoordinator(n, coordinator) {
+				n.raft.group.register()
+				c.tickOn(n, coordinator)
+			}
+		})
+		return conf
+	}
+	return c
+}
+
+func hasCoordinator(n *simNode, c *Coordinator) bool {
+	return n.raft != nil && n.raft.group.coordinator == c
+}
+
+// on runs f in the process of a Coordinator after a delay, and then steps its node for what f has woken it for.
+func (c *coordinated) on(n *simNode, coordinator *Coordinator, delay time.Duration, f func()) {
+	c.in(delay, func() {
+		if !hasCoordinator(n, coordinator) {
+			return
+		}
+		n.unlessPaused(true, func() {
+			f()
+			for _, reason := range []wakeup{wakeForHeartbeats, wakeForTurn} {
+				if n.raft != nil && n.woke(reason) {
+					n.step(reason.next())
+				}
+			}
+			n.pump()
+		})
+	})
+}
+
+func (c *coordinated) tickOn(n *simNode, coordinator *Coordinator) {
+	c.on(n, coordinator, coordinator.interval(), func() {
+		for _, b := range coordinator.tick(n.clock) {
+			c.sendBatch(n, coordinator, b)
+		}
+		if t := &coordinator.turns; c.isCrowded != nil && c.isCrowded() {
+			t.young = append(t.young, make([]*groupMember, maxElections-len(t.young)-len(t.old))...)
+		}
+		c.tickOn(n, coordinator)
+	})
+}
+
+func (c *coordinated) sendBatch(n *simNode, sender *Coordinator, b *heartbeatBatch) {
+	isSettled := false
+	settle := func(delay time.Duration, resp *ForwardResponse, err error) {
+		c.on(n, sender, delay, func() {
+			if !isSettled {
+				isSettled = true
+				b.settle(resp, err)
+			}
+		})
+	}
+	settle(sender.timeout, nil, errUnreachable)
+	to := c.nodes[b.to.id]
+	there, arrives := c.travel(n.id, b.to.id)
+	if !arrives || to == nil || to.raft == nil || to.addr != b.to.addr {
+		return
+	}
+	receiver, term := to.raft.group.coordinator, n.raft.hard.term
+	c.on(to, receiver, there, func() {
+		resp, err := receiver.answerBatch(b.request(sender.header), to.clock)
+		if err == nil && resp.Indexes[0] == beatSame {
+			if c.confirmed++; to.disk.numbers[string(keyCurrentTerm)] != term || to.raft.state != Follower {
+				breakf("%s confirms the leader of term %d, which it does not follow", to.id, term)
+			}
+		}
+		if back, arrives := c.travel(to.id, n.id); arrives {
+			settle(back, resp, err)
+		}
+	})
+}
+
+// TestSimGroups is TestSim with batched heartbeats, election turns, and clients that leave the group idle at times.
+func TestSimGroups(t *testing.T) {
+	var played time.Duration
+	confirmed, seeds := 0, uint64(cmp.Or(*simSeeds, defaultSeeds()/3))
+	for seed := *simFirst; seed < *simFirst+seeds; seed++ {
+		s := newSim(t, seed, *simSteps)
+		if s.plan.mixed {
+			continue // hashicorp/raft knows no groups
+		}
+		if *simTrace {
+			s.trace = func(format string, args ...any) {
+				fmt.Printf("%8.3f %s", s.elapsed().Seconds(), fmt.Sprintf(format, args...))
+			}
+		}
+		s.plan.pace *= time.Duration(1 + s.rng.IntN(100))
+		s.plan.faultGap *= time.Duration(1 + s.rng.IntN(10))
+		const timeout = 60 * time.Millisecond // the shortest lease once the faults are over
+		for _, sv := range s.servers {
+			sv.conf.LeaderLeaseTimeout = max(sv.conf.LeaderLeaseTimeout, timeout)
+			sv.conf.LeaseReads = sv.conf.LeaseReads && seed%4 == 0 // a leader with leases is never idle
+			sv.conf.SnapshotInterval *= 10
+		}
+		c := coordinate(s.world, timeout)
+		c.isCrowded = func() bool { return s.rng.IntN(4) == 0 }
+		if err := s.play(); err != nil {
+			t.Errorf("%v\n(go test -run TestSimGroups -sim.first=%d -sim.seeds=1 -sim.trace .)", err, seed)
+		}
+		played, confirmed = played+s.elapsed(), confirmed+c.confirmed
+	}
+	if t.Logf("%v of virtual time, %d batched heartbeats", played.Round(time.Second), confirmed); confirmed == 0 {
+		t.Error("no heartbeat was batched")
+	}
+}

@@ -1,0 +1,180 @@
+package raft
+
+import (
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// idleGroup is a group of three simulated nodes with Coordinators and the default timeouts, in which nothing happens.
+type idleGroup struct {
+	*coordinated
+	leader, follower *simNode
+}
+
+func newIdleGroup(t *testing.T) *idleGroup {
+	w := newWorld(t, 1)
+	w.timers = true
+	w.bootstrap("n1", "n2", "n3")
+	g := &idleGroup{coordinated: coordinate(w, DefaultConfig().LeaderLeaseTimeout), leader: w.nodes["n1"], follower: w.nodes["n2"]}
+	for _, id := range w.ids {
+		must(t, w.nodes[id].start())
+	}
+	w.timeout(g.leader)
+	g.pass(11 * time.Second)
+	return g
+}
+
+func (g *idleGroup) pass(d time.Duration) {
+	isOver := false
+	for g.in(d, func() { isOver = true }); !isOver; {
+		g.tick()
+	}
+}
+
+// batch returns the leader's next batch for the follower, or nil if there is none.
+func (g *idleGroup) batch() *heartbeatBatch {
+	g.now = g.now.Add(time.Millisecond)
+	if batches := g.leader.raft.group.coordinator.tick(g.leader.clock); len(batches) > 0 {
+		return batches[0]
+	}
+	return nil
+}
+
+// No node of an idle group takes a step, even with a server down, and the leader has no replicator (R36).
+func TestIdleGroupTakesNoStep(t *testing.T) {
+	g := newIdleGroup(t)
+	for range 2 {
+		g.before = func(n *simNode) { t.Fatalf("%s takes a step after %v", n.id, g.now.Sub(simEpoch)) }
+		g.pass(8 * time.Second)
+		if l := g.leader.raft.leading; l == nil || l.peers[1].replicator != nil {
+			t.Fatal("the leader has stepped down, or keeps a replicator")
+		}
+		g.before = nil
+		g.follower.crash()
+		g.leader.propose("x")
+		g.pass(4 * time.Second)
+	}
+}
+
+// A batched heartbeat counts as contact only if nothing has changed; otherwise the leader is woken.
+func TestBatchedHeartbeat(t *testing.T) {
+	for _, tt := range []struct {
+		name          string
+		change        func(leader *leadership, follower *node)
+		counts, wakes bool
+	}{
+		{"no change", func(*leadership, *node) {}, true, false},
+		{"later term", func(_ *leadership, f *node) { f.hard.term++ }, false, true},
+		{"another leader", func(_ *leadership, f *node) { f.leader.id = "n3" }, false, true},
+		{"commit index forgotten", func(_ *leadership, f *node) { f.commit = 0 }, false, true},
+		{"longer log", func(_ *leadership, f *node) { f.log.last.index++ }, false, true},
+		{"leader suspected", func(_ *leadership, f *node) { f.suspectLeader("n1") }, false, true},
+		{"disk stalls", func(_ *leadership, f *node) { f.group.coordinator.SetDiskStalled(true) }, false, true},
+		{"follower hangs", func(_ *leadership, f *node) { f.mu.Lock() }, false, true},
+		{"follower closed", func(_ *leadership, f *node) { f.group.unregister() }, false, true},
+		{"another server", func(_ *leadership, f *node) { f.group.coordinator.header.ID = []byte("n9") }, false, true},
+		{"new address", func(l *leadership, _ *node) { l.peers[0].server.Address = "elsewhere" }, false, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			g := newIdleGroup(t)
+			l, b := g.leader.raft.leading, g.batch()
+			tt.change(l, g.follower.raft)
+			l.reads.round++ // a read that begins now (R14)
+			b.settle(g.follower.raft.group.coordinator.answerBatch(b.request(l.header), g.follower.clock))
+			l.countConfirmations()
+			p, wakes := l.peers[0], g.leader.woke(wakeForHeartbeats)
+			if counts := p.contact.Equal(b.sent); counts != tt.counts || wakes != tt.wakes || p.answeredRound == l.reads.round {
+				t.Errorf("counts %t, wakes the leader %t, confirms round %d of %d", counts, wakes, p.answeredRound, l.reads.round)
+			}
+		})
+	}
+}
+
+func TestLeaderWithWorkIsNotBatched(t *testing.T) {
+	for name, work := range map[string]func(*leadership){
+		"hangs":              func(l *leadership) { l.mu.Lock() },
+		"read":               func(l *leadership) { l.reads.round++ },
+		"joining server":     func(l *leadership) { l.peers[1].server.Suffrage = Staging },
+		"unanswered entries": func(l *leadership) { l.peers[1].progress.Inflight++ },
+		"stalled disk":       func(l *leadership) { l.group.coordinator.SetDiskStalled(true) },
+	} {
+		g := newIdleGroup(t)
+		if work(g.leader.raft.leading); g.batch() != nil || !g.leader.woke(wakeForHeartbeats) {
+			t.Errorf("%s: the leader is not asked for heartbeats of its own", name)
+		}
+	}
+}
+
+// Processes that were stopped blame nobody, whichever goes on first, and still notice a real silence afterwards.
+func TestPauseIsNoSilence(t *testing.T) {
+	for _, order := range [][]ServerID{{"n1", "n2", "n3"}, {"n3", "n2", "n1"}} {
+		g := newIdleGroup(t)
+		for _, id := range order {
+			g.nodes[id].pause()
+		}
+		g.pass(15 * time.Second)
+		for _, id := range order {
+			g.nodes[id].resume()
+			g.pass(50 * time.Millisecond)
+		}
+		if g.pass(5 * time.Second); g.leader.raft.state != Leader || g.leader.raft.hard.term != 2 {
+			t.Fatalf("after a pause the leader is %v of term %d", g.leader.raft.state, g.leader.raft.hard.term)
+		}
+		g.leader.pause()
+		if g.pass(3 * time.Second); g.follower.raft.hard.term == 2 {
+			t.Error("a silent leader is not replaced")
+		}
+	}
+}
+
+// An election waits for a turn, which it gets although the holders never give theirs back, and returns it (R37).
+func TestElectionWaitsForItsTurn(t *testing.T) {
+	g := newIdleGroup(t)
+	g.isCrowded = func() bool { return true }
+	g.pass(time.Second + time.Millisecond)
+	g.leader.crash()
+	g.leader.loseConnections()
+	f := g.follower.raft
+	if g.pass(50 * time.Millisecond); f.hard.term != 2 || f.group.turn != awaitsTurn {
+		t.Fatalf("without a turn: term %d, turn state %d", f.hard.term, f.group.turn)
+	}
+	g.pass(2 * f.group.coordinator.interval())
+	if turns := &f.group.coordinator.turns; f.hard.term != 3 || f.group.turn != noTurn || slices.Contains(append(turns.young, turns.old...), f.group) {
+		t.Errorf("two ticks later: term %d, turn state %d", f.hard.term, f.group.turn)
+	}
+}
+
+func TestSnapshotSendsAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCoordinator("a", time.Second, time.Now())
+		var begun atomic.Int32
+		for range 3 * maxSnapshotSends {
+			go c.limitSnapshot(nil, func() { begun.Add(1); time.Sleep(time.Second) })
+		}
+		for wave := int32(1); wave <= 3; wave++ {
+			if synctest.Wait(); begun.Load() != wave*maxSnapshotSends {
+				t.Errorf("%d snapshots have begun in %d waves", begun.Load(), wave)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestConfigMustFitTheCoordinator(t *testing.T) {
+	for want, spoil := range map[string]func(*Config){
+		"Group":              func(c *Config) { c.Group = "" },
+		"LocalID":            func(c *Config) { c.LocalID = "b" },
+		"LeaderLeaseTimeout": func(c *Config) { c.LeaderLeaseTimeout-- },
+	} {
+		c := DefaultConfig()
+		c.LocalID, c.Group, c.Coordinator = "a", "g", newCoordinator("a", c.LeaderLeaseTimeout, simEpoch)
+		spoil(c)
+		if err := ValidateConfig(c); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", want, err)
+		}
+	}
+}
