@@ -2,6 +2,7 @@ package raft
 
 import (
 	"errors"
+	"io"
 	"slices"
 
 	"github.com/hashicorp/raft/internal/vfs"
@@ -102,7 +103,7 @@ func (s *FileSnapshotStore) sizeOf(id string) int64 {
 
 // removeOlderThan deletes the snapshots older than base, and reports whether it tried to. They are the fallback
 // for a damaged base, so base is verified first. That is expensive, and is done only once for each base.
-func (s *FileSnapshotStore) removeOlderThan(base string) bool {
+func (s *FileSnapshotStore) removeOlderThan(base string, stopping <-chan struct{}) bool {
 	s.mu.Lock()
 	isDone := s.pruned == base
 	s.pruned = base
@@ -110,19 +111,26 @@ func (s *FileSnapshotStore) removeOlderThan(base string) bool {
 	if isDone {
 		return false
 	}
-	all, _ := s.List() // logs its failures, as do Open and remove
+	all, _ := s.List() // logs its failures, as does remove
 	at := slices.IndexFunc(all, func(meta *SnapshotMeta) bool { return meta.ID == base })
-	if at < 0 || at == len(all)-1 {
+	if at < 0 || at == len(all)-1 || !s.isIntact(base, stopping) {
 		return false
 	}
-	_, state, err := s.Open(base)
-	if err != nil {
-		return false
-	}
-	_ = state.Close() // was only read
 	for _, old := range all[at+1:] {
 		_ = s.remove(old.ID)
 	}
 	s.refillReserve()
 	return true
+}
+
+// isIntact reads a snapshot and reports whether its checksum is right. It gives up once stopping is closed.
+func (s *FileSnapshotStore) isIntact(id string, stopping <-chan struct{}) bool {
+	_, state, err := openStream(s, id)
+	if err != nil {
+		return false
+	}
+	defer state.Close() // was only read
+	endWith(state, stopping)
+	_, err = io.Copy(io.Discard, state)
+	return err == nil
 }

@@ -81,6 +81,9 @@ func TestSpaceRefusal(t *testing.T) {
 			s.watch(tt.watch, strings.Fields(tt.servers)...)
 			s.want(s.node("n1").apply("a"), tt.want)
 			s.want(s.node("n2").propose("b"), tt.want)
+			if tt.servers == "n3" {
+				s.want(s.node("n3").propose("b"), ErrDiskFull)
+			}
 			barrier := newLogFuture(Log{Type: LogBarrier})
 			s.node("n1").raft.proposals.put(barrier, 0)
 			s.want(barrier, nil)
@@ -105,6 +108,16 @@ func TestSpaceBetweenMeasurements(t *testing.T) {
 	}
 	s.play("release n1")
 	s.want(batch[0], nil)
+}
+
+// The leader learns from acknowledgements, without a heartbeat, that its followers have become full.
+func TestSpaceInAcknowledgements(t *testing.T) {
+	s := newSpaceStage(t)
+	s.watch(fixedSpace(minMargin+1), "n2", "n3")
+	s.play("apply n1 a", "run")
+	if !s.node("n1").raft.leading.lacksSpace() {
+		t.Error("the leader still accepts commands")
+	}
 }
 
 // A quota, or a custom log store, shows a full disk only by a failed write.
@@ -220,7 +233,7 @@ func TestSpaceRemovesOldSnapshots(t *testing.T) {
 	}
 	must(t, os.Truncate(filepath.Join(s.dir, ids[2], stateName), 1))
 	for _, base := range []string{"unknown", ids[2], ids[1]} {
-		s.removeOlderThan(base)
+		s.removeOlderThan(base, nil)
 	}
 	if left := names(t, s.dir); len(left) != 2 || left[0] != ids[1]+"/" {
 		t.Errorf("left %v, want %v", left, ids[1:])
