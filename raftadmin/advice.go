@@ -2,6 +2,7 @@ package raftadmin
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -23,7 +24,7 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		switch {
 		case s.isFull(): // covered by adviseSpace
 		case s.Level == Bad && s.Status == nil && v.leader != nil: // the leader can't reach the server either
-			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, s.ID, v.leader.Address))
+			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, quote(s.ID), quote(v.leader.Address)))
 		case s.Level == Bad && s.Status != nil && s.Restart:
 			advice = append(advice, fmt.Sprintf("See to %s: %s. Writes go on while it is stopped.", s.ID, s.State))
 		case s.Level == Warning && (!s.active || s.Staging):
@@ -33,6 +34,15 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		}
 	}
 	return append(advice, v.adviseRestart(servers))
+}
+
+var suggestedCommand = regexp.MustCompile("`raftctl \\w+")
+
+// addFlags inserts flags into every raftctl command in the advice.
+func (r *Report) addFlags(flags string) {
+	for i, a := range r.Advice {
+		r.Advice[i] = suggestedCommand.ReplaceAllStringFunc(a, func(command string) string { return command + flags })
+	}
 }
 
 // adviseSpace returns advice on every server that is short of disk space.
@@ -109,7 +119,8 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 		}
 		advice = append(advice, fmt.Sprintf("%s: %s", a.address, why))
 	}
-	return append(advice, "Is this the Raft address of a member, not the one for clients? Then ask another member.")
+	return append(advice, "Is this the Raft address of a member, not the one for clients? Then ask another member.",
+		"A host of many groups answers only with `-group NAME`, and only for a group that it runs.")
 }
 
 // adviseNonmembers returns advice on servers that have a log but are not members. Such a server was removed, or

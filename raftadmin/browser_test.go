@@ -21,21 +21,23 @@ func TestPageRenewsItself(t *testing.T) {
 		then  http.HandlerFunc // answers all requests but the first
 		want  string
 	}{
-		{"a server dies", func(w http.ResponseWriter, r *http.Request) { servePage(w, newPage(judge(of(3).dead(1), now))) }, ">Writes work without n1. One more failure stops them.</h1>"},
+		{"a server dies", func(w http.ResponseWriter, r *http.Request) {
+			servePage(w, clusterTemplate, newPage(judge(of(3).dead(1), now)))
+		}, ">Writes work without n1. One more failure stops them.</h1>"},
 		{"the page's own server dies", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, ">The server of this page has not answered for"},
 	} {
 		t.Run(tt.about, func(t *testing.T) {
 			var requests atomic.Int32
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if requests.Add(1) == 1 {
-					servePage(w, newPage(judge(of(3), now)))
+					servePage(w, clusterTemplate, newPage(judge(of(3), now)))
 				} else {
 					tt.then(w, r)
 				}
 			}))
 			defer server.Close()
 			// The clock of the page goes on at once whenever it waits for nothing else.
-			dom, err := exec.CommandContext(t.Context(), browser, "--headless", "--no-sandbox", "--disable-gpu", "--no-first-run",
+			dom, err := exec.CommandContext(t.Context(), browser, "--headless", "--no-sandbox", "--disable-gpu", "--no-first-run", "--password-store=basic",
 				"--disable-background-networking", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 				"--user-data-dir="+t.TempDir(), "--virtual-time-budget=5000", "--dump-dom", server.URL).Output()
 			if err != nil {

@@ -25,47 +25,57 @@ type client interface {
 
 // newClient returns a client for one or more servers, given either all as Raft addresses or all as URLs of their
 // handlers.
-func newClient(creds *credentials, servers []string) (client, error) {
+func newClient(opts *options, servers []string) (client, error) {
 	for _, s := range servers {
 		if isURL(s) != isURL(servers[0]) {
 			return nil, fmt.Errorf("only one of %s and %s is a URL: name servers in one way", servers[0], s)
 		}
 	}
 	if isURL(servers[0]) {
-		return newHTTPClient(creds, servers)
+		return newHTTPClient(opts, servers)
 	}
-	if creds.tokenFile != "" {
+	if opts.tokenFile != "" {
 		return nil, errors.New("-token-file is for URLs: a Raft address needs no token")
 	}
-	return newRaftClient(creds, servers)
+	return newRaftClient(opts, servers)
 }
 
 func isURL(arg string) bool { return strings.Contains(arg, "://") }
 
-// credentials holds the flags with which raftctl authenticates itself.
-type credentials struct {
+// options holds the flags with which raftctl selects a group and authenticates itself.
+type options struct {
+	group     string
 	tlsFiles  string
 	tokenFile string
 }
 
-// credentialFlags adds -tls and -token-file to f.
-func credentialFlags(f *flag.FlagSet) *credentials {
-	c := new(credentials)
-	c.addTLSFlag(f)
-	f.StringVar(&c.tokenFile, "token-file", "", "`file` with a token that is sent to URLs as Authorization: Bearer TOKEN")
-	return c
+// clientFlags adds -group, -tls and -token-file to f.
+func clientFlags(f *flag.FlagSet) *options {
+	o := new(options)
+	o.addRaftFlags(f)
+	f.StringVar(&o.tokenFile, "token-file", "", "`file` with a token that is sent to URLs as Authorization: Bearer TOKEN")
+	return o
 }
 
-func (c *credentials) addTLSFlag(f *flag.FlagSet) {
-	f.StringVar(&c.tlsFiles, "tls", "", "`files` with your certificate and key, and with the servers' authority: OPS.pem,CA.pem")
+// addRaftFlags adds the flags that apply to Raft addresses.
+func (o *options) addRaftFlags(f *flag.FlagSet) {
+	addGroupFlag(f, &o.group)
+	f.StringVar(&o.tlsFiles, "tls", "", "`files` with your certificate and key, and with the servers' authority: OPS.pem,CA.pem")
 }
+
+func addGroupFlag(f *flag.FlagSet, group *string) {
+	f.StringVar(group, "group", "", "the `NAME` of the group, if the servers are hosts of package raftgroups")
+}
+
+// raftFlags returns the flags that a suggested command must repeat, each preceded by a space.
+func (o *options) raftFlags() string { return flagText("group", o.group) + flagText("tls", o.tlsFiles) }
 
 // tls loads and checks the files of -tls. It returns nil if the flag is not set.
-func (c *credentials) tls() (*raft.TransportTLS, error) {
-	if c.tlsFiles == "" {
+func (o *options) tls() (*raft.TransportTLS, error) {
+	if o.tlsFiles == "" {
 		return nil, nil
 	}
-	certificate, authority, ok := strings.Cut(c.tlsFiles, ",")
+	certificate, authority, ok := strings.Cut(o.tlsFiles, ",")
 	if !ok {
 		return nil, errors.New("-tls takes two files: CERTIFICATE.pem,AUTHORITY.pem")
 	}
@@ -75,17 +85,17 @@ func (c *credentials) tls() (*raft.TransportTLS, error) {
 }
 
 // token reads the file of -token-file. It returns "" if the flag is not set.
-func (c *credentials) token() (string, error) {
-	if c.tokenFile == "" {
+func (o *options) token() (string, error) {
+	if o.tokenFile == "" {
 		return "", nil
 	}
-	content, err := handwritten.ReadFile(c.tokenFile)
+	content, err := handwritten.ReadFile(o.tokenFile)
 	if err != nil {
 		return "", err
 	}
 	token := strings.TrimSpace(string(content))
 	if token == "" || strings.Contains(token, "\n") {
-		return "", fmt.Errorf("%s must contain one line, the token", c.tokenFile)
+		return "", fmt.Errorf("%s must contain one line, the token", o.tokenFile)
 	}
 	return token, nil
 }

@@ -21,9 +21,9 @@ type httpClient struct {
 	chosen   *url.URL // the handler that delivered the latest report
 }
 
-func newHTTPClient(creds *credentials, handlers []string) (client, error) {
+func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment}
-	tls, err := creds.tls()
+	tls, err := opts.tls()
 	if err == nil && tls != nil {
 		transport.TLSClientConfig, err = tls.Config()
 	}
@@ -35,13 +35,16 @@ func newHTTPClient(creds *credentials, handlers []string) (client, error) {
 		// After a redirect, the 200 of a login page would pass for a successful change.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
-	if c.token, err = creds.token(); err != nil {
+	if c.token, err = opts.token(); err != nil {
 		return nil, err
 	}
 	for _, h := range handlers {
 		u, err := url.Parse(h)
 		if err != nil {
 			return nil, err
+		}
+		if opts.group != "" {
+			u = u.JoinPath(groupsPath, url.PathEscape(opts.group))
 		}
 		c.handlers = append(c.handlers, u)
 	}
@@ -79,7 +82,7 @@ func (c *httpClient) report() (Report, error) {
 func (c *httpClient) fetchReport(ctx context.Context, handler *url.URL) (r Report, err error) {
 	body, err := c.send(ctx, http.MethodGet, handler.JoinPath("status"), nil)
 	if err == nil && (json.Unmarshal(body, &r) != nil || r.Health == "") {
-		err = fmt.Errorf("the answer is not the status of a cluster: does the service have its raftadmin.Handler at %s?", handler.Redacted())
+		err = fmt.Errorf("the answer is not the status of a cluster: does the service have its raftadmin.Handler at %s? A HostHandler needs -group NAME", handler.Redacted())
 	}
 	return r, err
 }

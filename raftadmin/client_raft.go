@@ -14,16 +14,27 @@ import (
 
 // raftClient reaches a cluster through the Raft ports of its servers.
 type raftClient struct {
-	trans   *raft.NetworkTransport
+	network *raft.NetworkTransport // makes only outgoing connections
+	trans   raft.Transport         // network, or its transport for the selected group
+	flags   string                 // repeated in suggested commands
 	servers []raft.ServerAddress
 }
 
-func newRaftClient(creds *credentials, addresses []string) (client, error) {
-	trans, err := newTransport(creds)
+func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
+	tls, err := opts.tls()
 	if err != nil {
 		return nil, err
 	}
-	c := &raftClient{trans: trans}
+	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: &dialer{closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: statusTimeout, Logger: hclog.NewNullLogger(),
+	})
+	c := &raftClient{network: network, trans: network, flags: opts.raftFlags()}
+	if opts.group != "" {
+		if c.trans, err = network.Group(opts.group); err != nil {
+			c.close()
+			return nil, err
+		}
+	}
 	for _, a := range addresses {
 		c.servers = append(c.servers, raft.ServerAddress(a))
 	}
@@ -33,7 +44,9 @@ func newRaftClient(creds *credentials, addresses []string) (client, error) {
 func (c *raftClient) report() (Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
-	return Collect(ctx, c.trans, c.servers...), nil
+	r := Collect(ctx, c.trans, c.servers...)
+	r.addFlags(c.flags)
+	return r, nil
 }
 
 func (c *raftClient) apply(ctx context.Context, r *Report, op operation) error {
@@ -49,18 +62,7 @@ func (c *raftClient) apply(ctx context.Context, r *Report, op operation) error {
 	}
 }
 
-func (c *raftClient) close() { _ = c.trans.Close() }
-
-// newTransport returns a transport that only makes outgoing connections.
-func newTransport(creds *credentials) (*raft.NetworkTransport, error) {
-	tls, err := creds.tls()
-	if err != nil {
-		return nil, err
-	}
-	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &dialer{closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: statusTimeout, Logger: hclog.NewNullLogger(),
-	}), nil
-}
+func (c *raftClient) close() { _ = c.network.Close() }
 
 // dialer is a [raft.StreamLayer] that dials TCP connections and never accepts any.
 type dialer struct {

@@ -38,6 +38,8 @@ type Handler struct {
 	// Authorize returns nil if a request may download the data, replace it, or change the members or the leader.
 	// The text of an error is sent to the client. If Authorize is nil, all such requests are rejected.
 	Authorize func(*http.Request) error
+
+	group string // set by HostHandler
 }
 
 // route is one endpoint of a Handler.
@@ -115,14 +117,18 @@ func liftDeadlines(w http.ResponseWriter) {
 func (h *Handler) report(r *http.Request) Report {
 	ctx, cancel := context.WithTimeout(r.Context(), statusTimeout)
 	defer cancel()
-	return collectFrom(ctx, h.Raft)
+	report := collectFrom(ctx, h.Raft)
+	report.addFlags(flagText("group", h.group))
+	return report
 }
 
-func (h *Handler) status(w http.ResponseWriter, r *http.Request) {
+func (h *Handler) status(w http.ResponseWriter, r *http.Request) { serveJSON(w, h.report(r)) }
+
+func serveJSON(w http.ResponseWriter, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
-	e.Encode(h.report(r)) // fails only if the client has gone
+	e.Encode(value) // fails only if the client has gone
 }
 
 // readyTimeout limits a readiness check. Most probes give up after one second.

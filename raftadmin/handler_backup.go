@@ -43,7 +43,8 @@ func (d *download) Write(p []byte) (int, error) {
 
 func (h *Handler) restore(w http.ResponseWriter, r *http.Request) {
 	if own := h.Raft.Status(); own.Role != raft.RoleLeader && own.Leader.ID != "" {
-		text := fmt.Sprintf("only the leader restores: send the archive to %s, or run raftctl transfer %s %s first", own.Leader.ID, own.ID, own.Address)
+		text := fmt.Sprintf("only the leader restores: send the archive to %s, or run raftctl transfer%s %s %s first",
+			own.Leader.ID, flagText("group", h.group), quote(own.ID), quote(own.Address))
 		http.Error(w, text, http.StatusConflict)
 		return
 	}

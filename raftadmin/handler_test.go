@@ -195,12 +195,11 @@ func TestPageEscapes(t *testing.T) {
 		})
 	}
 	c.change(1, func(s *raft.Status) { s.ID, s.StoreError, s.Role = evil, evil, evil })
-	var b strings.Builder
-	if err := pageTemplate.Execute(&b, newPage(judge(c, now))); err != nil {
-		t.Fatal(err)
-	}
+	w := httptest.NewRecorder()
+	servePage(w, clusterTemplate, newPage(judge(c, now)))
+	b := w.Body
 	if strings.Contains(b.String(), "<script>") || !strings.Contains(b.String(), "&lt;script&gt;") {
-		t.Errorf("a script of a server gets into the page:\n%s", &b)
+		t.Errorf("a script of a server gets into the page:\n%s", b)
 	}
 }
 

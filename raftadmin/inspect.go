@@ -15,6 +15,8 @@ import (
 // inspect runs raftctl inspect. The exit status is 1 if any path is damaged and 2 if any can't be read.
 func (c *command) inspect(name string, args []string) (exit int, err error) {
 	f := c.flagsOf(name)
+	var group string
+	addGroupFlag(f, &group)
 	entries := f.Bool("log", false, "print the entries of the log, too")
 	if err := parse(f, args); err != nil {
 		return 2, err
@@ -26,7 +28,7 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 		if i > 0 {
 			fmt.Fprintln(c.out)
 		}
-		isWhole, err := c.inspectOne(path, *entries)
+		isWhole, err := c.inspectOne(path, group, *entries)
 		if err != nil {
 			fmt.Fprintf(c.errors, "raftctl %s: %v\n", name, err)
 			exit = 2
@@ -38,11 +40,14 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 }
 
 // inspectOne verifies and describes one path. If entries is set it also prints the log.
-func (c *command) inspectOne(path string, entries bool) (isWhole bool, err error) {
+func (c *command) inspectOne(path, group string, entries bool) (isWhole bool, err error) {
 	if isArchive(path) {
 		return c.inspectArchive(path), nil
 	}
-	l, err := verify(path)
+	if group == "" && !entries && isHostDir(path) {
+		return c.inspectHost(path)
+	}
+	l, err := verify(path, group)
 	if err != nil {
 		return false, err
 	}

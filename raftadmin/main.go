@@ -67,7 +67,8 @@ func (c *command) run(args []string) int {
 	for _, s := range subcommands() {
 		fmt.Fprintf(c.errors, "  raftctl %s %s\n        %s\n", s.name, s.usage, s.about)
 	}
-	fmt.Fprintln(c.errors, "ADDR is the Raft address of any member, or the URL of its raftadmin.Handler. raftctl COMMAND -h lists all flags.")
+	fmt.Fprintln(c.errors, "ADDR is the Raft address of any member, or the URL of its raftadmin.Handler.")
+	fmt.Fprintln(c.errors, "For hosts of many groups, add -group NAME. raftctl COMMAND -h lists all flags.")
 	if len(args) == 1 && (args[0] == "help" || args[0] == "-h" || args[0] == "-help" || args[0] == "--help") {
 		return 0
 	}
@@ -95,7 +96,7 @@ func parse(f *flag.FlagSet, args []string) error {
 func (c *command) status(name string, args []string) (exit int, err error) {
 	var restart string
 	f := c.flagsOf(name)
-	creds := credentialFlags(f)
+	opts := clientFlags(f)
 	asJSON := f.Bool("json", false, "print the report as JSON")
 	f.StringVar(&restart, "restart", "", "print nothing but whether the server `ID` may be restarted now; exit with 0 if so, else with 1")
 	if err := parse(f, args); err != nil {
@@ -104,7 +105,7 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 	if f.NArg() == 0 {
 		return 2, errors.New("which cluster? name the Raft address, host:port, of one of its servers")
 	}
-	client, err := newClient(creds, f.Args())
+	client, err := newClient(opts, f.Args())
 	if err != nil {
 		return 2, err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
 )
 
 // This file compares the tables of docs/operations.md with the code.
@@ -47,6 +48,8 @@ func TestManualHandlerMetrics(t *testing.T) {
 	if want := len(metrics()) + len(memberMetrics()); len(emitted) != want {
 		t.Fatalf("the test's status yields %d of %d metrics", len(emitted), want)
 	}
+	text += hostMetricsText(&raftgroups.Status{Peers: []raftgroups.Peer{{ID: "n1"}}, Disk: raftgroups.Disk{WriteTime: second}})
+	emitted = captures("# HELP (.*)", text)
 	rows := strings.NewReplacer("{member}` |", "", "` |", "").Replace(manual)
 	compareWithManual(t, captures("(?m)^\\| `(raft_.*) \\|$", rows), emitted)
 	compareWithManual(t, captures(`\b(raft_\w+)`, manual), captures(`# HELP (\w+)`, text)) // includes the alert rules
@@ -60,6 +63,7 @@ func TestManualGoMetrics(t *testing.T) {
 		{".", `\[\]string\{"raft", ` + parts + `\}`, "raft.", ""},
 		{".", `\bmetric\(` + parts + `\)`, "raft.replication.", ""},
 		{".", `\bThread(?::| =) ` + parts, "raft.thread.", ".saturation"},
+		{"raftgroups", `\[\]string\{"raft", ` + parts + `\}`, "raft.", ""},
 		{"raftboltdb", `\bname\(` + parts + `\)`, "raft.boltdb.", ""},
 		{"raftboltdb", parts + `, delta\.`, "raft.boltdb.txstats.", ""},
 	} {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
 )
 
 // metric is a Prometheus gauge that describes this server.
@@ -43,10 +44,10 @@ func metrics() []metric {
 		{"raft_leader_contact_seconds", "How long ago this server last heard from a leader.", func(s *raft.Status) (float64, bool) {
 			return s.LastContact.Seconds(), s.LastContact.Duration > 0
 		}},
-		{"raft_write_age_seconds", "The age of the disk write in progress; 0 if there is none.", func(s *raft.Status) (float64, bool) {
+		{"raft_write_age_seconds", helpWriteAge, func(s *raft.Status) (float64, bool) {
 			return s.WriteAge.Seconds(), true
 		}},
-		{"raft_write_time_seconds", "The typical duration of recent disk writes.", func(s *raft.Status) (float64, bool) {
+		{"raft_write_time_seconds", helpWriteTime, func(s *raft.Status) (float64, bool) {
 			return s.WriteTime.Seconds(), s.WriteTime.Duration > 0
 		}},
 		{"raft_last_write_seconds", "The duration of the latest finished disk write.", func(s *raft.Status) (float64, bool) {
@@ -57,7 +58,7 @@ func metrics() []metric {
 		spaceMetric("raft_disk_needed_bytes", "The free space that the next snapshot needs.", func(s *raft.Space) float64 { return float64(s.Needed) }),
 		spaceMetric("raft_disk_low", "1 if the next snapshot may not fit.", func(s *raft.Space) float64 { return number(s.Low) }),
 		spaceMetric("raft_disk_full", "1 if the log has no space left.", func(s *raft.Space) float64 { return number(s.Full) }),
-		{"raft_store_failed", "1 if a store or the state machine of this server has failed.", func(s *raft.Status) (float64, bool) {
+		{"raft_store_failed", helpStoreFailed, func(s *raft.Status) (float64, bool) {
 			return number(s.StoreError != ""), true
 		}},
 	}
@@ -103,26 +104,24 @@ func number(is bool) float64 {
 
 func (h *Handler) metrics(w http.ResponseWriter, _ *http.Request) {
 	s := h.Raft.Status()
+	serveMetrics(w, metricsText(&s))
+}
+
+func serveMetrics(w http.ResponseWriter, text string) {
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	fmt.Fprint(w, metricsText(&s))
+	fmt.Fprint(w, text)
 }
 
 // metricsText renders a status in the text format of Prometheus. It omits unknown values, because a 0 would be
 // mistaken for a measurement.
 func metricsText(s *raft.Status) string {
-	var b strings.Builder
-	write := func(name, labels string, value float64) {
-		fmt.Fprintf(&b, "%s%s %s\n", name, labels, strconv.FormatFloat(value, 'f', -1, 64))
-	}
-	head := func(name, help string) { fmt.Fprintf(&b, "# HELP %s %s\n# TYPE %s gauge\n", name, help, name) }
+	var g gaugeWriter
 	for _, m := range metrics() {
 		if value, isKnown := m.value(s); isKnown {
-			head(m.name, m.help)
-			write(m.name, "", value)
+			g.write(m.name, m.help, "", value)
 		}
 	}
 	for _, m := range memberMetrics() {
-		hasHead := false
 		for _, of := range s.Members {
 			if of.Replication == nil {
 				continue
@@ -131,14 +130,55 @@ func metricsText(s *raft.Status) string {
 			if !isKnown {
 				continue
 			}
-			if !hasHead {
-				head(m.name, m.help)
-				hasHead = true
-			}
-			write(m.name, `{member="`+labelValue(string(of.ID))+`"}`, value)
+			g.write(m.name, m.help, of.ID, value)
 		}
 	}
-	return b.String()
+	return g.text.String()
+}
+
+// The help texts of the metrics that a host has in common with a single server.
+const (
+	helpWriteAge    = "The age of the disk write in progress; 0 if there is none."
+	helpWriteTime   = "The typical duration of recent disk writes."
+	helpStoreFailed = "1 if a store or the state machine of this server has failed."
+)
+
+// hostMetricsText renders the status of a host. No metric has a label for the group, since there may be thousands.
+func hostMetricsText(s *raftgroups.Status) string {
+	var g gaugeWriter
+	g.write("raft_groups_running", "The number of groups that run on this host.", "", float64(s.Running))
+	g.write("raft_groups_leading", "The number of groups that this host leads.", "", float64(s.Leading))
+	g.write("raft_groups_leaderless", "The number of running groups that know no leader.", "", float64(len(s.Leaderless)))
+	g.write("raft_groups_stopped", "The number of stored groups that do not run.", "", float64(len(s.Stopped)))
+	g.write("raft_groups_log_bytes", "The size of the shared log.", "", float64(s.Disk.LogBytes))
+	g.write("raft_groups_live_bytes", "The part of the shared log that groups still need.", "", float64(s.Disk.LiveBytes))
+	for _, p := range s.Peers {
+		g.write("raft_groups_unreachable", "The number of groups led by this host in which the other host does not answer.", p.ID, float64(p.Unreachable))
+	}
+	g.write("raft_write_age_seconds", helpWriteAge, "", s.Disk.WriteAge.Seconds())
+	if s.Disk.WriteTime.Duration > 0 {
+		g.write("raft_write_time_seconds", helpWriteTime, "", s.Disk.WriteTime.Seconds())
+	}
+	g.write("raft_store_failed", helpStoreFailed, "", number(s.Disk.Error != ""))
+	return g.text.String()
+}
+
+// gaugeWriter builds the text format of Prometheus. All values of one gauge must be written consecutively.
+type gaugeWriter struct {
+	text strings.Builder
+	last string // name of the gauge written last
+}
+
+// write adds one value, labeled with member unless that is empty.
+func (g *gaugeWriter) write(name, help string, member raft.ServerID, value float64) {
+	if name != g.last {
+		fmt.Fprintf(&g.text, "# HELP %s %s\n# TYPE %s gauge\n", name, help, name)
+		g.last = name
+	}
+	if member != "" {
+		name += `{member="` + labelValue(string(member)) + `"}`
+	}
+	fmt.Fprintln(&g.text, name, strconv.FormatFloat(value, 'f', -1, 64))
 }
 
 // labelValue escapes a text for use as the value of a label.

@@ -2,17 +2,21 @@ package raftadmin
 
 import (
 	"crypto/rand"
-	_ "embed"
+	"embed"
 	"fmt"
 	"html/template"
 	"net/http"
 	"strings"
 )
 
-//go:embed page.html
-var pageText string
+//go:embed *.html
+var templateFiles embed.FS
 
-var pageTemplate = template.Must(template.New("page").Parse(pageText))
+// page.html is the frame of both pages, with the style and the script.
+var (
+	clusterTemplate = template.Must(template.ParseFS(templateFiles, "page.html", "page_cluster.html"))
+	hostTemplate    = template.Must(template.ParseFS(templateFiles, "page.html", "page_host.html"))
+)
 
 // page is the data of the status page. The server renders all text; the script in the browser only fetches the
 // page again and replaces the parts that have changed.
@@ -21,7 +25,6 @@ type page struct {
 	Rows   []row
 	Advice [][]phrase
 	Past   history
-	Nonce  string // identifies the only script that the content security policy allows
 }
 
 // row is one line in the table of servers.
@@ -39,7 +42,7 @@ type phrase struct {
 }
 
 func newPage(r Report) page {
-	p := page{Report: r, Nonce: rand.Text()}
+	p := page{Report: r}
 	leader := r.leader()
 	for _, s := range r.Servers {
 		next := row{Server: s}
@@ -73,12 +76,13 @@ func newPage(r Report) page {
 func (h *Handler) page(w http.ResponseWriter, r *http.Request) {
 	p, own := newPage(h.report(r)), h.Raft.Status()
 	p.Past = newHistory(h.Raft.Samples(), &own, p.At)
-	servePage(w, p)
+	servePage(w, clusterTemplate, p)
 }
 
-func servePage(w http.ResponseWriter, p page) {
+func servePage(w http.ResponseWriter, t *template.Template, content any) {
+	nonce := rand.Text() // identifies the only script that may run
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Content-Security-Policy",
-		fmt.Sprintf("default-src 'none'; connect-src 'self'; style-src 'unsafe-inline'; script-src 'nonce-%s'", p.Nonce))
-	pageTemplate.Execute(w, p) // fails only if the client has gone
+		fmt.Sprintf("default-src 'none'; connect-src 'self'; style-src 'unsafe-inline'; script-src 'nonce-%s'", nonce))
+	t.Execute(w, map[string]any{"Content": content, "Nonce": nonce}) // fails only if the client has gone
 }

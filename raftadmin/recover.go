@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
 )
@@ -21,9 +22,9 @@ import (
 // its majority. Without -yes it only prints which server that would be and what would be lost.
 func (c *command) recover(name string, args []string) (exit int, err error) {
 	var id string
-	var creds credentials
+	var opts options
 	f := c.flagsOf(name)
-	creds.addTLSFlag(f)
+	opts.addRaftFlags(f)
 	yes := f.Bool("yes", false, "do it: the server that has most is alone from its next start on")
 	f.StringVar(&id, "id", "", "the `ID` of the server that has most, if its files don't say it")
 	if err := parse(f, args); err != nil {
@@ -32,25 +33,29 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	if f.NArg() == 0 {
 		return 2, errors.New("from what? name the directories of all servers that are left")
 	}
-	r, err := c.planRecovery(f.Args(), raft.ServerID(id))
+	r, err := c.planRecovery(f.Args(), opts.group, raft.ServerID(id))
 	if err != nil {
 		return 2, err
 	}
 	if !*yes {
-		fmt.Fprintf(c.out, "Nothing is changed yet. If the others are gone for good: raftctl recover -yes%s %s\n", r.idFlag(), r.path)
+		fmt.Fprintf(c.out, "Nothing is changed yet. If the others are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags()+r.idFlag(), quote(r.path))
 		return 0, nil
 	}
-	trans, err := newTransport(&creds)
+	client, err := newRaftClient(&opts, nil)
 	if err != nil {
 		return 2, err
 	}
-	defer trans.Close()
-	if alive := findAlive(trans, r.plan.Configuration.Servers); len(alive) > 0 {
+	defer client.close()
+	if alive := findAlive(client.trans, r.plan.Configuration.Servers); len(alive) > 0 {
 		return 2, fmt.Errorf("nothing is changed: %s. Two clusters would go on from the same data. "+
 			"If most servers can run again start them, else stop those that do", strings.Join(alive, "; "))
 	}
 	if err := r.run(); err != nil {
 		return 2, err
+	}
+	if opts.group != "" {
+		fmt.Fprintf(c.out, "%s leads the group alone at its next start. Its other hosts must not open their old copy: use Host.Remove or an empty directory.\n", r.self.ID)
+		return 0, nil
 	}
 	fmt.Fprintf(c.out, "%s leads alone at its next start. Start the others on empty directories only, never on what they had.\n", r.self.ID)
 	return 0, nil
@@ -67,17 +72,17 @@ func (r *recovery) idFlag() string {
 	if r.id != "" {
 		return ""
 	}
-	return " -id " + string(r.self.ID)
+	return flagText("id", string(r.self.ID))
 }
 
 // planRecovery selects the directory with the most up-to-date log. It prints a line for each directory and
 // describes what a recovery would lose.
-func (c *command) planRecovery(paths []string, id raft.ServerID) (*recovery, error) {
+func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (*recovery, error) {
 	var all []recovery
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "DIRECTORY\tSERVER\tTERM\tLAST ENTRY")
 	for _, path := range paths {
-		l, err := verify(path)
+		l, err := verify(path, group)
 		switch {
 		case err != nil:
 			return nil, err
@@ -210,6 +215,9 @@ func (r *recovery) run() error {
 
 // openLog opens the log for writing. The server must be stopped.
 func (s *stored) openLog() (logStore, error) {
+	if s.group != "" {
+		return s.openGroup(sharedlog.Options{})
+	}
 	if s.isBolt {
 		return raftboltdb.New(raftboltdb.Options{Path: s.log})
 	}

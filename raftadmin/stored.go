@@ -16,6 +16,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
@@ -27,6 +28,7 @@ import (
 type stored struct {
 	log       string // directory of a raftwal.Store, or a BoltDB file; empty if there is no log
 	isBolt    bool
+	group     string // if set, log is the shared log of a raftgroups.Host
 	snapshots string // parent of the directory "snapshots"; empty if there is none
 	isPart    bool   // the user has named only the log, so the snapshots may be elsewhere
 }
@@ -45,10 +47,13 @@ const (
 )
 
 // findStored locates the files of a server. path is the server's directory, or its log.
-func findStored(path string) (s stored, err error) {
+func findStored(path, group string) (s stored, err error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return s, err
+	}
+	if group != "" || isHostDir(path) {
+		return findGroup(path, group)
 	}
 	dir := path
 	if !info.IsDir() {
@@ -74,6 +79,8 @@ func findStored(path string) (s stored, err error) {
 	switch {
 	case len(logs) > 1:
 		return s, fmt.Errorf("%s has several logs: name the one that the server uses: %s", dir, strings.Join(logs, ", "))
+	case len(logs) == 1 && logs[0] == dir && isHostDir(filepath.Join(dir, "..")):
+		return s, fmt.Errorf("%s is the shared log of a host: name the directory above it", dir)
 	case len(logs) == 1:
 		s.log, s.isBolt = logs[0], strings.HasSuffix(logs[0], boltSuffix)
 		if s.log == dir && s.snapshots == "" {
@@ -135,6 +142,9 @@ var errInUse = errors.New("is in use by a server that runs")
 func (s *stored) readLog() (logStore, error) {
 	if s.log == "" {
 		return nil, errors.New("there are snapshots and no log: this server has lost it, and with it its term and its vote")
+	}
+	if s.group != "" {
+		return s.openGroup(sharedlog.Options{ReadOnly: true})
 	}
 	if !s.isBolt {
 		store, err := vfs.OpenLog(vfs.ReadOnly{}, s.log)

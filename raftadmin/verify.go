@@ -31,15 +31,15 @@ type inspection struct {
 	problems []string             // findings of damage
 }
 
-// verify reads and checks the files of a server at path.
-func verify(path string) (*inspection, error) {
-	s, err := findStored(path)
+// verify reads and checks the files of a server at path, or those of one group if path is a host's directory.
+func verify(path, group string) (*inspection, error) {
+	s, err := findStored(path, group)
 	if err != nil {
 		return nil, err
 	}
 	return confirm(func() (*inspection, error) {
 		l := &inspection{stored: s}
-		return l, l.read()
+		return l, l.read(l.readLog)
 	})
 }
 
@@ -70,15 +70,15 @@ func (l *inspection) problem(format string, args ...any) {
 	l.problems = append(l.problems, err.Error())
 }
 
-// read checks the files once and records any damage in l.problems. It returns an error only if access to the files
-// is denied.
+// read checks the files once and records any damage in l.problems. It returns an error only if the files
+// are inaccessible or the group does not exist.
 //
 // The log is opened before the snapshots are listed. In the other order, a running server could take a snapshot
 // and compact its log in between, which would look like a gap.
-func (l *inspection) read() error {
-	store, logErr := l.readLog()
+func (l *inspection) read(openLog func() (logStore, error)) error {
+	store, logErr := openLog()
 	switch {
-	case errors.Is(logErr, errInUse), errors.Is(logErr, fs.ErrPermission):
+	case errors.Is(logErr, errInUse), errors.Is(logErr, errNoGroup), errors.Is(logErr, fs.ErrPermission):
 		return logErr
 	case logErr != nil:
 		l.problem("%w", logErr)

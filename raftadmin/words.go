@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 )
 
-// This file formats lists, errors, sizes and durations for use in sentences.
+// This file formats lists, errors, commands, sizes and durations for use in sentences.
 
 // and formats names as "a, b and c".
 func and(names []string) string { return list(names, " and ") }
@@ -43,6 +44,24 @@ func cause(err error) string {
 }
 
 func lastPart(text string) string { return strings.TrimSpace(text[strings.LastIndex(text, ": ")+1:]) }
+
+var shellSafe = regexp.MustCompile(`^[\w./:,@=+-]+$`)
+
+// quote formats an argument of a suggested command so that the operator can paste it into a shell.
+func quote[S ~string](arg S) string {
+	if shellSafe.MatchString(string(arg)) {
+		return string(arg)
+	}
+	return "'" + strings.ReplaceAll(string(arg), "'", `'\''`) + "'"
+}
+
+// flagText formats a flag as " -name value", or returns "" if value is empty.
+func flagText(name, value string) string {
+	if value == "" {
+		return ""
+	}
+	return " -" + name + " " + quote(value)
+}
 
 func megabytes(bytes int64) string { return fmt.Sprintf("%.0f MB", float64(bytes)/1e6) }
 

@@ -27,6 +27,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -60,6 +61,7 @@ func (s *service) start() (http.Handler, error) {
 	mux.Handle("GET /keys/{key}", handler(s.get))
 	mux.Handle("PUT /shards/{shard}", handler(s.join))
 	mux.Handle("DELETE /shards/{shard}", handler(s.leave))
+	mux.Handle("/raft/", &raftadmin.HostHandler{Host: s.host}) // status page and metrics
 	return mux, errors.Join(errs...)
 }
 

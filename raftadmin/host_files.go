@@ -1,0 +1,117 @@
+package raftadmin
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/sharedlog"
+)
+
+// This file lets inspect and recover work on the directory of a raftgroups.Host.
+
+// isHostDir reports whether dir has a shared log. A single server may have a subdirectory of the same name, but
+// keeps its snapshots directly in dir.
+func isHostDir(dir string) bool {
+	return exists(hostdir.Log(dir)) && !exists(filepath.Join(dir, snapshotsName))
+}
+
+// findGroup locates the files of a group in a host's directory.
+func findGroup(dir, group string) (stored, error) {
+	switch {
+	case !isHostDir(dir):
+		return stored{}, fmt.Errorf("-group needs the directory of a host, and %s is none", dir)
+	case group == "":
+		return stored{}, fmt.Errorf("%s belongs to a host of many groups: choose one with -group NAME", dir)
+	}
+	s := stored{log: hostdir.Log(dir), group: group}
+	if own := hostdir.Group(dir, group); exists(filepath.Join(own, snapshotsName)) {
+		s.snapshots = own
+	}
+	return s, nil
+}
+
+var errNoGroup = errors.New("the host has no such group: raftctl inspect without -group lists them")
+
+// openGroup opens the shared log and returns the store of s.group.
+func (s *stored) openGroup(options sharedlog.Options) (logStore, error) {
+	log, err := sharedlog.Open(s.log, options)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.Contains(log.Groups(), s.group) {
+		return nil, errors.Join(fmt.Errorf("%q: %w", s.group, errNoGroup), log.Close())
+	}
+	store, err := log.Store(s.group)
+	if err != nil {
+		return nil, errors.Join(err, log.Close())
+	}
+	return groupStore{store, log}, nil
+}
+
+// groupStore is the store of a group that closes the shared log with itself.
+type groupStore struct {
+	*sharedlog.Store
+	log *sharedlog.Log
+}
+
+func (g groupStore) Close() error { return errors.Join(g.Store.Close(), g.log.Close()) }
+
+// inspectHost verifies all groups of a host and prints a line for each.
+func (c *command) inspectHost(dir string) (isWhole bool, err error) {
+	var groups []*inspection
+	host, err := confirm(func() (host *inspection, err error) {
+		host, groups, err = readHost(dir)
+		return host, err
+	})
+	if err == nil {
+		err = host.write(c.out, dir)
+	}
+	if err != nil {
+		return false, err
+	}
+	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "GROUP\tTERM\tLAST ENTRY\tSNAPSHOTS\tMEMBERS")
+	for _, g := range groups {
+		var members []string
+		for _, s := range g.plan.Configuration.Servers {
+			members = append(members, string(s.ID))
+		}
+		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%s\n", quote(g.group), g.term, max(g.last, g.plan.LastIndex), len(g.whole), strings.Join(members, " "))
+	}
+	return len(host.problems) == 0, t.Flush()
+}
+
+// readHost checks every group once. host collects the problems of the shared log and of all groups.
+func readHost(dir string) (host *inspection, groups []*inspection, err error) {
+	host = new(inspection)
+	log, err := sharedlog.Open(hostdir.Log(dir), sharedlog.Options{ReadOnly: true})
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, nil, err
+	}
+	if err != nil {
+		host.problem("%w", err)
+		return host, nil, nil
+	}
+	defer log.Close()
+	for _, name := range log.Groups() {
+		g := new(inspection)
+		if g.stored, err = findGroup(dir, name); err != nil {
+			return nil, nil, err
+		}
+		if err := g.read(func() (logStore, error) { return log.Store(name) }); err != nil {
+			return nil, nil, err
+		}
+		for _, p := range g.problems {
+			host.problem("group %s: %s", quote(name), p)
+		}
+		host.changed = host.changed || g.changed
+		groups = append(groups, g)
+	}
+	return host, groups, nil
+}

@@ -1,0 +1,121 @@
+package raftadmin
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// An operator takes a group on two hosts through a transfer, the loss of one host, and a recovery.
+func TestGroups(t *testing.T) {
+	t.Parallel()
+	const group = "a/b c"
+	addresses, dir := freeAddresses(t, 2), t.TempDir()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	open := func(id, dir, address string) *raftgroups.Host {
+		host, err := raftgroups.Open(raftgroups.Config{
+			ID: id, Dir: dir, Advertise: address, Silence: 500 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		})
+		must(t, err)
+		t.Cleanup(func() { must(t, host.Close(context.Background())) })
+		_, err = host.Open(group, new(rafttest.MockFSM), addresses...)
+		must(t, err)
+		return host
+	}
+	// await repeats a command until it prints want.
+	await := func(want string, args ...string) {
+		t.Helper()
+		for range time.Tick(10 * time.Millisecond) {
+			var out bytes.Buffer
+			if (&command{&out, &out}).run(args); strings.Contains(out.String(), want) {
+				return
+			}
+			if ctx.Err() != nil {
+				t.Fatalf("raftctl %q does not print %q:\n%s", args, want, &out)
+			}
+		}
+	}
+	h1, h2 := open("h1", dir, addresses[0]), open("h2", t.TempDir(), addresses[1])
+	other, err := h1.Open("other", new(rafttest.MockFSM))
+	must(t, err)
+	_, _, err = other.Propose(ctx, []byte("x"))
+	must(t, errors.Join(err, other.Snapshot().Error()))
+	handler := &HostHandler{Host: h1, Authorize: func(r *http.Request) error {
+		if r.PathValue("group") != group {
+			return errors.New("not your group")
+		}
+		return nil
+	}}
+	web := httptest.NewServer(handler)
+	defer web.Close()
+
+	await("h1 leads.", "transfer", "-group", group, "h1", addresses[1])
+	await("h2 leads.", "transfer", "-group", group, "h2", web.URL)
+	await("h1 leads.", "transfer", "-group", group, "h1", addresses[1])
+	await("All is well.", "status", "-group", group, addresses[0])
+	await("only for a group that it runs", "status", "-group", "none", addresses[0])
+	await("needs -group NAME", "status", web.URL)
+	for path, want := range map[string]string{
+		"/raft/":                         `<a href="groups/a%2Fb%20c/">a/b c</a>`,
+		"/raft/status":                   `"running": 2`,
+		"/raft/metrics":                  "\nraft_groups_running 2\n",
+		"/raft/groups/a%2Fb%20c/metrics": "\nraft_members 2\n",
+		"/raft/groups/other/backup":      "not your group",
+		"/raft/groups/none/":             "does not run on this host",
+	} {
+		if w := request(handler, "GET", path, nil); !strings.Contains(w.Body.String(), want) {
+			t.Errorf("%s lacks %q: %s", path, want, w.Body)
+		}
+	}
+	await("h2 runs", "recover", "-yes", "-group", group, dir)
+
+	must(t, h2.Close(ctx))
+	await("raftctl recover -group 'a/b c' DIR", "status", "-group", group, addresses[0])
+	await("raftctl recover -group 'a/b c' DIR", "status", "-group", group, web.URL)
+	must(t, h1.Close(ctx))
+	before := contents(t, dir)
+	await("is whole.\nGROUP", "inspect", dir)
+	await("h2  "+addresses[1], "inspect", "-group", group, dir)
+	await("no such group", "inspect", "-group", "none", dir)
+	await("name the directory above", "inspect", dir+"/shared")
+	await("choose one with -group", "recover", dir)
+	await("recover -yes -group 'a/b c' ", "recover", "-group", group, dir)
+	if !maps.Equal(contents(t, dir), before) {
+		t.Error("reading the directory has changed it")
+	}
+	change(t, dir, "groups/other/snapshots/*/state.bin", half)
+	await("IS DAMAGED.\n- group other: snapshot", "inspect", dir)
+	await("leads the group alone", "recover", "-yes", "-group", group, dir)
+	_, _, err = open("h1", dir, addresses[0]).Node(group).Propose(ctx, []byte("x"))
+	must(t, err)
+}
+
+func TestJudgeHost(t *testing.T) {
+	for _, tt := range []struct {
+		status raftgroups.Status
+		health Health
+		text   string
+	}{
+		{raftgroups.Status{Peers: []raftgroups.Peer{{ID: "h2"}}}, Well, "has a leader."},
+		{raftgroups.Status{Peers: []raftgroups.Peer{{ID: "h2", Unreachable: 1}}}, Degraded, "h2 does not answer"},
+		{raftgroups.Status{Disk: raftgroups.Disk{Stalled: true}}, Degraded, "hangs"},
+		{raftgroups.Status{Running: 2, Stopped: []string{"a"}}, Degraded, "only 2 of its 3"},
+		{raftgroups.Status{Running: 2, Stopped: []string{"a"}, Leaderless: []string{"b"}}, Stopped, "in 1 of 2"},
+		{raftgroups.Status{Disk: raftgroups.Disk{Error: "I/O error"}}, Stopped, "I/O error"},
+	} {
+		if health, text := judgeHost(&tt.status); health != tt.health || !strings.Contains(text, tt.text) {
+			t.Errorf("%+v: %s, %q; want %s, %q", tt.status, health, text, tt.health, tt.text)
+		}
+	}
+}
