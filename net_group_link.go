@@ -136,7 +136,7 @@ func (n *NetworkTransport) dialGroups(id ServerID, addr ServerAddress) (*peerCon
 	if c.peer == nil && n.tls.learn(addr, err) {
 		return n.dialGroups(id, addr)
 	}
-	if dial.IsHangUp(err) || errors.Is(err, io.ErrUnexpectedEOF) {
+	if dial.IsHangUp(err) {
 		err = errNoGroups
 	}
 	return nil, n.cause(err)

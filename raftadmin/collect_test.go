@@ -2,6 +2,8 @@ package raftadmin
 
 import (
 	"context"
+	"net"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,5 +62,24 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 				t.Errorf("%s: %q after %v, want %q after %v", tt.about, r.Summary, took, tt.summary, tt.took)
 			}
 		})
+	}
+}
+
+// A server of hashicorp/raft reads the request and closes the connection.
+func TestStatusOfServerThatHangsUp(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer l.Close()
+	go func() {
+		if conn, err := l.Accept(); err == nil {
+			_, _ = conn.Read(make([]byte, 4096))
+			conn.Close()
+		}
+	}()
+	client, err := newRaftClient(new(options), nil)
+	must(t, err)
+	defer client.close()
+	if r := Collect(t.Context(), client.trans, raft.ServerAddress(l.Addr().String())); !strings.Contains(r.Advice[0], "hashicorp/raft") {
+		t.Errorf("the advice is %q", r.Advice)
 	}
 }

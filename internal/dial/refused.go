@@ -20,5 +20,6 @@ func SaysRefused(text string) bool { return strings.Contains(text, refused.Error
 
 // IsHangUp reports whether the other end was there, and has closed the connection instead of answering.
 func IsHangUp(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrClosedPipe) || slices.ContainsFunc(reset, func(number error) bool { return errors.Is(err, number) })
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.ErrClosedPipe) ||
+		slices.ContainsFunc(reset, func(number error) bool { return errors.Is(err, number) })
 }
