@@ -16,10 +16,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// This file is calls of one request and one answer.
+// This file is the client side of calls with one request and one response.
 
-// AppendEntries sends a request and waits for its answer. An error that the peer answered with has exactly the peer's
-// text.
+// AppendEntries sends a request and waits for its answer. If the peer answers with an error, the returned
+// error has exactly the peer's text.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	return t.call(id, target, &resp.RPCHeader, func(c *conn) error { return t.appendEntries(c, args, resp) })
 }
@@ -47,7 +47,8 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	return err
 }
 
-// isRefused reports whether nobody listens at an address. gRPC keeps of the dialer's error only the text.
+// isRefused reports whether err is "connection refused". It matches text, because gRPC does not wrap the
+// dialer's error.
 func isRefused(err error) bool {
 	text := status.Convert(err).Message()
 	return status.Code(err) == codes.Unavailable && strings.Contains(text, "Error while dialing") && dial.SaysRefused(text)
@@ -60,9 +61,9 @@ func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args
 	})
 }
 
-// call does an exchange over an idle connection to a server, or over a new one. If an idle one turns out to be dead the
-// server has probably been restarted, so the others go too, and the request is sent once more. It may arrive twice
-// then, which does no harm.
+// call performs one RPC over an idle connection, or a new one if none is idle. A dead idle connection
+// suggests that the server has restarted, so call closes the other idle ones too and resends the request
+// once. The request may then arrive twice, which is harmless.
 func (t *Transport) call(id raft.ServerID, target raft.ServerAddress, answer *raft.RPCHeader, exchange func(*conn) error) error {
 	addr := t.reach(id, target)
 	if c := t.conns.take(id, addr); c != nil {
@@ -79,13 +80,13 @@ func (t *Transport) call(id raft.ServerID, target raft.ServerAddress, answer *ra
 	return t.cause(t.use(c, answer, exchange))
 }
 
-// use does an exchange over a connection, which is idle or closed afterwards. answer is the header of the answer. If it is
-// another server's the name that led to it may be resolved to the right one next time.
+// use performs one RPC over c, and then pools or closes c. answer is the header of the response. If the wrong
+// server has responded, c is closed: the host name may resolve to the right server at the next dial.
 func (t *Transport) use(c *conn, answer *raft.RPCHeader, exchange func(*conn) error) error {
 	err := exchange(c)
-	isOfAnother := len(answer.ID) > 0 && c.id != "" && string(answer.ID) != string(c.id)
+	isFromOtherServer := len(answer.ID) > 0 && c.id != "" && string(answer.ID) != string(c.id)
 	isElsewhere := c.id == "" && string(answer.Addr) != string(c.addr)
-	if isAnswer(err) && (err != nil || !isOfAnother && !isElsewhere) {
+	if isAnswer(err) && (err != nil || !isFromOtherServer && !isElsewhere) {
 		t.conns.put(c)
 	} else {
 		t.conns.discard(c)
@@ -93,7 +94,7 @@ func (t *Transport) use(c *conn, answer *raft.RPCHeader, exchange func(*conn) er
 	return err
 }
 
-// message is one of package wire.
+// message is a wire.Message of any type.
 type message interface {
 	proto.Message
 	Header() *raft.RPCHeader
@@ -103,7 +104,7 @@ type message interface {
 func (t *Transport) invoke(c *conn, method string, req, resp message) error {
 	ctx := c.open
 	if t.timeout > 0 {
-		within, cancel := context.WithTimeout(ctx, t.patience(req))
+		within, cancel := context.WithTimeout(ctx, t.timeoutFor(req))
 		defer cancel()
 		ctx = within
 	}
@@ -114,19 +115,20 @@ func (t *Transport) invoke(c *conn, method string, req, resp message) error {
 	return to.check(resp)
 }
 
-// isAnswer reports whether the peer has answered, perhaps with an error. One that is shutting down says Unavailable.
+// isAnswer reports whether the peer has responded, even if with an error. A peer that is shutting down
+// returns Unavailable, which does not count.
 func isAnswer(err error) bool {
 	s, ok := status.FromError(err)
 	return ok && s.Code() != codes.Unavailable && s.Code() != codes.DeadlineExceeded && s.Code() != codes.Canceled
 }
 
-// maxRefusal is how much of a peer's error is kept: it ends up in the log.
+// maxRefusal is how many bytes of a peer's error text are kept; the text ends up in the log.
 const maxRefusal = 4 << 10
 
 func bounded(refusal string) string { return refusal[:min(len(refusal), maxRefusal)] }
 
-// cause returns the error of a call as its caller sees it: because of Close, the text of what the peer's node has said,
-// or what gRPC says.
+// cause returns the error to report for a call: ErrTransportShutdown after Close, the bare text of an error
+// from the peer's node, or otherwise gRPC's error.
 func (t *Transport) cause(err error) error {
 	if err != nil && t.isClosed() {
 		return raft.ErrTransportShutdown

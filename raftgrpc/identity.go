@@ -16,21 +16,21 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// This file compares what messages say of their sender with the certificate of the connection that they came by (R29),
-// if the user asks for that.
+// This file checks the sender ID of each message against the connection's TLS certificate (R29), if
+// WithTLSServerIDs is set.
 
-// WithTLSServerIDs has servers prove who they are, by the certificates of both ends of each connection. Without it
-// everybody whom the [grpc.Server] lets in can speak as any server of the cluster: every client of the service, for
-// one.
+// WithTLSServerIDs authenticates servers by the certificates at both ends of each connection. Without it
+// anyone whom the [grpc.Server] admits, such as any client of the service, can impersonate any server of the
+// cluster.
 //
-// ids returns the servers that the holder of a certificate may speak for. Nil means its DNS names and its URIs, byte
-// for byte: no wildcards. A request to another server than those fails before it is sent, and requests and answers in
-// another's name are refused. IDs that can't be such names, as those that are addresses (host:port), need a function. A
-// name that several certificates share must be no server's ID.
+// ids returns the IDs that the holder of a certificate may use. If it is nil, they are the certificate's DNS
+// names and URIs, compared exactly, without wildcards. A request meant for any other ID fails before it is
+// sent, and requests and responses that bear another ID are refused. Provide ids if your IDs cannot be such
+// names, for example host:port. A name shared by several certificates must not be any server's ID.
 //
-// Both ends need the TLS of package credentials. The dial options have this server's certificate, and the [grpc.Server]
-// verifies those that clients have: ClientAuth is tls.VerifyClientCertIfGiven or tls.RequireAndVerifyClientCert. Raft's
-// requests without a certificate are refused.
+// Both ends must use TLS from package credentials. The dial options must include this server's certificate,
+// and the [grpc.Server] must verify client certificates, with ClientAuth set to tls.VerifyClientCertIfGiven
+// or tls.RequireAndVerifyClientCert. Raft requests without a certificate are refused.
 func WithTLSServerIDs(ids func(*x509.Certificate) []raft.ServerID) grpc.DialOption {
 	if ids == nil {
 		ids = attest.CertifiedServers[raft.ServerID]
@@ -38,12 +38,12 @@ func WithTLSServerIDs(ids func(*x509.Certificate) []raft.ServerID) grpc.DialOpti
 	return option{set: func(s *settings) { s.serverIDs = ids }}
 }
 
-// identity is the other end of a connection as its certificate names it.
+// identity holds the server IDs in the certificate of a connection's remote end.
 type identity = attest.Peer[raft.ServerID]
 
 var errNoCertificate = errors.New("there is no certificate of the other end that package tls has verified: see raftgrpc.WithTLSServerIDs")
 
-// identify returns whom a connection leads to.
+// identify returns the identity in a connection's verified peer certificate.
 func (s *settings) identify(info credentials.AuthInfo) (*identity, error) {
 	tls, ok := info.(credentials.TLSInfo)
 	if !ok || len(tls.State.VerifiedChains) == 0 {
@@ -52,7 +52,7 @@ func (s *settings) identify(info credentials.AuthInfo) (*identity, error) {
 	return &identity{Servers: s.serverIDs(tls.State.PeerCertificates[0])}, nil
 }
 
-// caller returns who has made a call, nil if that is not asked for.
+// caller returns the authenticated identity of a call's client, or nil without WithTLSServerIDs.
 func (t *Transport) caller(ctx context.Context) (*identity, error) {
 	if t.serverIDs == nil {
 		return nil, nil
@@ -65,7 +65,7 @@ func (t *Transport) caller(ctx context.Context) (*identity, error) {
 	return caller, t.forgery(ctx, err)
 }
 
-// attest makes a request that has arrived name its sender, if that is its caller.
+// attest checks an incoming request's sender ID against the caller's certificate, and fills in a missing ID.
 func (t *Transport) attest(ctx context.Context, caller *identity, h *raft.RPCHeader) (err error) {
 	if caller != nil {
 		h.ID, err = caller.Attest(h.ID)
@@ -73,7 +73,7 @@ func (t *Transport) attest(ctx context.Context, caller *identity, h *raft.RPCHea
 	return t.forgery(ctx, err)
 }
 
-// forgery is the answer to a call whose caller is not who it should be because of err.
+// forgery logs an authentication failure and converts it to a gRPC status. It returns nil if err is nil.
 func (t *Transport) forgery(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -83,12 +83,12 @@ func (t *Transport) forgery(ctx context.Context, err error) error {
 	return status.Error(codes.Unauthenticated, err.Error())
 }
 
-// destination is the server that a call is meant for. gRPC takes it for the source of the call's credentials, which it
-// asks when there is a connection and nothing has been sent.
+// destination verifies that a call reaches the intended server. It poses as the call's credentials, because
+// gRPC asks for those after connecting but before sending anything.
 type destination struct {
 	t    *Transport
-	id   raft.ServerID            // empty: whoever is there
-	peer atomic.Pointer[identity] // whom the connection leads to; nil if that is not asked for
+	id   raft.ServerID            // empty accepts any server
+	peer atomic.Pointer[identity] // the authenticated remote end; nil without WithTLSServerIDs
 }
 
 func (d *destination) options() []grpc.CallOption {
@@ -116,7 +116,7 @@ func (d *destination) GetRequestMetadata(ctx context.Context, _ ...string) (map[
 	return nil, nil
 }
 
-// check fails if an answer is in another server's name.
+// check fails if a response's sender ID is not in the server's certificate.
 func (d *destination) check(answer message) error {
 	if peer := d.peer.Load(); peer != nil {
 		return peer.Check(answer.Header().ID)

@@ -11,23 +11,26 @@ import (
 )
 
 const (
-	// maxMessage is how large the messages are that gRPC servers take, unless they are told otherwise.
+	// maxMessage is gRPC's default limit on the size of a received message.
 	maxMessage = 4 << 20
 
-	// minMessage is the least that is believed of a server. With less it could not even be asked for its vote.
+	// minMessage is the lowest message limit assumed for a server. Below it not even a vote request would
+	// fit.
 	minMessage = 1 << 10
 
-	// maxLimits is how many servers' limits are kept. All are forgotten when there are more, and learned again.
+	// maxLimits bounds the number of servers whose limit is remembered. Beyond it all limits are dropped and
+	// learned again.
 	maxLimits = 1000
 )
 
-// messageLimits has how large the messages are that other servers take. They say it only when they refuse one.
+// messageLimits remembers the message size limits of other servers. A server reveals its limit only in the
+// error for a message that exceeds it.
 type messageLimits struct {
 	mu    sync.Mutex
-	known map[raft.ServerAddress]int // those below maxMessage
+	known map[raft.ServerAddress]int // only limits below maxMessage
 }
 
-// of returns the limit of a server.
+// of returns a server's message size limit, as far as it is known.
 func (l *messageLimits) of(server raft.ServerAddress) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -37,11 +40,11 @@ func (l *messageLimits) of(server raft.ServerAddress) int {
 	return maxMessage
 }
 
-// refusal is what gRPC says of a message that is too large, before or after it was decompressed.
+// refusal matches gRPC's error for a message that is too large, before or after decompression.
 var refusal = regexp.MustCompile(`larger than max \(?(?:\d+ vs\. )?(\d+)`)
 
-// learn notes the limit that a server's error names, and reports whether that is lower than what was known: then it is
-// worth while to send the same in smaller messages.
+// learn records the limit named in a "message too large" error. It returns true if the limit is lower than
+// previously known, so that resending in smaller messages can succeed.
 func (l *messageLimits) learn(server raft.ServerAddress, err error) bool {
 	if status.Code(err) != codes.ResourceExhausted {
 		return false
@@ -63,7 +66,7 @@ func (l *messageLimits) learn(server raft.ServerAddress, err error) bool {
 	return true
 }
 
-// piece returns a buffer for pieces that a server takes, of a size at most.
+// piece returns a buffer for one piece: size bytes, or fewer if the server's limit requires it.
 func (l *messageLimits) piece(server raft.ServerAddress, size int) []byte {
 	return make([]byte, min(size, l.of(server)-maxPieceOverhead))
 }

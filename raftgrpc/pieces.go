@@ -15,17 +15,18 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// This file sends and receives what is larger than a message may be, in pieces: snapshots, and requests with large
+// This file splits and reassembles data that exceeds gRPC's message limit: snapshots, and requests with large
 // entries or commands.
 
-// How much is in one message. More is faster, but each has to get through within the timeout. A snapshot may be sent
-// slowly on purpose, and its receiver waits for minStall at least.
+// The sizes of pieces. Larger pieces are faster, but each must arrive within the timeout. Those of snapshots
+// are smaller because the leader may throttle a snapshot, and the receiver may give up after minStall.
 const (
 	pieceSize         = 256 << 10
 	snapshotPieceSize = 64 << 10
 )
 
-// sendPieces sends all that data has, size bytes, in pieces as large as the buffer, and that there is no more. What comes with an error is not sent.
+// sendPieces sends the size bytes of data in pieces of len(piece), and closes the sending side of the stream.
+// A piece whose read failed is not sent.
 func (s *stream) sendPieces(kind *wire.Kind[wire.Data], piece []byte, data io.Reader, size int64) error {
 	for {
 		n, err := fill(piece, data)
@@ -55,24 +56,24 @@ func fill(buf []byte, r io.Reader) (n int, err error) {
 	return n, err
 }
 
-// minStall is how long, at least, the next piece may take to arrive.
+// minStall is the shortest time that a receiver waits for the next piece.
 const minStall = 10 * time.Second
 
-// receiveWithin receives the next piece, and calls end if none arrives for too long. end must make the function that
-// serves the call return: nothing else ends what is being received.
+// receiveWithin receives the next piece, and calls end if none arrives within t.stall. end must make the
+// call's handler return, which is the only way to interrupt RecvMsg.
 func (t *Transport) receiveWithin(s grpc.ServerStream, piece proto.Message, end func()) error {
 	defer time.AfterFunc(t.stall, end).Stop()
 	return s.RecvMsg(piece)
 }
 
-// pieceReader reads what the pieces of a call have. It ends the call if none arrives for too long.
+// pieceReader is an io.Reader over the pieces of a call. It ends the call if the next piece takes too long.
 type pieceReader struct {
 	t      *Transport
 	ctx    context.Context // of the call
 	end    context.CancelFunc
 	stream grpc.ServerStream
 	piece  *wire.Message[wire.Data]
-	rest   []byte // of the piece
+	rest   []byte // unread bytes of the current piece
 }
 
 func newPieceReader(t *Transport, s grpc.ServerStream, kind *wire.Kind[wire.Data]) *pieceReader {
@@ -92,8 +93,8 @@ func (r *pieceReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// appendEntries sends a request over a connection and waits for its answer. One that is larger than the server's messages
-// may be is sent in pieces; to a server that does not know how to take those, as a whole.
+// appendEntries sends a request over c and waits for the response. A request above the server's message limit
+// is sent in pieces, or whole if the server does not support pieces.
 func (t *Transport) appendEntries(c *conn, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	req, answer := wire.AppendEntriesRequest.Message(args), wire.AppendEntriesResponse.Message(resp)
 	if proto.Size(req) <= t.limits.of(c.addr) {
@@ -112,10 +113,10 @@ func (t *Transport) appendEntries(c *conn, args *raft.AppendEntriesRequest, resp
 	return err
 }
 
-// exchangeInPieces sends a request in pieces, in smaller ones if the server says that it needs them, and waits for its answer
-// until ctx is done, and for as long as patience, or for ever if that is 0. The error is Unimplemented if the server does
-// not have the method.
-func (t *Transport) exchangeInPieces(ctx context.Context, c *conn, method *grpc.StreamDesc, req, answer message, patience time.Duration) error {
+// exchangeInPieces sends a request in pieces, and once more in smaller ones if the server reports a lower
+// limit. It waits for the response until ctx is done or timeout expires; 0 means no timeout. The error has
+// the code Unimplemented if the server lacks the method.
+func (t *Transport) exchangeInPieces(ctx context.Context, c *conn, method *grpc.StreamDesc, req, answer message, timeout time.Duration) error {
 	whole, err := proto.Marshal(req)
 	if err != nil {
 		return err
@@ -131,7 +132,7 @@ func (t *Transport) exchangeInPieces(ctx context.Context, c *conn, method *grpc.
 		if err := s.sendPieces(wire.RequestPiece, piece, bytes.NewReader(whole), int64(len(whole))); err != nil {
 			return err
 		}
-		return s.receive(answer, patience)
+		return s.receive(answer, timeout)
 	}
 	err = exchange()
 	if t.limits.learn(c.addr, err) {
@@ -141,16 +142,16 @@ func (t *Transport) exchangeInPieces(ctx context.Context, c *conn, method *grpc.
 }
 
 const (
-	// What an entry takes at most beside its data, a request without entries, and a piece.
+	// Upper bounds on the encoding overhead of an entry, a request and a piece.
 	maxEntryOverhead   = 64
 	maxRequestOverhead = 16 << 10
 	maxPieceOverhead   = 64
 
-	// maxRequest is how large a request in pieces may be. It has one entry then.
+	// maxRequest limits a request that arrives in pieces. It fits one entry of the maximum size.
 	maxRequest = raft.MaxEntrySize + maxEntryOverhead + maxRequestOverhead
 
-	// maxPieces is how much memory all requests have together that arrive in pieces. One that is larger may have more, and
-	// then all have twice as much as that one.
+	// maxPieces bounds the total memory of requests being reassembled. A request may go on beyond the bound
+	// while it holds at least half of the total.
 	maxPieces = 64 << 20
 )
 
@@ -159,7 +160,7 @@ func inPieces[Request, Response any](name string, requests *wire.Kind[Request], 
 	return &grpc.StreamDesc{StreamName: name, ClientStreams: true, Handler: func(srv any, s grpc.ServerStream) error {
 		t := srv.(*Transport)
 		if _, err := t.caller(s.Context()); err != nil {
-			return err // before it takes memory
+			return err // refuse before buffering anything
 		}
 		r := newPieceReader(t, s, wire.RequestPiece)
 		defer r.end()
@@ -182,7 +183,7 @@ func inPieces[Request, Response any](name string, requests *wire.Kind[Request], 
 	}}
 }
 
-// answerPieces has a request answered that arrives in pieces.
+// answerPieces reassembles a request, dispatches it, and returns the response.
 func answerPieces[Request, Response any](r *pieceReader, requests *wire.Kind[Request], responses *wire.Kind[Response]) (proto.Message, error) {
 	whole, err := r.t.collect(r)
 	defer func() { r.t.pieces.Add(-int64(len(whole))) }()
@@ -196,7 +197,7 @@ func answerPieces[Request, Response any](r *pieceReader, requests *wire.Kind[Req
 	return exchange(r.ctx, r.t, req, nil, responses)
 }
 
-// collect reads a request that arrives in pieces. What it returns has been added to t.pieces.
+// collect reassembles a request. It adds len(whole) to t.pieces, even on error; the caller must subtract it.
 func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 	piece := make([]byte, pieceSize)
 	for err == nil {
@@ -213,7 +214,8 @@ func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 	return whole, err
 }
 
-// countPiece adds n bytes to t.pieces, and fails if there is no room for so large a request.
+// countPiece adds a piece of n bytes to t.pieces. request is the size of its request so far; countPiece fails
+// if that or the total exceeds its limit.
 func (t *Transport) countPiece(n, request int) error {
 	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // the largest one goes on, or it would never get through
 		return status.Error(codes.ResourceExhausted, "other large requests are arriving")
@@ -224,7 +226,7 @@ func (t *Transport) countPiece(n, request int) error {
 	return nil
 }
 
-// receiveChunked receives the next request of a pipeline that has them in chunks.
+// receiveChunked reassembles the next request of a chunked pipeline.
 func (p *receivedPipeline) receiveChunked(req proto.Message) error {
 	var whole []byte
 	defer func() { p.t.pieces.Add(-int64(len(whole))) }()

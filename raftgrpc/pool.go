@@ -16,42 +16,42 @@ import (
 // maxIdle is how many idle connections are kept for each server.
 const maxIdle = 3
 
-// maxUnused is how long a connection is kept that nobody needs. Its server may have been removed.
+// maxUnused is how long an idle connection is kept. Its server may have left the cluster.
 const maxUnused = 10 * time.Minute
 
-// answerWindow is how many bytes of answers may be on their way. They are small. If it were not set gRPC would find it
-// out by a ping for each answer.
+// answerWindow is the flow-control window for responses, which are small. Without a fixed window gRPC would
+// estimate one, at the cost of a ping for each response.
 const answerWindow = 64 << 10
 
-// A conn is a connection that one call, one pipeline or one snapshot has for itself. gRPC would let all of them
-// share one, but then heartbeats would wait behind entries on a slow line, and a line that has died would be used
-// until it is found out, although there is a new way by now. After a call that was not answered it is closed.
+// A conn is a connection used by one call, pipeline or snapshot at a time. It is closed after an unanswered
+// call. gRPC could multiplex them all over one connection, but heartbeats would then queue behind entries on
+// a slow link, and a dead connection would stay in use until gRPC noticed, even if a new one would work.
 type conn struct {
 	*grpc.ClientConn
-	id    raft.ServerID // whom it is meant to lead to
-	addr  raft.ServerAddress
-	piped bool      // it is a pipeline's
-	era   int       // the pool's when it was made
-	kept  time.Time // since when it is idle, if it is
+	id         raft.ServerID // the intended server
+	addr       raft.ServerAddress
+	piped      bool      // the connection belongs to a pipeline
+	generation int       // the pool's generation when the connection was created
+	kept       time.Time // when the connection last became idle
 
-	open context.Context // until the connection is closed
+	open context.Context // canceled when the connection is closed
 	end  context.CancelCauseFunc
 
-	// appends is the stream by which AppendEntries calls go, one at a time; nil if there is none.
+	// appends is the stream that single AppendEntries calls reuse; nil before the first.
 	appends *stream
 }
 
 // connPool has the connections to other servers.
 type connPool struct {
-	open    context.Context // until the transport is closed
+	open    context.Context // canceled when the transport is closed
 	options []grpc.DialOption
 	workers *workers
 
-	mu     sync.Mutex
-	conns  map[*conn]struct{} // all of them
-	idle   map[raft.ServerID][]*conn
-	era    int // connections of an earlier one are not kept
-	closed bool
+	mu         sync.Mutex
+	conns      map[*conn]struct{} // every open connection, idle or in use
+	idle       map[raft.ServerID][]*conn
+	generation int // incremented by renew; connections of older generations are not reused
+	closed     bool
 }
 
 func newConnPool(open context.Context, options []grpc.DialOption, w *workers) *connPool {
@@ -65,7 +65,7 @@ func newConnPool(open context.Context, options []grpc.DialOption, w *workers) *c
 	}
 }
 
-// check reports whether anything can be dialed with the options.
+// check validates the dial options without connecting.
 func (p *connPool) check() error {
 	c, err := grpc.NewClient("passthrough:///", p.options...)
 	if err != nil {
@@ -93,7 +93,7 @@ func (p *connPool) take(id raft.ServerID, addr raft.ServerAddress) *conn {
 	return c
 }
 
-// dial returns a new connection, which its first call establishes.
+// dial returns a new connection. gRPC connects lazily, at the first call.
 func (p *connPool) dial(id raft.ServerID, addr raft.ServerAddress, piped bool) (*conn, error) {
 	client, err := grpc.NewClient(targetOf(addr), p.options...)
 	if err != nil {
@@ -105,14 +105,14 @@ func (p *connPool) dial(id raft.ServerID, addr raft.ServerAddress, piped bool) (
 		client.Close()
 		return nil, raft.ErrTransportShutdown
 	}
-	c := &conn{ClientConn: client, id: id, addr: addr, piped: piped, era: p.era}
+	c := &conn{ClientConn: client, id: id, addr: addr, piped: piped, generation: p.generation}
 	c.open, c.end = context.WithCancelCause(p.open)
 	p.conns[c] = struct{}{}
 	return c, nil
 }
 
-// targetOf returns how gRPC is told an address. host:port goes to the dialer as it is, which resolves the host
-// every time. An address with a scheme that gRPC knows, like unix: or dns:, is left to gRPC.
+// targetOf converts an address to a gRPC target. A host:port is passed through to the dialer, which resolves
+// the host at every dial. An address with a scheme that gRPC knows, like unix: or dns:, is used as it is.
 func targetOf(addr raft.ServerAddress) string {
 	if u, err := url.Parse(string(addr)); err == nil && resolver.Get(u.Scheme) != nil {
 		return string(addr)
@@ -120,7 +120,7 @@ func targetOf(addr raft.ServerAddress) string {
 	return "passthrough:///" + string(addr)
 }
 
-// put makes a connection idle on which a call has been answered, or closes it if there are enough.
+// put returns a connection to the pool after an answered call, or closes it if the pool is full.
 func (p *connPool) put(c *conn) {
 	if !p.keep(c) {
 		p.discard(c)
@@ -128,12 +128,12 @@ func (p *connPool) put(c *conn) {
 	p.dropUnused(time.Now().Add(-maxUnused))
 }
 
-// dropUnused closes the connections to any server that have been idle since a time.
+// dropUnused closes the connections, to all servers, that became idle no later than since.
 func (p *connPool) dropUnused(since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, idle := range p.idle {
-		used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) }) // they lie in that order
+		used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) }) // sorted by kept
 		if used < 0 {
 			p.dropIdle(id)
 			continue
@@ -148,7 +148,7 @@ func (p *connPool) dropUnused(since time.Time) {
 func (p *connPool) keep(c *conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed || c.era != p.era || len(p.idle[c.id]) >= maxIdle {
+	if p.closed || c.generation != p.generation || len(p.idle[c.id]) >= maxIdle {
 		return false
 	}
 	c.kept = time.Now()
@@ -174,7 +174,7 @@ func (p *connPool) closeIdle(id raft.ServerID) {
 func (p *connPool) renew() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.era++
+	p.generation++
 	for id := range p.idle {
 		p.dropIdle(id)
 	}
@@ -185,7 +185,7 @@ func (p *connPool) renew() {
 	}
 }
 
-// close closes all connections. There will be no more.
+// close closes all connections and makes later dials fail.
 func (p *connPool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -195,8 +195,8 @@ func (p *connPool) close() {
 	}
 }
 
-// drop closes a connection, unless that has been done. It does not wait for it: on a dead line gRPC needs seconds to
-// say goodbye. The lock is held.
+// drop closes a connection if it is still open. It does so in the background, because gRPC takes seconds to
+// close a dead connection. The caller holds p.mu.
 func (p *connPool) drop(c *conn) {
 	if _, ok := p.conns[c]; !ok {
 		return
@@ -206,7 +206,7 @@ func (p *connPool) drop(c *conn) {
 	p.workers.run(func() { c.Close() })
 }
 
-// dropIdle is closeIdle. The lock is held.
+// dropIdle closes the idle connections to a server. The caller holds p.mu.
 func (p *connPool) dropIdle(id raft.ServerID) {
 	for _, c := range p.idle[id] {
 		p.drop(c)

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// serviceName is the name of the service, which has no package.
+// serviceName is the name of the gRPC service. It has no protobuf package prefix.
 const serviceName = "RaftTransport"
 
-// service is what servers ask of each other, see internal/pb/messages.proto.
+// service describes the gRPC service; see internal/pb/messages.proto.
 var service = grpc.ServiceDesc{
 	ServiceName: serviceName,
 	HandlerType: (*any)(nil),
@@ -40,7 +40,7 @@ var (
 
 func pathOf(method string) string { return "/" + serviceName + "/" + method }
 
-// Register makes other servers reach this transport through server, which must not serve yet.
+// Register adds the transport's gRPC service to server. Call it before the server starts serving.
 func (t *Transport) Register(server grpc.ServiceRegistrar) { server.RegisterService(&service, t) }
 
 // method describes a method with one request and one answer.
@@ -62,7 +62,7 @@ func method[Request, Response any](name string, requests *wire.Kind[Request], re
 	return grpc.MethodDesc{MethodName: name, Handler: handle}
 }
 
-// exchange has a request answered that has arrived.
+// exchange authenticates an incoming request, dispatches it, and waits for the response.
 func exchange[Request, Response any](ctx context.Context, t *Transport, req *wire.Message[Request], snapshot io.Reader, responses *wire.Kind[Response]) (*wire.Message[Response], error) {
 	caller, err := t.caller(ctx)
 	if err == nil {
@@ -71,7 +71,7 @@ func exchange[Request, Response any](ctx context.Context, t *Transport, req *wir
 	if err != nil {
 		return nil, err
 	}
-	answer, err := t.hand(ctx, req.Body, snapshot)
+	answer, err := t.dispatch(ctx, req.Body, snapshot)
 	if err != nil {
 		return nil, err
 	}
@@ -80,9 +80,9 @@ func exchange[Request, Response any](ctx context.Context, t *Transport, req *wir
 
 var errClosed = status.Error(codes.Unavailable, "this server is shutting down")
 
-// hand gives a request to its handler, if there is one, or to the consumer. It waits for either. The answer will come
-// out of the channel.
-func (t *Transport) hand(ctx context.Context, req any, snapshot io.Reader) (<-chan raft.RPCResponse, error) {
+// dispatch passes a request to its handler if one is set, or else to the Consumer channel, and may block on
+// either. It returns the channel on which the response will arrive.
+func (t *Transport) dispatch(ctx context.Context, req any, snapshot io.Reader) (<-chan raft.RPCResponse, error) {
 	if t.isClosed() {
 		return nil, errClosed
 	}
@@ -108,14 +108,15 @@ func (t *Transport) hand(ctx context.Context, req any, snapshot io.Reader) (<-ch
 	}
 }
 
-// isHeartbeat reports whether a request has the shape of a heartbeat, which no other has.
+// isHeartbeat reports whether a request has the field values that only heartbeats have.
 func isHeartbeat(req any) bool {
 	r, ok := req.(*raft.AppendEntriesRequest)
 	return ok && r.Term != 0 && (r.Addr != nil || r.Leader != nil) &&
 		r.PrevLogEntry == 0 && r.PrevLogTerm == 0 && len(r.Entries) == 0 && r.LeaderCommitIndex == 0
 }
 
-// await returns what a request is answered with. A node that has been shut down answers no more, as if it had died.
+// await waits for the node's response. If the node has shut down it returns Unavailable, as if the process
+// had died.
 func await[Response any](ctx context.Context, t *Transport, answer <-chan raft.RPCResponse, kind *wire.Kind[Response]) (*wire.Message[Response], error) {
 	select {
 	case got := <-answer:

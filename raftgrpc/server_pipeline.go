@@ -12,11 +12,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// This file is the end of a pipeline that receives requests. They are handed over without waiting for the answers to
-// those before: so while one waits for the disk the next are already there to share its fsync.
+// This file is the receiving side of a pipeline. Requests are dispatched without waiting for earlier
+// responses, so that while one waits for the disk the following ones reach the node and can share an fsync.
 
-// receivedPipeline is a stream of requests. One goroutine hands them over, and answers heartbeats, and
-// that of the call sends the other answers.
+// receivedPipeline serves one stream of requests. A reader goroutine dispatches the requests and responds to
+// heartbeats; the call's handler goroutine sends all other responses.
 type receivedPipeline struct {
 	t          *Transport
 	stream     grpc.ServerStream
@@ -24,13 +24,13 @@ type receivedPipeline struct {
 	ctx        context.Context // of the call
 	end        context.CancelFunc
 	caller     *identity
-	handed     chan received // has room for all that may be unanswered; closed when there are no more requests
+	dispatched chan received // has capacity for all unanswered requests; closed when reading ends
 	unanswered *writequeue.Unanswered
-	err        error  // why there are no more, set before handed is closed
-	from       string // the ID of the server that sends them, empty before the first
+	err        error  // why reading ended; set before dispatched is closed
+	from       string // the sender's ID; empty before the first request
 }
 
-// received is a request that has been handed over.
+// received is a dispatched request that awaits its response.
 type received struct {
 	answer <-chan raft.RPCResponse
 	size   int64
@@ -53,13 +53,13 @@ func (t *Transport) servePipeline(s grpc.ServerStream, receive func(*receivedPip
 	defer end()
 	p := &receivedPipeline{
 		t: t, stream: s, receive: receive, ctx: ctx, end: end, caller: caller,
-		handed:     make(chan received, writequeue.MaxUnanswered),
+		dispatched: make(chan received, writequeue.MaxUnanswered),
 		unanswered: writequeue.NewUnanswered(),
 	}
-	t.workers.run(p.read) // it ends when this function has returned
+	t.workers.run(p.read) // ends at the latest when this handler returns
 	for {
 		select {
-		case r, more := <-p.handed:
+		case r, more := <-p.dispatched:
 			if !more {
 				return p.err
 			}
@@ -84,7 +84,7 @@ func (p *receivedPipeline) answer(r received) error {
 	return err
 }
 
-// read hands over the requests that arrive.
+// read dispatches incoming requests until the stream ends.
 func (p *receivedPipeline) read() {
 	for p.err == nil && p.unanswered.Wait(p.ctx.Done()) {
 		p.err = p.readOne()
@@ -93,7 +93,7 @@ func (p *receivedPipeline) read() {
 	if p.err == io.EOF { // the peer has closed the pipeline
 		p.err = nil
 	}
-	close(p.handed)
+	close(p.dispatched)
 }
 
 func (p *receivedPipeline) readOne() error {
@@ -108,8 +108,8 @@ func (p *receivedPipeline) readOne() error {
 		p.from = string(req.Body.ID)
 		p.t.sources.Add(p.from)
 	}
-	alone := isHeartbeat(req.Body) && p.unanswered.IsEmpty() // peers send those one at a time
-	answer, err := p.t.hand(p.ctx, req.Body, nil)
+	alone := isHeartbeat(req.Body) && p.unanswered.IsEmpty() // peers send heartbeats one at a time
+	answer, err := p.t.dispatch(p.ctx, req.Body, nil)
 	if err != nil {
 		return err
 	}
@@ -118,6 +118,6 @@ func (p *receivedPipeline) readOne() error {
 	if alone {
 		return p.answer(r)
 	}
-	p.handed <- r
+	p.dispatched <- r
 	return nil
 }

@@ -10,15 +10,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// This file is calls that are streams. They have no time of their own: they may last as long as each step makes
-// progress.
+// This file is the client side of streaming calls. A stream has no overall deadline; each send and receive
+// has its own timeout.
 
-// stream is a stream to another server.
+// stream is an outgoing gRPC stream.
 type stream struct {
 	grpc.ClientStream
 	t   *Transport
 	to  destination
-	ctx context.Context // done when the stream is out of use, and says why
+	ctx context.Context // canceled, with the cause, when the stream ends
 	end context.CancelCauseFunc
 }
 
@@ -39,7 +39,7 @@ func (t *Transport) openStream(c *conn, method *grpc.StreamDesc) (*stream, error
 
 var errNoProgress = errors.New("the server has neither taken nor sent anything for too long")
 
-// within does a step of the stream, and ends the stream if that takes longer than the timeout, unless that is 0.
+// within runs step, and ends the stream if step takes longer than timeout. 0 means no timeout.
 func (s *stream) within(timeout time.Duration, step func() error) error {
 	if timeout > 0 {
 		defer time.AfterFunc(timeout, func() { s.end(errNoProgress) }).Stop()
@@ -51,22 +51,23 @@ func (s *stream) within(timeout time.Duration, step func() error) error {
 	return err
 }
 
-// patience is how long a request may take to get through: as long for each pieceSize bytes as if it went in pieces. A
-// slow line is not a dead one.
-func (t *Transport) patience(req proto.Message) time.Duration {
+// timeoutFor returns the timeout for a request: one call timeout for each pieceSize bytes, so that a slow
+// link is not mistaken for a dead one.
+func (t *Transport) timeoutFor(req proto.Message) time.Duration {
 	return t.timeout * time.Duration(1+proto.Size(req)/pieceSize)
 }
 
-// send sends a message within a time. If the peer has answered already that is no error: the answer says more.
-func (s *stream) send(m message, patience time.Duration) (answered bool, err error) {
-	err = s.within(patience, func() error { return s.SendMsg(m) })
+// send sends a message within timeout. answered means that the peer has already ended the call; the caller
+// learns why from receive.
+func (s *stream) send(m message, timeout time.Duration) (answered bool, err error) {
+	err = s.within(timeout, func() error { return s.SendMsg(m) })
 	if err == io.EOF {
 		return true, nil
 	}
 	return false, err
 }
 
-// receive waits for a message for as long as the timeout.
+// receive receives a message within timeout and checks its sender.
 func (s *stream) receive(m message, timeout time.Duration) error {
 	if err := s.within(timeout, func() error { return s.RecvMsg(m) }); err != nil {
 		return err
@@ -76,7 +77,7 @@ func (s *stream) receive(m message, timeout time.Duration) error {
 
 // exchange sends a request and waits for its answer. After an error the stream is out of use.
 func (s *stream) exchange(req, answer message) error {
-	err := s.within(s.t.patience(req), func() error {
+	err := s.within(s.t.timeoutFor(req), func() error {
 		if err := s.SendMsg(req); err != nil && err != io.EOF {
 			return err
 		}
@@ -91,8 +92,8 @@ func (s *stream) exchange(req, answer message) error {
 	return err
 }
 
-// appendByStream does an exchange of AppendEntries. It goes by a stream that the connection keeps for the next one:
-// gRPC takes twice as long for a call of its own, and most of these are heartbeats.
+// appendByStream performs one AppendEntries over a stream that the connection keeps open. Most such requests
+// are heartbeats, and a unary call would take twice as long.
 func (t *Transport) appendByStream(c *conn, req, answer message) (err error) {
 	s := c.appends
 	if s == nil || s.ctx.Err() != nil {

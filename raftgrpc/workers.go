@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// workers are the goroutines of a transport.
+// workers tracks a transport's goroutines so that Close can wait for them.
 type workers struct {
-	mu      sync.Mutex // held to start one, so that none is started beside Wait
+	mu      sync.Mutex // keeps running.Go from racing with running.Wait
 	ended   bool
 	running sync.WaitGroup
 }
 
-// run runs f on a goroutine, which wait waits for unless it has been called already.
+// run runs f on a new goroutine. The goroutine is tracked unless wait has already been called.
 func (w *workers) run(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -24,8 +24,8 @@ func (w *workers) run(f func()) {
 	w.running.Go(f)
 }
 
-// wait waits for the goroutines, but not longer than patience, and reports whether all have ended.
-func (w *workers) wait(patience time.Duration) bool {
+// wait waits at most timeout for the goroutines, and reports whether all have ended.
+func (w *workers) wait(timeout time.Duration) bool {
 	w.mu.Lock()
 	w.ended = true
 	w.mu.Unlock()
@@ -34,7 +34,7 @@ func (w *workers) wait(patience time.Duration) bool {
 		w.running.Wait()
 		close(done)
 	}()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-done:
@@ -44,10 +44,10 @@ func (w *workers) wait(patience time.Duration) bool {
 	}
 }
 
-// rarely tells the log of what may happen often, once a minute at most.
-type rarely struct{ last atomic.Int64 }
+// throttledLog limits a recurring log message to once a minute.
+type throttledLog struct{ last atomic.Int64 }
 
-func (r *rarely) log(log func(string, ...any), text string, args ...any) {
+func (r *throttledLog) log(log func(string, ...any), text string, args ...any) {
 	last, now := r.last.Load(), time.Now().UnixNano()
 	if now-last >= int64(time.Minute) && r.last.CompareAndSwap(last, now) {
 		log(text, args...)

@@ -1,5 +1,5 @@
-// Package attest says for whom a connection with TLS speaks: for the servers that the certificate of its other
-// end names, and for no other (R29). ID is raft.ServerID.
+// Package attest checks the sender IDs in messages against the TLS certificate of the connection's remote end
+// (R29). The type parameter ID stands for raft.ServerID.
 package attest
 
 import (
@@ -8,8 +8,7 @@ import (
 	"fmt"
 )
 
-// CertifiedServers returns the servers that the holder of a certificate may speak for, unless the user has a function
-// of his own for that: its DNS names and its URIs.
+// CertifiedServers is the default mapping from a certificate to server IDs: its DNS names and its URIs.
 func CertifiedServers[ID ~string](cert *x509.Certificate) []ID {
 	servers := make([]ID, 0, len(cert.DNSNames)+len(cert.URIs))
 	for _, name := range cert.DNSNames {
@@ -21,7 +20,7 @@ func CertifiedServers[ID ~string](cert *x509.Certificate) []ID {
 	return servers
 }
 
-// Peer is the other end of a connection as its certificate names it. It is immutable.
+// Peer holds the server IDs in the certificate of a connection's remote end. It is immutable.
 type Peer[ID ~string] struct{ Servers []ID }
 
 // Includes reports whether id is one of the servers that the peer may speak for.
@@ -34,8 +33,8 @@ func (p *Peer[ID]) Includes(id []byte) bool {
 	return false
 }
 
-// Check compares the sender that a message names with the certificate. One without an ID, as servers before v1.3.7
-// send them and as most refusals are, is the certificate's.
+// Check fails if a message's sender ID is not in the certificate. It accepts an empty ID, which servers
+// before v1.3.7 and most error responses have.
 func (p *Peer[ID]) Check(sender []byte) error {
 	if len(sender) > 0 && !p.Includes(sender) {
 		return fmt.Errorf("a message in the name of %q came with a certificate for %q", sender, p.Servers)
@@ -43,12 +42,13 @@ func (p *Peer[ID]) Check(sender []byte) error {
 	return nil
 }
 
-// ErrUnnamedSender is the error of a request that does not say who sends it, if the certificate does not either.
+// ErrUnnamedSender is returned for a request without a sender ID if the certificate does not name exactly one
+// server.
 var ErrUnnamedSender = errors.New("a request without a ServerID came with a certificate that does not name exactly one: " +
 	"see raft.TransportTLS and raftgrpc.WithTLSServerIDs")
 
-// Attest returns the sender of a request, which names sender: what is known of senders by their address alone can't
-// be compared with a certificate.
+// Attest returns the authenticated sender ID of a request. A request without an ID gets the certificate's;
+// otherwise the node would identify the sender by its address, which is not authenticated.
 func (p *Peer[ID]) Attest(sender []byte) ([]byte, error) {
 	if len(sender) == 0 {
 		if len(p.Servers) != 1 {

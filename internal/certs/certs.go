@@ -1,5 +1,5 @@
-// Package certs makes certificate authorities and certificates at run time: for tests, and for
-// trying TLS out. Their keys are protected by nothing.
+// Package certs creates certificate authorities and certificates for tests and for trying out TLS. It does
+// not protect the private keys.
 package certs
 
 import (
@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// lifetime is how long everything made here is valid, from an hour ago.
+// lifetime is how long each certificate is valid, starting an hour before its creation.
 const lifetime = 365 * 24 * time.Hour
 
 // Authority certifies the servers of a cluster.
@@ -25,7 +25,7 @@ type Authority struct {
 	key  *ecdsa.PrivateKey
 }
 
-// NewAuthority returns a new authority, whose name says which it is.
+// NewAuthority returns a new self-signed authority with the given common name.
 func NewAuthority(name string) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -75,7 +75,7 @@ func newTemplate(name string) *x509.Certificate {
 	}
 }
 
-// Pool returns the certificates of authorities, to be trusted.
+// Pool returns a certificate pool that trusts the given authorities.
 func Pool(authorities ...*Authority) *x509.CertPool {
 	pool := x509.NewCertPool()
 	for _, a := range authorities {
@@ -84,14 +84,13 @@ func Pool(authorities ...*Authority) *x509.CertPool {
 	return pool
 }
 
-// Config returns what a server of these names needs to meet others of this authority, with a
-// certificate that is new each time.
+// Config returns a TLS configuration that trusts this authority and has a newly issued certificate for names.
 func (a *Authority) Config(names ...string) (*tls.Config, error) {
 	cert, err := a.Issue(names...)
 	return &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: Pool(a)}, err
 }
 
-// PEM returns the authority's certificate and key as files have them.
+// PEM returns the authority's certificate and key in PEM encoding.
 func (a *Authority) PEM() (cert, key []byte, err error) {
 	return PEM(tls.Certificate{Certificate: [][]byte{a.cert.Raw}, PrivateKey: a.key})
 }
@@ -109,7 +108,7 @@ func ParseAuthority(cert, key []byte) (*Authority, error) {
 	return &Authority{pair.Leaf, signer}, nil
 }
 
-// PEM returns a certificate and its key as files have them.
+// PEM returns a certificate and its key in PEM encoding.
 func PEM(c tls.Certificate) (cert, key []byte, err error) {
 	der, err := x509.MarshalPKCS8PrivateKey(c.PrivateKey)
 	return encode("CERTIFICATE", c.Certificate[0]), encode("PRIVATE KEY", der), err

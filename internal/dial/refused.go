@@ -1,4 +1,4 @@
-// Package dial says what the errors of connecting to a server mean, on each operating system.
+// Package dial classifies connection errors across operating systems.
 package dial
 
 import (
@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// IsRefused reports whether nobody listens at the address that was called: its machine is up, and has said so.
-// Transports of other packages say that by syscall.ECONNREFUSED, which no system call returns on Windows.
+// IsRefused reports whether err is "connection refused": the host is up, but nothing listens at the address.
+// It also matches syscall.ECONNREFUSED on Windows, where only transports return that value, never the system.
 func IsRefused(err error) bool {
 	return errors.Is(err, refused) || errors.Is(err, syscall.ECONNREFUSED)
 }
@@ -18,7 +18,7 @@ func IsRefused(err error) bool {
 // SaysRefused is IsRefused for an error of which only the text is left.
 func SaysRefused(text string) bool { return strings.Contains(text, refused.Error()) }
 
-// IsHangUp reports whether the other end was there, and has closed the connection instead of answering.
+// IsHangUp reports whether the peer accepted the connection and then closed it instead of responding.
 func IsHangUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.ErrClosedPipe) ||
 		slices.ContainsFunc(reset, func(number error) bool { return errors.Is(err, number) })

@@ -6,5 +6,5 @@ import "syscall"
 
 const refused = syscall.ECONNREFUSED
 
-// reset are the errors of a connection that the other end has closed with something unread.
+// reset lists the errors that mean that the peer closed the connection with data unread.
 var reset = []error{syscall.ECONNRESET, syscall.EPIPE}

@@ -1,5 +1,6 @@
-// Package given knows the transports that give requests away: they never use the memory of one again, so the node need
-// not copy what it keeps. Package raft knows its own; those of other packages say so here.
+// Package given is a registry of transports that pass ownership of each request to the node. They never reuse
+// a request's memory, so the node can keep entries without copying them. Package raft recognizes its own
+// transports; those of other packages register here.
 package given
 
 import (
@@ -9,10 +10,10 @@ import (
 
 var types sync.Map
 
-// By says that transports of type T give requests away. It does not hold for types that wrap T.
+// By registers T as a transport that passes ownership of requests. Types that wrap T are not covered.
 func By[T any]() { types.Store(reflect.TypeFor[T](), nil) }
 
-// IsBy reports whether a transport gives requests away.
+// IsBy reports whether the type of trans has been registered with By.
 func IsBy(trans any) bool {
 	_, ok := types.Load(reflect.TypeOf(trans))
 	return ok

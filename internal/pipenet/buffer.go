@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// bufferedConn takes what is written, and passes it on from a goroutine of its own.
+// bufferedConn queues writes and sends them from a background goroutine.
 type bufferedConn struct {
 	net.Conn
 	written chan []byte
@@ -20,7 +20,7 @@ func buffer(conn net.Conn) net.Conn {
 	return c
 }
 
-// send passes on what is written, and closes the connection when all of it has been.
+// send writes the queued data. After Close it drains the queue and closes the underlying connection.
 func (c *bufferedConn) send() {
 	defer c.Conn.Close()
 	for {
@@ -62,7 +62,7 @@ func (c *bufferedConn) Write(b []byte) (int, error) {
 func (c *bufferedConn) Close() error {
 	c.closing.Do(func() {
 		close(c.closed)
-		_ = c.Conn.SetWriteDeadline(time.Now().Add(time.Second)) // of what is under way
+		_ = c.Conn.SetWriteDeadline(time.Now().Add(time.Second)) // bounds the draining of the queue
 		_ = c.Conn.SetReadDeadline(time.Unix(1, 0))
 	})
 	return nil

@@ -12,15 +12,14 @@ import (
 // Network connects listeners by a [net.Pipe] each time one is dialed, without delay. A is
 // the type of its addresses: raft.ServerAddress makes each [Layer] a raft.StreamLayer.
 type Network[A ~string] struct {
-	// Buffered makes connections take what is written before it is read. Otherwise
-	// who closes one with TLS keeps a lock until the other end reads, and in virtual
-	// time whoever waits for a lock stops the clock.
+	// Buffered lets writes return before the peer reads them. TLS needs this: closing a TLS connection holds
+	// a mutex while it writes, and a goroutine that waits for a mutex stops virtual time.
 	Buffered bool
 
 	listeners sync.Map // from A to *Layer[A]
 }
 
-// Listen returns what listens at an address from now on, and dials from there.
+// Listen returns a Layer that listens at addr, replacing any earlier one.
 func (n *Network[A]) Listen(addr A) *Layer[A] {
 	l := &Layer[A]{net: n, addr: addr, dialed: make(chan net.Conn), closed: make(chan struct{})}
 	n.listeners.Store(addr, l)
@@ -34,7 +33,7 @@ func (n *Network[A]) end(c net.Conn) net.Conn {
 	return c
 }
 
-// Layer is an address of a [Network].
+// Layer is a listener and dialer at one address of a [Network].
 type Layer[A ~string] struct {
 	net    *Network[A]
 	addr   A
@@ -51,7 +50,7 @@ func (l *Layer[A]) Accept() (net.Conn, error) {
 	}
 }
 
-// Dial connects to an address. The address "hangs" answers after an hour.
+// Dial connects to an address. Dialing the special address "hangs" blocks for an hour.
 func (l *Layer[A]) Dial(addr A, _ time.Duration) (net.Conn, error) {
 	if addr == "hangs" {
 		time.Sleep(time.Hour)

@@ -1,5 +1,5 @@
-// Package sources lets a transport notice that a process has ended which was connected: all of its
-// connections have.
+// Package sources lets a transport detect that a peer's process has exited, from the end of all its
+// connections.
 package sources
 
 import "sync"
@@ -12,14 +12,14 @@ type Sources struct {
 	lost    func(string) // may be nil
 }
 
-// Handle sets the function that is told of servers that have lost their last connection.
+// Handle sets the function to call when a server's last connection is lost.
 func (s *Sources) Handle(lost func(from string)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lost = lost
 }
 
-// Add takes note of a connection.
+// Add counts a new connection from a server.
 func (s *Sources) Add(from string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -29,9 +29,8 @@ func (s *Sources) Add(from string) {
 	s.numbers[from]++
 }
 
-// Remove takes note that a connection has ended, and tells the handler if it was the last one of its server
-// and the other side has ended it. It may block as the handler does. An empty ID stands for a connection that
-// was not added.
+// Remove records that a connection has ended. If it was the server's last and the peer closed it, Remove
+// calls the handler, which may block. An empty from means a connection that was never added, and is ignored.
 func (s *Sources) Remove(from string, byPeer bool) {
 	if from == "" {
 		return

@@ -9,16 +9,17 @@ const (
 	MaxUnansweredBytes = 16 << 20
 )
 
-// Unanswered counts what has been read from a connection and not been answered. Who reads adds, who answers removes.
+// Unanswered counts a connection's requests that have been read but not answered, for back-pressure. The read
+// loop calls Wait and Add; the goroutine that responds calls Remove.
 type Unanswered struct {
 	requests, bytes atomic.Int64
-	shrunk          chan struct{} // has room for one
+	shrunk          chan struct{} // signals a Remove; capacity 1
 }
 
-// NewUnanswered returns one that is empty.
+// NewUnanswered returns a counter at zero.
 func NewUnanswered() *Unanswered { return &Unanswered{shrunk: make(chan struct{}, 1)} }
 
-// Wait waits until there is room, and reports whether there is before the connection is dead.
+// Wait blocks until the counts are below their limits. It returns false if dead is closed first.
 func (u *Unanswered) Wait(dead <-chan struct{}) bool {
 	for u.requests.Load() >= MaxUnanswered || u.bytes.Load() >= MaxUnansweredBytes {
 		select {
@@ -30,13 +31,13 @@ func (u *Unanswered) Wait(dead <-chan struct{}) bool {
 	return true
 }
 
-// Add adds a request that takes so many bytes.
+// Add counts a request of the given size.
 func (u *Unanswered) Add(bytes int64) {
 	u.requests.Add(1)
 	u.bytes.Add(bytes)
 }
 
-// Remove removes a request of so many bytes.
+// Remove subtracts an answered request of the given size.
 func (u *Unanswered) Remove(bytes int64) {
 	u.requests.Add(-1)
 	u.bytes.Add(-bytes)

@@ -1,16 +1,15 @@
-// Package writequeue is a queue of what is to be written to a connection, and a count of the answers that are still to
-// be written to one.
+// Package writequeue provides a connection's queue of pending writes and its count of unanswered requests.
 package writequeue
 
 import "sync"
 
-// Queue is what is to be written to a connection, in this order, and whether somebody
-// writes: a write loop runs only while there is something for it.
+// Queue is a FIFO of items to write to a connection. It also tracks whether a write loop is running, so that
+// the loop needs to exist only while there are items.
 type Queue[T any] struct {
 	mu      sync.Mutex
 	waiting []*T
 	writing bool
-	ended   bool // there will be no more
+	ended   bool // no more items will be added
 }
 
 // Add adds an item, and reports whether a write loop has to be started for it.
@@ -49,8 +48,8 @@ func (q *Queue[T]) Next() *T {
 	return x
 }
 
-// Rest ends the write loop if there is nothing to write. It reports whether it has, and
-// whether there will be nothing any more.
+// Rest is called by a write loop that wants to exit. done means that the queue is empty and the loop must
+// return; last means that End has also been called.
 func (q *Queue[T]) Rest() (done, last bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -61,7 +60,7 @@ func (q *Queue[T]) Rest() (done, last bool) {
 	return true, q.ended
 }
 
-// End says that there will be no more, and reports whether nobody writes.
+// End declares that no more items will be added. It returns true if no write loop is running.
 func (q *Queue[T]) End() (idle bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -8,21 +8,21 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// A coder is given all fields of a message in turn. It adds up their sizes, or writes them, or reads the one that has
-// come and leaves the others alone, or only looks for the header.
+// A coder visits all fields of a message in turn. Depending on its mode it sums their sizes, encodes them,
+// decodes the one that matches the current input field, or finds the header.
 type coder struct {
 	mode  coding
-	size  int             // of what was visited, when sizing
-	out   []byte          // what was written, when writing
+	size  int             // total so far, when sizing
+	out   []byte          // output so far, when writing
 	found *raft.RPCHeader // when finding
 
-	// What follows is for reading.
-	in        []byte // what is left of the message
-	err       error
-	allowance int // how much may still be allocated
-	room      entryRoom
+	// For reading.
+	in     []byte // unread rest of the message
+	err    error
+	budget int // how much may still be allocated
+	room   entryRoom
 
-	// The field that has come.
+	// The current input field.
 	number protowire.Number
 	kind   protowire.Type
 	varint uint64 // its value, if that is a number
@@ -39,8 +39,8 @@ const (
 )
 
 const (
-	// A message may allocate so much for each of its bytes, and memoryAhead in any case. Small entries need
-	// about five times their size.
+	// Decoding may allocate memoryAhead bytes plus memoryPerByte for each byte of the message. Small entries
+	// need about five times their encoded size.
 	memoryPerByte = 8
 	memoryAhead   = 128 << 10
 )
@@ -50,7 +50,7 @@ var (
 	errInflated = errors.New("it takes far more memory than its bytes account for")
 )
 
-// coders are used again, as each message needs some.
+// coders pools coders, because each message needs several.
 var coders = sync.Pool{New: func() any { return new(coder) }}
 
 func (c *coder) free() {
@@ -74,7 +74,7 @@ func (c *coder) next() bool {
 			c.varint, n = protowire.ConsumeVarint(c.in)
 		case protowire.BytesType:
 			c.value, n = protowire.ConsumeBytes(c.in)
-		default: // no field of ours
+		default: // a wire type that no known field has
 			n = protowire.ConsumeFieldValue(number, kind, c.in)
 		}
 	}
@@ -94,20 +94,20 @@ func (c *coder) fail(err error) bool {
 	return false
 }
 
-// has reports whether the field that has come is this one. With another type it is unknown, like a
-// number that nobody knows.
+// has reports whether the current input field has this number and wire type. A field with the wrong type is
+// treated as unknown.
 func (c *coder) has(number protowire.Number, kind protowire.Type) bool {
 	return c.number == number && c.kind == kind
 }
 
-// allocate reports whether so many bytes may be allocated.
+// allocate charges bytes to the memory budget, and reports whether the budget allows them.
 func (c *coder) allocate(bytes int) bool {
-	c.allowance -= bytes
-	return c.allowance >= 0 || c.fail(errInflated)
+	c.budget -= bytes
+	return c.budget >= 0 || c.fail(errInflated)
 }
 
-// expected counts the fields that have the number of the one that has come, that one and those behind it: a list that
-// grew with each would take several times its memory.
+// expected counts the occurrences of the current field from here to the end of the message, so that a list
+// can be allocated once. Growing the list would take several times its final memory.
 func (c *coder) expected() int {
 	n := 1
 	for rest := c.in; len(rest) > 0; {
@@ -139,7 +139,7 @@ func (c *coder) uint64(number protowire.Number, v *uint64) {
 
 func (c *coder) int64(number protowire.Number, v *int64) {
 	u := uint64(*v)
-	if c.uint64(number, &u); c.mode == reading { // else others may be encoding the same message
+	if c.uint64(number, &u); c.mode == reading { // never write while encoding: other goroutines may share the message
 		*v = int64(u)
 	}
 }
@@ -197,10 +197,10 @@ func (c *coder) byteSlices(number protowire.Number, list *[][]byte) {
 	}
 }
 
-// sliceMemory is what a slice takes besides its bytes.
+// sliceMemory is the size of a slice header.
 const sliceMemory = 24
 
-// uint64s visits a list of numbers, which are sent one behind the other in one field.
+// uint64s visits a packed list of numbers.
 func (c *coder) uint64s(number protowire.Number, list *[]uint64) {
 	if c.mode == reading {
 		c.readUint64s(number, list)
@@ -224,7 +224,7 @@ func (c *coder) uint64s(number protowire.Number, list *[]uint64) {
 	}
 }
 
-// readUint64s also reads numbers that come in a field each, as protobuf demands.
+// readUint64s accepts both the packed and the unpacked form, as protobuf requires.
 func (c *coder) readUint64s(number protowire.Number, list *[]uint64) {
 	field := c.value
 	if c.has(number, protowire.VarintType) {
@@ -260,11 +260,11 @@ func (c *coder) header(number protowire.Number, h *raft.RPCHeader) {
 	switch c.mode {
 	case reading:
 		if c.has(number, protowire.BytesType) {
-			inner := coder{mode: reading, in: c.value, allowance: c.allowance}
+			inner := coder{mode: reading, in: c.value, budget: c.budget}
 			for inner.next() {
 				visitHeader(&inner, h)
 			}
-			c.allowance, c.err = inner.allowance, inner.err
+			c.budget, c.err = inner.budget, inner.err
 		}
 	case sizing:
 		c.size += protowire.SizeTag(number) + protowire.SizeBytes(sizeHeader(h))
@@ -282,7 +282,7 @@ func sizeHeader(h *raft.RPCHeader) int {
 	return c.size
 }
 
-// What follows are fields as protobuf has them: zero values are left out.
+// The functions below size and encode single fields. As usual in protobuf, they leave out zero values.
 
 func sizeUint(number protowire.Number, v uint64) int {
 	if v == 0 {
@@ -312,7 +312,7 @@ func appendBytes(b []byte, number protowire.Number, v []byte) []byte {
 	return append(appendLength(b, number, len(v)), v...)
 }
 
-// appendLength begins a field of so many bytes.
+// appendLength appends the tag and length of a length-delimited field.
 func appendLength(b []byte, number protowire.Number, size int) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, number, protowire.BytesType), uint64(size))
 }

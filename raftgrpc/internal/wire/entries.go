@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// This file encodes and decodes the entries of the log: nearly all that is sent.
+// This file encodes and decodes log entries, which make up nearly all traffic.
 
 // The fields of an entry.
 const (
@@ -76,26 +76,27 @@ func sizeTime(t time.Time) int {
 	return sizeUint(timeSeconds, uint64(t.Unix())) + sizeUint(timeNanos, uint64(t.Nanosecond()))
 }
 
-// entryRoom has room for the entries of a message: they are allocated some at a time, and so is what short
-// ones carry. Whoever keeps one entry keeps those beside it alive.
+// entryRoom allocates a message's entries, and their short payloads, in blocks. Retaining one entry keeps its
+// whole block alive.
 type entryRoom struct {
-	entries int // how many are still to come, the one that has come included
+	entries int // entries left to decode, including the current one
 	logs    []raft.Log
 	data    []byte
 }
 
 const (
-	// maxEntries is how many entries a request may have: a node takes them in one step.
+	// maxEntries limits the entries in a request, because a node processes them all in one step.
 	maxEntries = 1 << 16
 
 	logsAtOnce = 64
-	shortData  = 512 // bytes, of data that shares memory
+	shortData  = 512 // payloads of up to this many bytes share a block
 	dataAtOnce = 2 << 10
 )
 
 var errTooManyEntries = errors.New("too many entries in one request")
 
-// expectEntries returns an empty slice for the entries of the message, of which the first has come.
+// expectEntries returns an empty slice with capacity for all entries of the message. The current field is the
+// first entry.
 func (c *coder) expectEntries() []*raft.Log {
 	n := c.expected()
 	if n > maxEntries {
@@ -109,7 +110,7 @@ func (c *coder) expectEntries() []*raft.Log {
 	return make([]*raft.Log, 0, n)
 }
 
-// newEntry returns room for an entry, nil if there is none left.
+// newEntry allocates an entry. It returns nil after an error or if the memory budget is exhausted.
 func (c *coder) newEntry() *raft.Log {
 	if c.err != nil {
 		return nil
@@ -128,10 +129,10 @@ func (c *coder) newEntry() *raft.Log {
 	return e
 }
 
-// readEntry reads the entry that has come.
+// readEntry decodes the current field into e.
 func (c *coder) readEntry(e *raft.Log) {
 	var seconds, nanos uint64
-	timed := false // without a time it is zero, not 1970
+	timed := false // a missing timestamp gives the zero time, not 1970
 	f := coder{in: c.value}
 	for f.next() {
 		switch {

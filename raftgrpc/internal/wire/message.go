@@ -1,8 +1,8 @@
 // Package wire turns the messages of package raft into those of the service RaftTransport, and back.
 //
-// A [Message] is a [proto.Message], so it passes through any gRPC server, client and interceptor. But the
-// codec finds that it encodes and decodes itself: straight from and to the structs of package raft, which
-// saves a copy of every entry, and with a bound on what a stranger's message may allocate (R17).
+// A [Message] is a [proto.Message], so it works with any gRPC server, client and interceptor. But it encodes
+// and decodes itself, directly from and to the structs of package raft. That saves a copy of every entry, and
+// bounds the memory that an untrusted message can allocate (R17).
 package wire
 
 import (
@@ -15,7 +15,7 @@ import (
 // A Kind is a type of message.
 type Kind[T any] struct {
 	visit     func(*coder, *T)     // gives each field to the coder, in the order of their numbers
-	generated protoreflect.Message // an empty one of package pb
+	generated protoreflect.Message // an empty message of the corresponding type in package pb
 }
 
 func newKind[T any](generated proto.Message, visit func(*coder, *T)) *Kind[T] {
@@ -29,10 +29,10 @@ func (k *Kind[T]) Message(body *T) *Message[T] {
 	return m
 }
 
-// A Message is one of raft's messages as gRPC takes it.
+// A Message wraps one of raft's messages as a proto.Message.
 type Message[T any] struct {
 	Body   *T
-	Length int // of what it was decoded from
+	Length int // size of the encoding that Body was decoded from
 
 	kind       *Kind[T]
 	reflection reflection
@@ -58,7 +58,7 @@ func (m *Message[T]) Reset() {
 // ProtoReflect is for the codec, and for interceptors, which may read the message but not change it.
 func (m *Message[T]) ProtoReflect() protoreflect.Message { return &m.reflection }
 
-// visit gives the fields to a coder, which has to be freed.
+// visit runs a pooled coder over the fields and returns it. The caller must free the coder.
 func (m *Message[T]) visit(as coder) *coder {
 	c := coders.Get().(*coder)
 	*c = as
@@ -82,22 +82,22 @@ func (m *Message[T]) decode(b []byte) error {
 	m.Length = len(b)
 	c := coders.Get().(*coder)
 	defer c.free()
-	*c = coder{mode: reading, in: b, allowance: memoryPerByte*len(b) + memoryAhead}
+	*c = coder{mode: reading, in: b, budget: memoryPerByte*len(b) + memoryAhead}
 	for c.next() {
 		m.kind.visit(c, m.Body)
 	}
 	return c.err
 }
 
-// generated returns a copy of the type that protoc has made.
+// generated returns a copy of the message in the type that protoc generated.
 func (m *Message[T]) generated() protoreflect.Message {
 	g := m.kind.generated.New()
-	_ = proto.Unmarshal(m.encode(nil), g.Interface()) // well-formed
+	_ = proto.Unmarshal(m.encode(nil), g.Interface()) // cannot fail on this package's own encoding
 	return g
 }
 
-// reflection is a message as package protobuf looks at it: the description of the generated type, the
-// fields of a copy of that type, made when somebody asks for them, and methods to encode and decode.
+// reflection implements protoreflect.Message for a Message. Descriptors come from the generated type, field
+// values from a copy in that type that is made on demand, and encoding and decoding from the Message itself.
 type reflection struct {
 	protoreflect.Message
 	of interface {

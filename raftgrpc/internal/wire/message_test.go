@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/sample"
 	"github.com/hashicorp/raft/raftgrpc/internal/pb"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -16,25 +17,25 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// sample is a message, and what protoc's type has in its place.
-type sample struct {
+// example is a message, and what protoc's type has in its place.
+type example struct {
 	message   proto.Message
 	empty     func() proto.Message
 	generated proto.Message
 }
 
-func newSample[T any](kind *Kind[T], body *T, generated proto.Message) sample {
-	return sample{kind.Message(body), func() proto.Message { return kind.Message(new(T)) }, generated}
+func newExample[T any](kind *Kind[T], body *T, generated proto.Message) example {
+	return example{kind.Message(body), func() proto.Message { return kind.Message(new(T)) }, generated}
 }
 
-// samples has one of each kind, with all fields.
-func samples() []sample {
+// examples has one of each kind, with all fields.
+func examples() []example {
 	id, addr := []byte("n1"), []byte("host:1")
 	h := raft.RPCHeader{ProtocolVersion: 3, ID: id, Addr: addr}
 	ph := &pb.RPCHeader{ProtocolVersion: 3, Id: id, Addr: addr}
 	at := time.Date(2026, 12, 19, 18, 0, 0, 7, time.UTC)
-	return []sample{
-		newSample(AppendEntriesRequest, &raft.AppendEntriesRequest{
+	return []example{
+		newExample(AppendEntriesRequest, &raft.AppendEntriesRequest{
 			RPCHeader: h, Term: 1 << 60, Leader: addr, PrevLogEntry: 2, PrevLogTerm: 3, LeaderCommitIndex: 4, Lease: true, Capabilities: 5,
 			Entries: []*raft.Log{
 				{Index: 6, Term: 7, Type: raft.LogConfiguration, Data: []byte("data"), Extensions: []byte("extensions"), AppendedAt: at},
@@ -47,51 +48,53 @@ func samples() []sample {
 				{Index: 7, AppendedAt: timestamppb.New(time.Time{})},
 			},
 		}),
-		newSample(AppendEntriesResponse,
+		newExample(AppendEntriesResponse,
 			&raft.AppendEntriesResponse{RPCHeader: h, Term: 1, LastLog: 2, Success: true, NoRetryBackoff: true, Lease: 3, Capabilities: 4},
 			&pb.AppendEntriesResponse{RpcHeader: ph, Term: 1, LastLog: 2, Success: true, NoRetryBackoff: true, Lease: 3, Capabilities: 4}),
-		newSample(RequestVoteRequest,
+		newExample(RequestVoteRequest,
 			&raft.RequestVoteRequest{RPCHeader: h, Term: 1, Candidate: addr, LastLogIndex: 2, LastLogTerm: 3, LeadershipTransfer: true},
 			&pb.RequestVoteRequest{RpcHeader: ph, Term: 1, Candidate: addr, LastLogIndex: 2, LastLogTerm: 3, LeadershipTransfer: true}),
-		newSample(RequestVoteResponse,
+		newExample(RequestVoteResponse,
 			&raft.RequestVoteResponse{RPCHeader: h, Term: 1, Peers: []byte("peers"), Granted: true},
 			&pb.RequestVoteResponse{RpcHeader: ph, Term: 1, Peers: []byte("peers"), Granted: true}),
-		newSample(RequestPreVoteRequest,
+		newExample(RequestPreVoteRequest,
 			&raft.RequestPreVoteRequest{RPCHeader: h, Term: 1, LastLogIndex: 2, LastLogTerm: 3, LeaderLost: true},
 			&pb.RequestPreVoteRequest{RpcHeader: ph, Term: 1, LastLogIndex: 2, LastLogTerm: 3, LeaderLost: true}),
-		newSample(RequestPreVoteResponse,
+		newExample(RequestPreVoteResponse,
 			&raft.RequestPreVoteResponse{RPCHeader: h, Term: 1, Granted: true, NotLeading: true},
 			&pb.RequestPreVoteResponse{RpcHeader: ph, Term: 1, Granted: true, NotLeading: true}),
-		newSample(TimeoutNowRequest, &raft.TimeoutNowRequest{RPCHeader: h}, &pb.TimeoutNowRequest{RpcHeader: ph}),
-		newSample(TimeoutNowResponse, &raft.TimeoutNowResponse{RPCHeader: h}, &pb.TimeoutNowResponse{RpcHeader: ph}),
-		newSample(InstallSnapshotRequest, &raft.InstallSnapshotRequest{
+		newExample(TimeoutNowRequest, &raft.TimeoutNowRequest{RPCHeader: h}, &pb.TimeoutNowRequest{RpcHeader: ph}),
+		newExample(TimeoutNowResponse, &raft.TimeoutNowResponse{RPCHeader: h}, &pb.TimeoutNowResponse{RpcHeader: ph}),
+		newExample(InstallSnapshotRequest, &raft.InstallSnapshotRequest{
 			RPCHeader: h, SnapshotVersion: 1, Term: 2, Leader: addr, LastLogIndex: 3, LastLogTerm: 4, Peers: []byte("peers"),
 			Configuration: []byte("configuration"), ConfigurationIndex: 5, Size: 6, Delivery: 7, Offset: 4,
 		}, &pb.InstallSnapshotRequest{
 			RpcHeader: ph, SnapshotVersion: 1, Term: 2, Leader: addr, LastLogIndex: 3, LastLogTerm: 4, Peers: []byte("peers"),
 			Configuration: []byte("configuration"), ConfigurationIndex: 5, Size: 6, Delivery: 7, Offset: 4,
 		}),
-		newSample(SnapshotPiece, &Data{Bytes: []byte("data")}, &pb.InstallSnapshotRequest{Data: []byte("data")}),
-		newSample(InstallSnapshotResponse,
+		newExample(SnapshotPiece, &Data{Bytes: []byte("data")}, &pb.InstallSnapshotRequest{Data: []byte("data")}),
+		newExample(InstallSnapshotResponse,
 			&raft.InstallSnapshotResponse{RPCHeader: h, Term: 1, Success: true},
 			&pb.InstallSnapshotResponse{RpcHeader: ph, Term: 1, Success: true}),
-		newSample(ForwardRequest, &raft.ForwardRequest{
+		newExample(ForwardRequest, &raft.ForwardRequest{
 			RPCHeader: h, Kind: raft.ForwardCommands, Term: 2, Session: 3, Number: 4, Commands: [][]byte{[]byte("a"), {}}, Server: id, Address: addr,
 		}, &pb.ForwardRequest{
 			RpcHeader: ph, Kind: 1, Term: 2, Session: 3, Number: 4, Commands: [][]byte{[]byte("a"), {}}, Server: id, Address: addr,
 		}),
-		newSample(ForwardResponse, &raft.ForwardResponse{
+		newExample(ForwardResponse, &raft.ForwardResponse{
 			RPCHeader: h, Term: 1, Indexes: []uint64{0, 1 << 40}, Number: 2, Reason: []byte("reason"), Leader: id, LeaderAddress: addr, Empty: true,
+			History: []uint64{3, 4, 5}, Status: []byte("{}"),
 		}, &pb.ForwardResponse{
 			RpcHeader: ph, Term: 1, Indexes: []uint64{0, 1 << 40}, Number: 2, Reason: []byte("reason"), Leader: id, LeaderAddress: addr, Empty: true,
+			History: []uint64{3, 4, 5}, Status: []byte("{}"),
 		}),
-		newSample(RequestPiece, &Data{Bytes: []byte("data"), Remaining: 1}, &pb.AppendEntriesChunkedRequest{RemainingBytes: 1, Chunk: []byte("data")}),
+		newExample(RequestPiece, &Data{Bytes: []byte("data"), Remaining: 1}, &pb.AppendEntriesChunkedRequest{RemainingBytes: 1, Chunk: []byte("data")}),
 	}
 }
 
 // Every field has the place and the bytes that it has in the generated type.
 func TestFields(t *testing.T) {
-	for _, s := range samples() {
+	for _, s := range examples() {
 		name := string(s.generated.ProtoReflect().Descriptor().Name())
 		got, want := marshal(t, s.message), marshal(t, s.generated)
 		if !bytes.Equal(got, want) {
@@ -107,9 +110,30 @@ func TestFields(t *testing.T) {
 	}
 }
 
+// Every exported field of raft's messages survives a round trip through the generated type. The test finds the
+// fields by reflection, so it fails for a new one that fields.go or messages.proto lacks.
+func TestEveryField(t *testing.T) {
+	for _, s := range examples() {
+		if _, isPiece := s.message.(*Message[Data]); isPiece {
+			continue
+		}
+		for field, body := range sample.Fields(reflect.TypeOf(bodyOf(s.message)).Elem()) {
+			sent, generated, received := s.empty(), s.generated.ProtoReflect().New().Interface(), s.empty()
+			reflect.ValueOf(bodyOf(sent)).Elem().Set(reflect.ValueOf(body).Elem())
+			if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(marshal(t, sent), generated); err != nil {
+				t.Fatal(err)
+			}
+			err := proto.Unmarshal(marshal(t, generated), received)
+			if got := bodyOf(received); err != nil || !reflect.DeepEqual(got, body) {
+				t.Errorf("%T.%s: received %+v, %v; want %+v", body, field, got, err, body)
+			}
+		}
+	}
+}
+
 // A request goes to several servers at the same time.
 func TestEncodeTogether(t *testing.T) {
-	for _, s := range samples() {
+	for _, s := range examples() {
 		var all sync.WaitGroup
 		for range 2 {
 			all.Go(func() { marshal(t, s.message) })
@@ -130,7 +154,7 @@ func marshal(t testing.TB, m proto.Message) []byte {
 
 // Interceptors that log or check messages see what protoc's types show.
 func TestReflection(t *testing.T) {
-	for _, s := range samples() {
+	for _, s := range examples() {
 		got, err := protojson.Marshal(s.message)
 		if err != nil {
 			t.Error(err)
@@ -154,7 +178,7 @@ func TestReflection(t *testing.T) {
 // FuzzMessages reads anything as each kind of message. What is accepted means the same as for the generated type, and
 // does not take more memory than its bytes account for (R17).
 func FuzzMessages(f *testing.F) {
-	for i, s := range samples() {
+	for i, s := range examples() {
 		f.Add(byte(i), marshal(f, s.message), 1)
 		f.Add(byte(i), []byte("\x18\x01\x1a\x01\x01"), 1) // a list of numbers, in a field for each and in one for all
 	}
@@ -166,7 +190,7 @@ func FuzzMessages(f *testing.F) {
 			return
 		}
 		b = bytes.Repeat(b, times)
-		all := samples()
+		all := examples()
 		s := all[int(kind)%len(all)]
 		got, want := s.empty(), s.generated.ProtoReflect().New().Interface()
 		var err error
