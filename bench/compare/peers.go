@@ -60,7 +60,9 @@ func (p peer) run(ctx context.Context, dir, args string, measured time.Duration)
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	syscall.Sync() // what earlier runs wrote is not to be written during this one
+	if err := syncFileSystem(dir); err != nil { // so that earlier runs' data is not written during this one
+		return nil, err
+	}
 
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, p.path, append(strings.Fields(args), "-time", measured.String(), "-dir", dir)...)
