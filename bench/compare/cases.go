@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -41,8 +42,8 @@ func (e entrant) String() string {
 // A workload is what a peer is asked for, but for the store and the time. Fields that
 // are 0 are left to the peer.
 type workload struct {
-	name                                              string
-	nodes, processes, clients, writers, size, entries int
+	name                                                      string
+	nodes, processes, groups, clients, writers, size, entries int
 }
 
 // args returns the command line for an entrant.
@@ -58,7 +59,7 @@ func (e entrant) args(w workload) string {
 		name  string
 		value int
 	}{
-		{"nodes", w.nodes}, {"processes", w.processes}, {"clients", w.clients},
+		{"nodes", w.nodes}, {"processes", w.processes}, {"groups", w.groups}, {"clients", w.clients},
 		{"writers", w.writers}, {"size", w.size}, {"entries", w.entries},
 	} {
 		if f.value != 0 {
@@ -69,8 +70,9 @@ func (e entrant) args(w workload) string {
 }
 
 var (
-	baseline = entrant{peer: "upstream", store: "bolt"}
-	etcd     = entrant{peer: "etcd", store: "wal"}
+	baseline   = entrant{peer: "upstream", store: "bolt"}
+	etcd       = entrant{peer: "etcd", store: "wal"}
+	dragonboat = entrant{peer: "dragonboat", store: "tan"}
 )
 
 // entrants are who is compared in a group, by the store that this library has there.
@@ -78,7 +80,7 @@ var (
 // with one flush per batch.
 var entrants = map[string][]entrant{
 	"bolt":     {baseline, {peer: "ours", store: "bolt"}, etcd},
-	"wal":      {baseline, {peer: "ours", store: "wal"}, {peer: "upstream", store: "raft-wal"}, etcd},
+	"wal":      {baseline, {peer: "ours", store: "wal"}, {peer: "upstream", store: "raft-wal"}, etcd, dragonboat},
 	"raft-wal": {baseline, {peer: "ours", store: "raft-wal"}, {peer: "upstream", store: "raft-wal"}},
 	"lmdb":     {baseline, {peer: "ours", store: "bolt"}, {peer: "ours", store: "lmdb"}},
 	"mem":      {{peer: "upstream", store: "mem"}, {peer: "ours", store: "mem"}},
@@ -142,7 +144,7 @@ func allCases() []testCase {
 		w.processes, w.clients = 3, clients
 		durable("processes", fmt.Sprintf("c%d", clients), w)
 	}
-	return append(append(all, readCases()...), taskCases()...)
+	return slices.Concat(all, readCases(), taskCases(), groupCases())
 }
 
 // readCases are reads of the leader's state that are linearizable, without and with
@@ -177,8 +179,23 @@ func taskCases() []testCase {
 		{"snapshot", "", workload{name: "snapshot", nodes: 3, size: 256 * mib}, two},
 		{"restart", "", workload{name: "restart", nodes: 1, size: 256, entries: 500_000}, three},
 		{"failover", "", workload{name: "failover", nodes: 3, size: 256}, three},
+		{"kill", "", workload{name: "kill", nodes: 3, processes: 3, size: 256}, three},
 		{"idle", "", workload{name: "idle", nodes: 3}, three},
 	}
+}
+
+// groupCases have many Raft groups in each of three processes. hashicorp/raft takes no part, so the baseline is
+// dragonboat with its default store.
+func groupCases() []testCase {
+	who := []entrant{{peer: "dragonboat", store: "pebble"}, dragonboat, {peer: "ours", store: "shared"}}
+	var all []testCase
+	for _, w := range []workload{{name: "idle"}, {name: "write", clients: 1000, size: 256}, {name: "kill"}} {
+		for _, groups := range []int{1, 100, 1000} {
+			w.nodes, w.processes, w.groups = 3, 3, groups
+			all = append(all, testCase{"groups/" + w.name, fmt.Sprintf("g%d", groups), w, who})
+		}
+	}
+	return all
 }
 
 // shortened returns cases with less to write before a measurement, and less to transfer
@@ -187,6 +204,7 @@ func shortened(cases []testCase) []testCase {
 	short := make([]testCase, 0, len(cases))
 	for _, c := range cases {
 		c.load.entries /= 100
+		c.load.groups = min(c.load.groups, 10)
 		if c.load.name == "snapshot" {
 			c.load.size /= 64
 		}

@@ -21,7 +21,14 @@ func TestCasesAreDistinct(t *testing.T) {
 func TestFirstEntrantIsTheBaseline(t *testing.T) {
 	for _, c := range allCases() {
 		first := c.entrants[0]
-		if first.peer != "upstream" || first.store != "bolt" && c.group != "write/mem" {
+		want := baseline
+		switch {
+		case c.group == "write/mem":
+			want.store = "mem"
+		case c.load.groups > 0:
+			want = entrant{peer: "dragonboat", store: "pebble"}
+		}
+		if first.peer != want.peer || first.store != want.store {
 			t.Errorf("%s is compared with %v", c.name(), first)
 		}
 	}

@@ -29,6 +29,7 @@ type axis struct {
 var (
 	overClients = axis{"clients", func(w workload) int { return w.clients }}
 	overNodes   = axis{"nodes", func(w workload) int { return w.nodes }}
+	overGroups  = axis{"groups", func(w workload) int { return w.groups }}
 )
 
 // A line is what an entrant did.
@@ -62,10 +63,10 @@ func writePictures(dir string, cases []testCase, res *results) error {
 	return nil
 }
 
-// newPictures returns the pictures of a group: one if its cases differ in their clients,
+// newPictures returns the pictures of a group: one if its cases differ in their clients or Raft groups,
 // or one for each number of clients if those with the same differ in their nodes.
 func newPictures(group []testCase, res *results) []*picture {
-	all := []*picture{newPicture(group[0].group, overClients, group, res)}
+	all := []*picture{newPicture(group[0].group, overClients, group, res), newPicture(group[0].group, overGroups, group, res)}
 	same := map[int][]testCase{}
 	for _, c := range group {
 		same[c.load.clients] = append(same[c.load.clients], c)
@@ -130,7 +131,7 @@ text { font: 12px system-ui, sans-serif; fill: #59636e }
 .grid { stroke: #e4e7eb }
 .line { fill: none; stroke-width: 2; stroke-linejoin: round }
 .dot { stroke: #ffffff; stroke-width: 1.5 }
-.ours { color: #2a6fdb } .upstream { color: #d9622b } .other { color: #8250c4 } .etcd { color: #1a8f63 }
+.ours { color: #2a6fdb } .upstream { color: #d9622b } .other { color: #8250c4 } .etcd { color: #1a8f63 } .dragonboat { color: #b0367a }
 .line { stroke: currentColor } .dot { fill: currentColor }
 @media (prefers-color-scheme: dark) {
 text { fill: #9aa4af }
@@ -138,7 +139,7 @@ text { fill: #9aa4af }
 .ground { fill: #0d1117 }
 .grid { stroke: #2a313a }
 .dot { stroke: #0d1117 }
-.ours { color: #5b9bff } .upstream { color: #f0834f } .other { color: #b18cf0 } .etcd { color: #35c08b }
+.ours { color: #5b9bff } .upstream { color: #f0834f } .other { color: #b18cf0 } .etcd { color: #35c08b } .dragonboat { color: #ee7fbb }
 }
 `
 

@@ -59,7 +59,7 @@ func TestPictures(t *testing.T) {
 	}
 }
 
-// Every group of several cases is drawn.
+// Every group of several cases with clients is drawn.
 func TestPicturesOfAllCases(t *testing.T) {
 	dir := t.TempDir()
 	cases := allCases()
@@ -72,7 +72,7 @@ func TestPicturesOfAllCases(t *testing.T) {
 		switch {
 		case strings.HasPrefix(name, "nodes-"):
 			want = append(want, name+"-c64.svg", name+"-c256.svg")
-		case len(group) > 1:
+		case len(group) > 1 && group[0].load.clients > 0:
 			want = append(want, name+".svg")
 		}
 	}

@@ -3,8 +3,6 @@ package hashi
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"path/filepath"
 	"time"
 
@@ -43,12 +41,12 @@ func specs(f load.Flags) ([]spec, error) {
 		return nil, fmt.Errorf("%d nodes with %d entries of %d bytes are no cluster", f.Nodes, f.Entries, f.Size)
 	}
 	p := past{Entries: f.Entries, Size: f.Size}
-	for i := range f.Nodes {
-		addr, err := freeAddress()
-		if err != nil {
-			return nil, err
-		}
-		p.Servers = append(p.Servers, raft.Server{ID: raft.ServerID(fmt.Sprintf("n%d", i+1)), Address: addr})
+	addresses, err := load.FreeAddresses(f.Nodes)
+	if err != nil {
+		return nil, err
+	}
+	for i, addr := range addresses {
+		p.Servers = append(p.Servers, raft.Server{ID: raft.ServerID(fmt.Sprintf("n%d", i+1)), Address: raft.ServerAddress(addr)})
 	}
 	var all []spec
 	for _, s := range p.Servers {
@@ -58,21 +56,6 @@ func specs(f load.Flags) ([]spec, error) {
 		})
 	}
 	return all, nil
-}
-
-// freeAddress returns an address that nobody listens on. Its port is below those that
-// systems give to outgoing connections, so that a node can be started there later.
-func freeAddress() (raft.ServerAddress, error) {
-	const first, last = 20000, 32000
-	var err error
-	for range 100 {
-		addr := fmt.Sprintf("127.0.0.1:%d", first+rand.IntN(last-first))
-		var l net.Listener
-		if l, err = net.Listen("tcp", addr); err == nil {
-			return raft.ServerAddress(addr), l.Close()
-		}
-	}
-	return "", fmt.Errorf("no free port: %w", err)
 }
 
 // newCluster makes the nodes that f describes, all in this process, and starts none.

@@ -12,10 +12,12 @@
 package hashi
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/bench/compare/hosts"
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
@@ -32,6 +34,9 @@ type Library struct {
 	// Reads are ways for a leader to make sure that it may answer a read, by the name
 	// that -method gives them. VerifyLeader is known here.
 	Reads map[string]ReadMethod
+
+	// OpenHost starts a server of many groups, for -groups. It is nil if the library has none.
+	OpenHost hosts.Open
 }
 
 // OpenTransport opens the transport of a server, which listens at its address until it is closed. All servers are in
@@ -54,6 +59,7 @@ type ReadMethod struct {
 
 // Main is the program. See [load.Main].
 func Main(lib Library) {
+	hosts.Serve(lib.OpenHost)
 	if load.IsChild() {
 		serveRemote(lib)
 		return
@@ -69,7 +75,16 @@ func Main(lib Library) {
 		"failover": failover,
 		"kill":     kill,
 	} {
-		workloads[name] = func(f load.Flags) (load.Metrics, error) { return workload(lib, f) }
+		workloads[name] = func(f load.Flags) (load.Metrics, error) {
+			switch {
+			case f.Groups == 0:
+				return workload(lib, f)
+			case lib.OpenHost == nil:
+				return nil, fmt.Errorf("-groups: %w", load.ErrUnsupported)
+			default:
+				return hosts.Measure(lib.OpenHost, f)
+			}
+		}
 	}
 	load.Main(workloads)
 }

@@ -62,10 +62,11 @@ func (c *cluster) killLeaders(f load.Flags) (load.Metrics, error) {
 	}
 	slices.Sort(still)
 	return load.Metrics{
-		"deaths": float64(len(still)),
-		"p50":    float64(still[len(still)/2].Microseconds()),
-		"p90":    float64(still[len(still)*9/10].Microseconds()),
-		"max":    float64(still[len(still)-1].Microseconds()),
+		"seconds": still[len(still)/2].Seconds(),
+		"deaths":  float64(len(still)),
+		"p50":     float64(still[len(still)/2].Microseconds()),
+		"p90":     float64(still[len(still)*9/10].Microseconds()),
+		"max":     float64(still[len(still)-1].Microseconds()),
 	}, nil
 }
 

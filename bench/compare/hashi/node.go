@@ -108,7 +108,7 @@ func (n *node) start() (err error) {
 		n.configure(conf)
 	}
 	n.machine = load.NewMachine()
-	n.raft, err = raft.NewRaft(conf, fsm{n.machine}, n.logs, n.store, n.snaps, n.trans)
+	n.raft, err = raft.NewRaft(conf, NewFSM(n.machine), n.logs, n.store, n.snaps, n.trans)
 	if err != nil {
 		return fmt.Errorf("starting node %s: %w", n.Server.ID, err)
 	}

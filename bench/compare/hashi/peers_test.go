@@ -35,6 +35,11 @@ func TestPeers(t *testing.T) {
 		measurement{args: "-workload read -method readindex -writers 1", metrics: "rate writes"}.check(t, filepath.Join(bin, "ours"))
 		measurement{args: "-workload read -method lease", metrics: "rate"}.check(t, filepath.Join(bin, "ours"))
 	}
+	for workload, metrics := range map[string]string{"write": "rate cpu", "kill": "seconds p50"} {
+		tests["ours groups "+workload] = func(t *testing.T) {
+			measurement{args: "-groups 4 -store shared -processes 3 -workload " + workload, metrics: metrics}.check(t, filepath.Join(bin, "ours"))
+		}
+	}
 	tests["upstream has no ReadIndex"] = func(t *testing.T) {
 		var exit *exec.ExitError
 		_, err := run(t, filepath.Join(bin, "upstream"), "-workload read -method readindex")

@@ -17,6 +17,7 @@ type Flags struct {
 	Method    string        // of reading: verify, readindex or lease
 	Nodes     int           // of the cluster
 	Processes int           // that they run in: 1, or as many as nodes
+	Groups    int           // Raft groups on each node; 0 for an ordinary cluster
 	Clients   int           // that call at the same time
 	Writers   int           // that write beside readers
 	Size      int           // of an entry, or of a snapshot
@@ -92,10 +93,11 @@ func parse(args []string, stderr io.Writer) (Flags, error) {
 	set := flag.NewFlagSet("peer", flag.ContinueOnError)
 	set.SetOutput(stderr)
 	set.StringVar(&f.Workload, "workload", "write", "what to measure")
-	set.StringVar(&f.Store, "store", "bolt", "mem, bolt, wal, raft-wal or lmdb")
+	set.StringVar(&f.Store, "store", "bolt", "mem, bolt, wal, raft-wal or lmdb; with -groups shared; for dragonboat tan or pebble")
 	set.StringVar(&f.Method, "method", "verify", "of reading: verify, readindex or lease")
 	set.IntVar(&f.Nodes, "nodes", 3, "of the cluster")
 	set.IntVar(&f.Processes, "processes", 1, "that the nodes run in")
+	set.IntVar(&f.Groups, "groups", 0, "Raft groups on each node, for write, idle and kill")
 	set.IntVar(&f.Clients, "clients", 1, "that call at the same time")
 	set.IntVar(&f.Writers, "writers", 0, "that write beside the clients of a read")
 	set.IntVar(&f.Size, "size", 256, "bytes of an entry, or of a snapshot")

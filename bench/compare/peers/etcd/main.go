@@ -30,6 +30,8 @@ func write(f load.Flags) (load.Metrics, error) {
 		return nil, fmt.Errorf("store %q: %w", f.Store, load.ErrUnsupported)
 	case f.Transport != "":
 		return nil, fmt.Errorf("transport %q: %w", f.Transport, load.ErrUnsupported)
+	case f.Groups != 0:
+		return nil, fmt.Errorf("-groups: %w", load.ErrUnsupported)
 	case f.Entries != 0:
 		return nil, fmt.Errorf("a log with entries: %w", load.ErrUnsupported)
 	case f.Processes != 1 && f.Processes != f.Nodes:

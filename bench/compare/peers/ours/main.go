@@ -21,6 +21,7 @@ import (
 func main() {
 	hashi.Main(hashi.Library{
 		Stores:     stores,
+		OpenHost:   openHost,
 		Transports: map[string]hashi.OpenTransport{"tls": openTLS, "grpc": openGRPC},
 		Reads: map[string]hashi.ReadMethod{
 			"readindex": {Read: readIndex},

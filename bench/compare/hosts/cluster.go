@@ -1,0 +1,117 @@
+package hosts
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft/bench/compare/load"
+)
+
+// A cluster is all hosts, as a [load.Distributed] system.
+type cluster struct {
+	groups  int
+	first   *local // members[0]
+	members []member
+	turn    atomic.Uint64 // selects the group for the next command
+}
+
+// start opens all hosts, and then starts all groups on them.
+func (c *cluster) start(open Open, f load.Flags) error {
+	addresses, err := load.FreeAddresses(f.Nodes)
+	if err != nil {
+		return err
+	}
+	for i := range f.Nodes {
+		spec := Spec{Index: i, Addresses: addresses, Dir: filepath.Join(f.Dir, strconv.Itoa(i)), Store: f.Store, Groups: c.groups}
+		var m member
+		if i == 0 || f.Processes == 1 {
+			m, err = openLocal(open, spec)
+		} else {
+			m, err = openRemote(spec)
+		}
+		if err != nil {
+			return fmt.Errorf("host %d: %w", i, err)
+		}
+		c.members = append(c.members, m)
+	}
+	c.first = c.members[0].(*local)
+	return each(len(c.members), func(i int) error { return c.members[i].startGroups() })
+}
+
+func (c *cluster) stop() error {
+	return each(len(c.members), func(i int) error { return c.members[i].Close() })
+}
+
+// evenLeaders assigns the groups to the hosts in turn, beginning with the last host.
+func (c *cluster) evenLeaders() []int {
+	leaders := make([]int, c.groups)
+	for group := range leaders {
+		leaders[group] = len(c.members) - 1 - group%len(c.members)
+	}
+	return leaders
+}
+
+// arrange transfers leaderships until every host sees leaders[group] as the leader of each group.
+func (c *cluster) arrange(leaders []int) error {
+	return await("every group has the intended leader", 50*time.Millisecond, func() (bool, error) {
+		var pending atomic.Bool
+		err := each(len(c.members), func(i int) error {
+			done, err := c.members[i].arrange(leaders)
+			if !done {
+				pending.Store(true)
+			}
+			return err
+		})
+		return !pending.Load(), err
+	})
+}
+
+// Propose implements [load.System].
+func (c *cluster) Propose(command []byte) error {
+	return c.first.Propose(int(c.turn.Add(1)%uint64(c.groups)), command)
+}
+
+// Machines implements [load.System]. It returns none: each host reports the sum of its groups through Remotes.
+func (c *cluster) Machines() []*load.Machine { return nil }
+
+// Flushes implements [load.System]. The fsyncs of hosts are not counted.
+func (c *cluster) Flushes() uint64 { return 0 }
+
+// Remotes implements [load.Distributed].
+func (c *cluster) Remotes() (all []load.Remote) {
+	for _, m := range c.members {
+		all = append(all, m)
+	}
+	return all
+}
+
+// each calls do for 0 to n-1, up to 64 at a time, and returns the first error.
+func each(n int, do func(int) error) error {
+	errs, slots := make([]error, n), make(chan struct{}, 64)
+	var calls sync.WaitGroup
+	for i := range n {
+		slots <- struct{}{}
+		calls.Go(func() {
+			errs[i] = do(i)
+			<-slots
+		})
+	}
+	calls.Wait()
+	return cmp.Or(errs...)
+}
+
+// await polls condition until it holds or fails.
+func await(what string, interval time.Duration, condition func() (bool, error)) error {
+	const timeout = 2 * time.Minute
+	for start := time.Now(); time.Since(start) < timeout; time.Sleep(interval) {
+		if ok, err := condition(); ok || err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("not within %v: %s", timeout, what)
+}

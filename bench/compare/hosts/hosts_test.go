@@ -1,0 +1,70 @@
+package hosts
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/bench/compare/load"
+)
+
+// fakeCluster is three hosts with two groups, which apply every command at once.
+type fakeCluster struct {
+	mu       sync.Mutex
+	machines [3][2]*load.Machine
+	leaders  [2]int
+	shift    int // the last host applies the commands of a group to the group so many further on
+}
+
+type fakeHost struct {
+	*fakeCluster
+	index int
+}
+
+func (h fakeHost) Start(group int, m *load.Machine) error { h.machines[h.index][group] = m; return nil }
+func (h fakeHost) Close() error                           { return nil }
+
+func (h fakeHost) Leader(group int) int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.leaders[group]
+}
+
+func (h fakeHost) Transfer(group, to int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.leaders[group] = to
+}
+
+func (h fakeHost) Propose(group int, command []byte) error {
+	if h.Leader(group) != h.index {
+		return fmt.Errorf("host %d does not lead group %d", h.index, group)
+	}
+	h.machines[0][group].Apply(command)
+	h.machines[1][group].Apply(command)
+	h.machines[2][(group+h.shift)%2].Apply(command)
+	return nil
+}
+
+func TestMeasure(t *testing.T) {
+	for _, tt := range []struct {
+		workload string
+		shift    int
+		want     string // in the error, or the leaders at the end
+	}{
+		{"write", 0, "<nil> [0 0]"},
+		{"write", 1, "but not the same"},
+		{"idle", 0, "<nil> [2 1]"},
+		{"kill", 0, "not supported"}, // in one process
+		{"read", 0, "not supported"},
+	} {
+		c := &fakeCluster{leaders: [2]int{1, 2}, shift: tt.shift}
+		open := func(s Spec) (Host, error) { return fakeHost{c, s.Index}, nil }
+		_, err := Measure(open, load.Flags{Workload: tt.workload, Nodes: 3, Processes: 1, Groups: 2, Clients: 1, Size: 8, Time: time.Millisecond})
+		if got := fmt.Sprint(err, c.leaders); !strings.Contains(got, tt.want) {
+			t.Errorf("%s with shift %d: %s, want %s", tt.workload, tt.shift, got, tt.want)
+		}
+	}
+}

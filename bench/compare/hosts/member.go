@@ -1,0 +1,149 @@
+package hosts
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"slices"
+
+	"github.com/hashicorp/raft/bench/compare/load"
+)
+
+// A member is a host in this process or in a child.
+type member interface {
+	load.Remote
+	startGroups() error
+
+	// arrange transfers each group that the host leads to leaders[group], if that is another host. It reports
+	// whether the host saw the intended leader for every group.
+	arrange(leaders []int) (done bool, err error)
+
+	Close() error
+}
+
+// local is a host in this process.
+type local struct {
+	Host
+	index    int
+	machines []load.Machine // by group
+}
+
+func openLocal(open Open, spec Spec) (*local, error) {
+	host, err := open(spec)
+	return &local{host, spec.Index, make([]load.Machine, spec.Groups)}, err
+}
+
+func (l *local) startGroups() error {
+	return each(len(l.machines), func(group int) error { return l.Start(group, &l.machines[group]) })
+}
+
+func (l *local) arrange(leaders []int) (bool, error) {
+	seen := make([]int, len(leaders))
+	err := each(len(leaders), func(group int) error {
+		if seen[group] = l.Leader(group); seen[group] == l.index && leaders[group] != l.index {
+			l.Transfer(group, leaders[group])
+		}
+		return nil
+	})
+	return slices.Equal(seen, leaders), err
+}
+
+// Report combines the states of the host's groups. It leaves out the usage, which belongs to the process.
+func (l *local) Report() (r load.Report, _ error) {
+	for group := range l.machines {
+		state := l.machines[group].State()
+		r.State.Count += state.Count
+		r.State.Digest = 31*r.State.Digest + state.Digest
+	}
+	return r, nil
+}
+
+// remote is a host in a child process, which runs [Serve].
+type remote struct{ child *load.Child }
+
+// A request tells a child what to do. At most one field is set; with none it asks for a report.
+type request struct {
+	Open        *Spec
+	StartGroups bool
+	Arrange     []int
+}
+
+type response struct {
+	Done   bool
+	Report load.Report
+}
+
+// childArg distinguishes the children of this package from others that a peer may start.
+const childArg = "host"
+
+func openRemote(spec Spec) (r remote, err error) {
+	if r.child, err = load.StartChild(childArg); err != nil {
+		return r, err
+	}
+	if _, err := r.call(request{Open: &spec}); err != nil {
+		return r, errors.Join(err, r.Close())
+	}
+	return r, nil
+}
+
+func (r remote) call(req request) (resp response, err error) {
+	if err = r.child.Send(req); err == nil {
+		err = r.child.Receive(&resp)
+	}
+	if err != nil {
+		return resp, fmt.Errorf("the process of a host has failed: %w", err)
+	}
+	return resp, nil
+}
+
+func (r remote) startGroups() error {
+	_, err := r.call(request{StartGroups: true})
+	return err
+}
+
+func (r remote) arrange(leaders []int) (bool, error) {
+	resp, err := r.call(request{Arrange: leaders})
+	return resp.Done, err
+}
+
+func (r remote) Report() (load.Report, error) {
+	resp, err := r.call(request{})
+	return resp.Report, err
+}
+
+func (r remote) Close() error { return r.child.Stop() }
+
+// Serve runs a host and then exits, if [Measure] started this process. Otherwise it returns at once. A peer calls
+// it first in main.
+func Serve(open Open) {
+	if !load.IsChild() || !slices.Contains(os.Args[1:], childArg) {
+		return
+	}
+	var host *local
+	requests, responses := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	for req := new(request); requests.Decode(req) == nil; req = new(request) {
+		var resp response
+		var err error
+		switch {
+		case req.Open != nil:
+			host, err = openLocal(open, *req.Open)
+		case req.StartGroups:
+			err = host.startGroups()
+		case req.Arrange != nil:
+			resp.Done, err = host.arrange(req.Arrange)
+		default:
+			if resp.Report, err = host.Report(); err == nil {
+				resp.Report.Usage, err = load.Self()
+			}
+		}
+		if err == nil {
+			err = responses.Encode(resp)
+		}
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
+	os.Exit(0)
+}
