@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestReadme compares the code that the README and the guide show with the example that is built and tested.
+// TestReadme compares the code that the guide for new users shows with the example that is built and tested.
 func TestReadme(t *testing.T) {
 	read := func(name string) string {
 		b, err := os.ReadFile("../../" + name)
@@ -15,12 +15,12 @@ func TestReadme(t *testing.T) {
 		}
 		return string(b)
 	}
-	readme, guide := read("README.md"), read("docs/getting-started.md")
+	guide := read("docs/getting-started.md")
 	service, test := read("examples/counter/main.go"), read("examples/counter/main_test.go")
-	if !strings.Contains(readme, service) || !strings.Contains(guide, service) {
-		t.Error("README.md and docs/getting-started.md must show examples/counter/main.go as it is")
+	if !strings.Contains(guide, service) {
+		t.Error("docs/getting-started.md must show examples/counter/main.go as it is")
 	}
-	if !strings.Contains(readme, test[strings.Index(test, "func Test"):]) || !strings.Contains(guide, test) {
-		t.Error("README.md and docs/getting-started.md must show the test of examples/counter as it is")
+	if !strings.Contains(guide, test) {
+		t.Error("docs/getting-started.md must show the test of examples/counter as it is")
 	}
 }

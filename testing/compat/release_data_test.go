@@ -25,7 +25,7 @@ import (
 var release = flag.String("release", "", "add the API and the data of a release with this name to testdata/releases")
 
 // layouts are the ways to keep a server's state in a directory. A file in testdata/releases has the name of the commit or
-// release that wrote it, and of its layout. See docs/compatibility.md for the formats.
+// release that wrote it, and of its layout. See docs/formats.md for the formats.
 var layouts = map[string]func(dir string) (store, error){
 	"bolt": func(dir string) (store, error) { return raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db")) },
 	"wal": func(dir string) (store, error) {

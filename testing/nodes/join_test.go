@@ -151,7 +151,7 @@ func TestNodeVoterComesBackEmpty(t *testing.T) {
 }
 
 // A dead voter is replaced without a moment that needs all others, and so with a crash after each step: see
-// docs/membership.md.
+// docs/operations.md.
 func TestNodeReplacement(t *testing.T) {
 	for _, sameAddress := range []bool{false, true} {
 		t.Run(fmt.Sprintf("same address %t", sameAddress), func(t *testing.T) {
