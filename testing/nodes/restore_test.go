@@ -253,7 +253,7 @@ func TestNodeRestoreDeposed(t *testing.T) {
 	})
 }
 
-// A leader whose FSM refuses a Restore, and then its own previous state, steps down.
+// A leader whose FSM refuses a Restore steps down if it cannot roll back.
 func TestNodeRestoreFSMFails(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
