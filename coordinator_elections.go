@@ -141,6 +141,15 @@ func (c *Coordinator) foundingPause(round int) time.Duration {
 	return min(foundingPause<<min(round/3, 10), max(foundingPause, 2*c.timeout))
 }
 
+// foundingTimeout returns how long a server without a log waits for the answers of the others. Groups wait longer,
+// because thousands may ask at once.
+func (c *Coordinator) foundingTimeout() time.Duration {
+	if c == nil {
+		return foundingTimeout
+	}
+	return max(foundingTimeout, 2*c.timeout)
+}
+
 // campaignSoon makes the founder of a group campaign once the others have asked again, and not after the long
 // HeartbeatTimeout that groups have.
 func (m *groupMember) campaignSoon() {

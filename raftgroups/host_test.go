@@ -123,6 +123,28 @@ func TestSnapshots(t *testing.T) {
 	})
 }
 
+// The snapshots that a dead host needs do not hold up those for its replacement.
+func TestDeadHostBlocksNoSnapshots(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = 0 }
+		groups := c.found(24, abc...)
+		c.hosts["c"].stream.SetCut(true)
+		time.Sleep(4 * silence)
+		c.write("a", time.Second, groups...)
+		c.write("b", time.Second, groups...)
+		for _, group := range groups {
+			must(c, c.hosts[c.leader("a", group)].Node(group).Snapshot().Error())
+		}
+		for range 5 {
+			c.write("a", time.Second, groups...)
+			time.Sleep(silence)
+		}
+		c.start("d")
+		c.open("d", groups[0], "a", "b", "d")
+		c.await("state on the new host", silence, func() bool { return c.hosts["d"].fsms[groups[0]].Load() > 0 })
+	})
+}
+
 // A host that restarts before its group is founded still waits for the others.
 func TestJoinListIsKept(t *testing.T) {
 	virtual(t, func(c *cluster) {
