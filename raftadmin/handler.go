@@ -39,7 +39,7 @@ type Handler struct {
 	// The text of an error is sent to the client. If Authorize is nil, all such requests are rejected.
 	Authorize func(*http.Request) error
 
-	group string // set by HostHandler
+	group string // the name of the Raft group, if a HostHandler serves it
 }
 
 // route is one endpoint of a Handler.

@@ -24,7 +24,8 @@ import (
 type HostHandler struct {
 	Host *raftgroups.Host
 
-	// Authorize is the Authorize of every group's Handler. PathValue("group") of the request names the group.
+	// Authorize returns nil if a request may download or replace a group's data, or change its members or leader.
+	// PathValue("group") of the request names the group.
 	Authorize func(*http.Request) error
 }
 

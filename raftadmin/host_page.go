@@ -25,7 +25,7 @@ type groupList struct {
 
 type link struct{ Name, Path string }
 
-// maxLinks keeps the page small: a browser fetches it every second.
+// maxLinks limits the number of groups in each list of the status page, which a browser fetches every second.
 const maxLinks = 200
 
 func newHostPage(s raftgroups.Status, groups []string) hostPage {

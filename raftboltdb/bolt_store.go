@@ -79,7 +79,7 @@ var (
 	_ raft.BatchStableStore       = (*BoltStore)(nil)
 )
 
-// NewBoltStore is New with defaults.
+// NewBoltStore opens or creates the store in the file at path, with default options.
 func NewBoltStore(path string) (*BoltStore, error) {
 	return New(Options{Path: path})
 }
@@ -179,19 +179,19 @@ func (s *BoltStore) Sync() error {
 // Stats returns bbolt's statistics.
 func (s *BoltStore) Stats() bbolt.Stats { return s.db.Stats() }
 
-// Set implements [raft.StableStore]. An empty key is an error.
+// Set stores a value under a key. An empty key is an error.
 func (s *BoltStore) Set(k, v []byte) error {
 	return s.update(func(tx *bbolt.Tx) error {
 		return tx.Bucket(bucketConf).Put(k, v)
 	})
 }
 
-// SetUint64 implements [raft.StableStore]. It stores 8 bytes, big-endian.
+// SetUint64 stores a number under a key. It stores 8 bytes, big-endian.
 func (s *BoltStore) SetUint64(key []byte, val uint64) error {
 	return s.Set(key, uint64Bytes(val))
 }
 
-// SetAll implements [raft.BatchStableStore].
+// SetAll stores several keys and their values atomically.
 func (s *BoltStore) SetAll(values []raft.StableValue) error {
 	return s.update(func(tx *bbolt.Tx) error {
 		conf := tx.Bucket(bucketConf)
@@ -208,11 +208,12 @@ func (s *BoltStore) SetAll(values []raft.StableValue) error {
 	})
 }
 
-// SetsAllOf implements [raft.OwnBatchStableStore].
+// SetsAllOf returns the store itself, which lets a node write several values at once with SetAll; see
+// [raft.OwnBatchStableStore].
 func (s *BoltStore) SetsAllOf() raft.StableStore { return s }
 
-// Get implements [raft.StableStore]. For a missing key it returns
-// [ErrKeyNotFound], for an empty value nil.
+// Get returns the value stored under a key. For a missing key it returns [ErrKeyNotFound], for an empty value
+// nil.
 func (s *BoltStore) Get(k []byte) ([]byte, error) {
 	var val []byte
 	err := s.view(func(tx *bbolt.Tx) error {
@@ -226,8 +227,8 @@ func (s *BoltStore) Get(k []byte) ([]byte, error) {
 	return val, err
 }
 
-// GetUint64 implements [raft.StableStore]. For a missing key it returns
-// [ErrKeyNotFound]. A value of less than 8 bytes is an error.
+// GetUint64 returns the number stored under a key. For a missing key it returns [ErrKeyNotFound]. A value of
+// less than 8 bytes is an error.
 func (s *BoltStore) GetUint64(key []byte) (uint64, error) {
 	val, err := s.Get(key)
 	if err != nil {

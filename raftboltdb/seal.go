@@ -33,7 +33,8 @@ func (s *BoltStore) seal() error {
 	})
 }
 
-// checkSeal returns an error if the file has a current seal that does not match its content.
+// checkSeal returns an error if the file's content does not match the checksum written by Close, provided that
+// nothing was written since.
 func checkSeal(tx *bbolt.Tx) error {
 	meta := tx.Bucket(bucketMeta)
 	if meta == nil || tx.Bucket(bucketConf) == nil || tx.Bucket(bucketLogs) == nil {
@@ -46,7 +47,7 @@ func checkSeal(tx *bbolt.Tx) error {
 	return errors.New("term, vote or log are not what they were when it was closed")
 }
 
-// sumOf computes the checksum of the seal.
+// sumOf computes the checksum that Close stores so that the next open can detect damage.
 func sumOf(tx *bbolt.Tx) (sum uint32) {
 	add := func(b []byte) {
 		var size [4]byte

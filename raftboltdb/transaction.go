@@ -36,7 +36,8 @@ func (s *BoltStore) update(do func(*bbolt.Tx) error) error {
 	return err
 }
 
-// updateLog is like update for a transaction that stores logs, but never uses the reserve.
+// updateLog runs a write transaction that stores log entries. It never uses the disk space reserved for term
+// and vote.
 func (s *BoltStore) updateLog(logs []*raft.Log, do func(*bbolt.Tx) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()

@@ -12,21 +12,24 @@ import (
 // This file is the host's own goroutine: it judges the disk once for all groups, and does the periodic work.
 
 const (
-	// looksPerSilence is how often the disk is looked at within Config.Silence.
+	// looksPerSilence is how many times the host checks its disk for a stall in each period of Config.Silence.
 	looksPerSilence = 12
 
-	// stallLooks is the number of looks at the same unfinished fsync after which the disk counts as stalled. Moving all
-	// leaders is worth it only for a long stall. Looks are counted, not time, so a stopped process blames no disk.
+	// stallLooks is how many consecutive disk checks must find the same fsync unfinished before the disk counts as
+	// stalled. Moving all leaders is worth it only for a long stall. Checks are counted, not time, so a suspended
+	// process does not blame the disk.
 	stallLooks = 8
 
-	// recoveryLooks is the number of looks after a stall for which the host still avoids leadership.
+	// recoveryLooks is the number of periodic disk checks after a stall during which the host still avoids
+	// leadership.
 	recoveryLooks = 20 * looksPerSilence
 
 	// housekeepingInterval is the time between reports of gauges and of repeated log messages.
 	housekeepingInterval = 10 * time.Second
 )
 
-// watch runs until the host closes.
+// watch is the host's background loop. Until the host closes, it checks the disk for stalls and failure, frees
+// stopped nodes, and reports metrics and suppressed log messages.
 func (h *Host) watch() {
 	looks, housekeeping := time.Tick(h.config.Silence/looksPerSilence), time.Tick(housekeepingInterval)
 	for {
@@ -86,12 +89,13 @@ type diskJudge struct {
 	isStalled atomic.Bool
 
 	// Owned by watch.
-	flushes  uint64 // finished at the last look
-	waited   int    // looks at the fsync under way
-	recovery int    // looks until the last stall is forgotten
+	flushes  uint64 // the number of finished fsyncs at the last check
+	waited   int    // how many checks have found the current fsync unfinished
+	recovery int    // how many checks remain until the last stall is forgotten
 }
 
-// look takes the state of the log into account, and reports whether the verdict has changed.
+// look decides from the log's latest statistics whether the disk counts as stalled, and reports whether that
+// has changed since the previous call.
 func (j *diskJudge) look(stats sharedlog.Stats) (changed bool) {
 	if j.waited++; stats.FlushAge == 0 || stats.Flushes != j.flushes {
 		j.waited = 0

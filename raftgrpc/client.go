@@ -18,22 +18,22 @@ import (
 
 // This file is the client side of calls with one request and one response.
 
-// AppendEntries sends a request and waits for its answer. If the peer answers with an error, the returned
-// error has exactly the peer's text.
+// AppendEntries sends log entries or a heartbeat to a peer and waits for the response. If the peer answers
+// with an error, the returned error has exactly the peer's text.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	return t.call(id, target, &resp.RPCHeader, func(c *conn) error { return t.appendEntries(c, args, resp) })
 }
 
-// RequestVote sends a request and waits for its answer, like AppendEntries.
+// RequestVote asks a peer for its vote and waits for the response.
 func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	return t.call(id, target, &resp.RPCHeader, func(c *conn) error {
 		return t.invoke(c, "RequestVote", wire.RequestVoteRequest.Message(args), wire.RequestVoteResponse.Message(resp))
 	})
 }
 
-// RequestPreVote sends a request and waits for its answer, like AppendEntries. The error wraps io.EOF if the server
-// does not know this request, and syscall.ECONNREFUSED if nobody listens at the address, as with
-// [raft.NetworkTransport].
+// RequestPreVote asks a peer whether it would grant its vote, and waits for the response. The error wraps
+// io.EOF if the server does not know this request, and syscall.ECONNREFUSED if nobody listens at the address,
+// as with [raft.NetworkTransport].
 func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	err := t.call(id, target, &resp.RPCHeader, func(c *conn) error {
 		return t.invoke(c, "RequestPreVote", wire.RequestPreVoteRequest.Message(args), wire.RequestPreVoteResponse.Message(resp))
@@ -54,7 +54,7 @@ func isRefused(err error) bool {
 	return status.Code(err) == codes.Unavailable && strings.Contains(text, "Error while dialing") && dial.SaysRefused(text)
 }
 
-// TimeoutNow sends a request and waits for its answer, like AppendEntries.
+// TimeoutNow tells a peer to start an election at once, and waits for the response.
 func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	return t.call(id, target, &resp.RPCHeader, func(c *conn) error {
 		return t.invoke(c, "TimeoutNow", wire.TimeoutNowRequest.Message(args), wire.TimeoutNowResponse.Message(resp))

@@ -98,11 +98,11 @@ func (d *destination) options() []grpc.CallOption {
 	return []grpc.CallOption{grpc.PerRPCCredentials(d)}
 }
 
-// RequireTransportSecurity implements [credentials.PerRPCCredentials].
+// RequireTransportSecurity returns true, which tells gRPC to make the call only over a secure connection.
 func (d *destination) RequireTransportSecurity() bool { return true }
 
-// GetRequestMetadata implements [credentials.PerRPCCredentials]. It has nothing to send, but fails if the connection
-// leads to another server.
+// GetRequestMetadata is called by gRPC before it sends a call. It adds no metadata, but fails if the
+// connection leads to a server other than the intended one.
 func (d *destination) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
 	info, _ := credentials.RequestInfoFromContext(ctx)
 	peer, err := d.t.identify(info.AuthInfo)

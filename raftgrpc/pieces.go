@@ -69,7 +69,7 @@ func (t *Transport) receiveWithin(s grpc.ServerStream, piece proto.Message, end 
 // pieceReader is an io.Reader over the pieces of a call. It ends the call if the next piece takes too long.
 type pieceReader struct {
 	t      *Transport
-	ctx    context.Context // of the call
+	ctx    context.Context // the context of the gRPC call
 	end    context.CancelFunc
 	stream grpc.ServerStream
 	piece  *wire.Message[wire.Data]

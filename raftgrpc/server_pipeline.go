@@ -21,10 +21,10 @@ type receivedPipeline struct {
 	t          *Transport
 	stream     grpc.ServerStream
 	receive    func(p *receivedPipeline, req proto.Message) error
-	ctx        context.Context // of the call
+	ctx        context.Context // the context of the gRPC call
 	end        context.CancelFunc
 	caller     *identity
-	dispatched chan received // has capacity for all unanswered requests; closed when reading ends
+	dispatched chan received // the unanswered requests, with capacity for all; closed when reading ends
 	unanswered *writequeue.Unanswered
 	err        error  // why reading ended; set before dispatched is closed
 	from       string // the sender's ID; empty before the first request

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	dirMode  = 0o755 // as in raft-mdb
+	dirMode  = 0o755 // the permissions of new directories, as in raft-mdb
 	fileMode = 0o600
 
 	dataFile = "data.mdb"

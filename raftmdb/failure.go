@@ -32,7 +32,8 @@ func (s *MDBStore) write(f func(txn) error) error {
 	return err
 }
 
-// writeEntries is like write for a transaction that stores logs, but never uses the reserve.
+// writeEntries runs a write transaction that stores log entries. It never uses the disk space reserved for
+// term and vote.
 func (s *MDBStore) writeEntries(logs []*raft.Log, f func(txn) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()

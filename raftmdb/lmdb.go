@@ -137,7 +137,7 @@ func (e env) mapSize() uint64 {
 // open. After a failure nothing is mapped, and the environment can only be closed.
 func (e env) remap(size uint64) error { return errorOf(C.mdb_env_set_mapsize(e.c, C.size_t(size))) }
 
-// txn is a transaction.
+// txn is an LMDB read or write transaction.
 type txn struct{ c *C.MDB_txn }
 
 // read calls f in a transaction that sees the file as it is now.

@@ -75,8 +75,8 @@ var (
 // if the directory is in use. The error for a damaged file says what to do.
 func NewMDBStore(base string) (*MDBStore, error) { return NewMDBStoreWithSize(base, 0) }
 
-// NewMDBStoreWithSize is NewMDBStore with an initial size of the memory map in bytes; 0 means 128 MiB. The size
-// is not a limit: the map grows with the log, and a write that grows it waits for readers.
+// NewMDBStoreWithSize opens the store in base/mdb with an initial size of the memory map in bytes; 0 means 128
+// MiB. The size is not a limit: the map grows with the log, and a write that grows it waits for readers.
 func NewMDBStoreWithSize(base string, maxSize uint64) (*MDBStore, error) {
 	return open(base, maxSize, true)
 }
@@ -222,17 +222,17 @@ func (s *MDBStore) remap(times uint64) error {
 	return s.unusable
 }
 
-// Set implements [raft.StableStore]. A key has 1 to 511 bytes.
+// Set stores a value under a key. A key has 1 to 511 bytes.
 func (s *MDBStore) Set(key, val []byte) error {
 	return s.write(func(tx txn) error { return s.set(tx, key, val) })
 }
 
-// SetUint64 implements [raft.StableStore]. It stores 8 bytes, big-endian.
+// SetUint64 stores a number under a key. It stores 8 bytes, big-endian.
 func (s *MDBStore) SetUint64(key []byte, val uint64) error {
 	return s.Set(key, uint64Bytes(val))
 }
 
-// SetAll implements [raft.BatchStableStore].
+// SetAll stores several keys and their values atomically.
 func (s *MDBStore) SetAll(values []raft.StableValue) error {
 	return s.write(func(tx txn) error {
 		for _, v := range values {
@@ -248,7 +248,8 @@ func (s *MDBStore) SetAll(values []raft.StableValue) error {
 	})
 }
 
-// SetsAllOf implements [raft.OwnBatchStableStore].
+// SetsAllOf returns the store itself, which lets a node write several values at once with SetAll; see
+// [raft.OwnBatchStableStore].
 func (s *MDBStore) SetsAllOf() raft.StableStore { return s }
 
 func (s *MDBStore) set(tx txn, key, val []byte) error {
@@ -259,7 +260,8 @@ func (s *MDBStore) set(tx txn, key, val []byte) error {
 	return err
 }
 
-// Get implements [raft.StableStore]. For a missing key it returns [ErrKeyNotFound], for an empty value nil.
+// Get returns the value stored under a key. For a missing key it returns [ErrKeyNotFound], for an empty value
+// nil.
 func (s *MDBStore) Get(key []byte) ([]byte, error) {
 	var val []byte
 	err := s.read(func(tx txn) error {
@@ -273,8 +275,8 @@ func (s *MDBStore) Get(key []byte) ([]byte, error) {
 	return val, err
 }
 
-// GetUint64 implements [raft.StableStore]. For a missing key it returns [ErrKeyNotFound]. A value of less
-// than 8 bytes is an error.
+// GetUint64 returns the number stored under a key. For a missing key it returns [ErrKeyNotFound]. A value of
+// less than 8 bytes is an error.
 func (s *MDBStore) GetUint64(key []byte) (uint64, error) {
 	val, err := s.Get(key)
 	if err != nil {

@@ -27,7 +27,8 @@ func (s *MDBStore) seal(tx txn) error {
 	return tx.put(s.meta, keySeal, binary.BigEndian.AppendUint32(uint64Bytes(tx.id()), sum))
 }
 
-// checkSeal returns an error if the file has a current seal that does not match its content.
+// checkSeal returns an error if the file's content does not match the checksum written by Close, provided that
+// nothing was written since.
 func (s *MDBStore) checkSeal(tx txn) error {
 	seal, err := tx.get(s.meta, keySeal)
 	if err == errNotFound || err == nil && (len(seal) != 12 || binary.BigEndian.Uint64(seal) != tx.id()) {
@@ -43,7 +44,7 @@ func (s *MDBStore) checkSeal(tx txn) error {
 	return nil
 }
 
-// sumOf computes the checksum of the seal.
+// sumOf computes the checksum that Close stores so that the next open can detect damage.
 func (s *MDBStore) sumOf(tx txn) (sum uint32, err error) {
 	add := func(b []byte) {
 		sum = crc32.Update(sum, sumTable, binary.BigEndian.AppendUint32(nil, uint32(len(b))))

@@ -72,7 +72,7 @@ const (
 
 var order = binary.NativeEndian
 
-// dbRecord describes a database.
+// dbRecord is LMDB's on-disk descriptor of one database.
 type dbRecord struct {
 	flags, depth  uint16
 	entries, root uint64
@@ -291,8 +291,8 @@ type page []byte
 type node struct {
 	key   []byte
 	flags uint16
-	size  uint64 // of the value
-	value []byte // or the number of its first overflow page
+	size  uint64 // the length of the value
+	value []byte // the value, or the number of its first overflow page
 	child uint64
 	room  int // bytes that the node takes in its page
 }

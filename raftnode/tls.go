@@ -35,7 +35,8 @@ func TLSFiles(certificate, authority string) *raft.TransportTLS {
 	}}
 }
 
-// checkIssuer reports a server's own certificate that the others would not accept, as they have the same authority.
+// checkIssuer returns an error if the server's own certificate fails verification by the cluster's authority,
+// so that its peers would reject it.
 func checkIssuer(config *tls.Config) error {
 	own := config.Certificates[0]
 	options := x509.VerifyOptions{Roots: cmp.Or(config.RootCAs, config.ClientCAs), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
@@ -50,8 +51,8 @@ func checkIssuer(config *tls.Config) error {
 	return nil
 }
 
-// checkUsages reports a certificate that is good for one end of a connection alone, as public authorities issue them:
-// each server calls others, and is called.
+// checkUsages returns an error unless a certificate is valid for both TLS clients and TLS servers, since each
+// Raft server is both. Public authorities often issue certificates for one use only.
 func checkUsages(certificate *x509.Certificate) error {
 	uses := certificate.ExtKeyUsage
 	if len(uses)+len(certificate.UnknownExtKeyUsage) == 0 || slices.Contains(uses, x509.ExtKeyUsageAny) {

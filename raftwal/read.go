@@ -11,7 +11,8 @@ import (
 
 // This file reads entries.
 
-// GetLog implements [raft.LogStore]. The caller owns Data and Extensions. On an error log is unchanged.
+// GetLog reads the entry at an index, or returns [raft.ErrLogNotFound] if there is none. The caller owns Data
+// and Extensions. On an error log is unchanged.
 func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	p, err := s.readPiece(index, index, piece{})
 	if err != nil {
@@ -20,7 +21,8 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	return p.entry(0, log)
 }
 
-// ReadLogs implements [raft.RangeLogStore]. A slow visit does not block writes.
+// ReadLogs calls visit with the entries first to last, in order, until visit returns false. A slow visit does
+// not block writes.
 func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 	var p piece
 	var e raft.Log
@@ -42,18 +44,19 @@ func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 	return nil
 }
 
-// ReadsLogsOf implements [raft.RangeLogStore].
+// ReadsLogsOf returns the store itself, which lets a node read ranges of entries with ReadLogs; see
+// [raft.RangeLogStore].
 func (s *Store) ReadsLogsOf() raft.LogStore { return s }
 
 // piece is the result of one read from a segment: consecutive entries and the bytes between them.
 type piece struct {
-	g      *segment // for its name and salt, the file may be closed
-	index  uint64   // of the first entry
+	g      *segment // the source segment, for its name and salt; its file may be closed
+	index  uint64   // the log index of the first entry
 	frames []wal.Place
-	buf    []byte // from the first frame on
+	buf    []byte // the bytes read, from the first frame on
 }
 
-// pieceSize bounds a piece, unless an entry is larger.
+// pieceSize limits the bytes of entries that are read in one step, unless a single entry is larger.
 const pieceSize = 256 << 10
 
 // readPiece reads the entry at index and some that follow, up to last. It reuses the memory of old.

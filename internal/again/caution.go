@@ -4,23 +4,24 @@ package again
 
 import "time"
 
-// Caution raises the threshold for a reaction each time that it has not helped, so that the next one needs a
-// longer silence, or a longer time since the last. The threshold is capped, so the reaction is never disabled.
-// The zero value has the lowest threshold.
+// Caution is an exponential backoff for a corrective action, such as a leadership transfer: each attempt that
+// does not help doubles the time that must pass before the next. The wait is capped, so the action is never
+// disabled. The zero value has the lowest wait.
 type Caution struct {
-	inVain int // the number of consecutive reactions that did not help
+	inVain int // the number of consecutive attempts that did not help
 }
 
-// InVain records a reaction that did not help, which doubles the threshold.
+// InVain records that a corrective action did not help, which doubles the wait before the next attempt.
 func (c *Caution) InVain() { c.inVain = min(c.inVain+1, enough) }
 
-// enough caps the count of futile reactions. This many doublings take any threshold to its maximum.
+// enough caps the count of failed attempts. This many doublings take any wait to its maximum.
 const enough = 32
 
-// Helped records a reaction that helped, which resets the threshold.
+// Helped records that a corrective action helped, which resets the backoff.
 func (c *Caution) Helped() { c.inVain = 0 }
 
-// Needs returns the threshold for the next reaction: least, doubled for each futile reaction, up to most.
+// Needs returns how long to wait before the next attempt: the duration least, doubled for each consecutive
+// attempt that did not help, and capped at most.
 func (c Caution) Needs(least, most time.Duration) time.Duration {
 	for range c.inVain {
 		if least >= most/2 {

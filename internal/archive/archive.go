@@ -72,7 +72,7 @@ func sumLine(name string, sum []byte) []byte { return fmt.Appendf(nil, "%x  %s\n
 type gzipWriter struct {
 	w         io.Writer
 	deflate   *flate.Writer
-	crc, size uint32 // of the uncompressed data; the size wraps around
+	crc, size uint32 // checksum and length of the uncompressed data; the length wraps around
 }
 
 func newGzipWriter(w io.Writer) (*gzipWriter, error) {

@@ -17,16 +17,16 @@ type Stream struct {
 	isCut atomic.Bool
 }
 
-// Wrap returns a Stream that is not cut.
+// Wrap wraps a stream layer so that a test can simulate a network outage. The network works at first.
 func Wrap(s raft.StreamLayer) *Stream { return &Stream{StreamLayer: s} }
 
-// SetCut cuts the network, or mends it.
+// SetCut starts or ends a simulated network outage, in which all traffic is silently dropped.
 func (s *Stream) SetCut(isCut bool) { s.isCut.Store(isCut) }
 
-// Accept implements net.Listener.
+// Accept waits for the next incoming connection, and wraps it so that a simulated outage affects it.
 func (s *Stream) Accept() (net.Conn, error) { return s.wrap(s.StreamLayer.Accept()) }
 
-// Dial implements raft.StreamLayer.
+// Dial connects to an address. During a simulated outage it waits for the whole timeout and then fails.
 func (s *Stream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	if s.isCut.Load() {
 		time.Sleep(timeout)

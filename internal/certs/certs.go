@@ -19,7 +19,7 @@ import (
 // lifetime is how long each certificate is valid, starting an hour before its creation.
 const lifetime = 365 * 24 * time.Hour
 
-// Authority certifies the servers of a cluster.
+// Authority is a certificate authority that issues the TLS certificates of a cluster's servers.
 type Authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -95,7 +95,7 @@ func (a *Authority) PEM() (cert, key []byte, err error) {
 	return PEM(tls.Certificate{Certificate: [][]byte{a.cert.Raw}, PrivateKey: a.key})
 }
 
-// ParseAuthority is the inverse of Authority.PEM.
+// ParseAuthority loads a certificate authority from its PEM-encoded certificate and key.
 func ParseAuthority(cert, key []byte) (*Authority, error) {
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {

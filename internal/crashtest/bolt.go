@@ -78,7 +78,8 @@ func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Cra
 	return crashes
 }
 
-// maxSingled is roughly the largest number of pages of one write for which singled is called.
+// maxSingled is roughly the largest number of pages of one write that get crash states of their own, in which
+// that page alone is written, missing or torn.
 const maxSingled = 16
 
 // singled returns states in which pages[i] is the only page written, the only one missing, or torn.
@@ -156,8 +157,8 @@ func name(crashes []Crash, kind string, states []Image) []Crash {
 	return crashes
 }
 
-// Tally counts states by kind.
+// Tally counts how many simulated crash states of each kind a test has tried.
 type Tally map[string]int
 
-// String lists the kinds.
+// String formats each kind of crash state with its count.
 func (t Tally) String() string { return fmt.Sprint(map[string]int(t)) }

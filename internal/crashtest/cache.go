@@ -112,8 +112,8 @@ func (d *Disk) FailWriteback(err error) {
 	})
 }
 
-// Reload implements vfs.FS. It stores the pages left by failed syncs one at a time, from the end of the file to
-// its start.
+// Reload syncs a file and makes its durable content match the cached content. It stores the pages left by
+// failed syncs one at a time, from the end of the file to its start.
 func (d *Disk) Reload(name string) error {
 	f, err := d.Open(name)
 	if err != nil {

@@ -83,7 +83,7 @@ func (t *tape) choose(n int) int {
 	return t.made[t.at-1]
 }
 
-// next goes on to the next sequence, and reports whether there is one.
+// next advances to the next sequence of crash outcomes, and reports whether there is one.
 func (t *tape) next() bool {
 	t.at = 0
 	for i := len(t.made) - 1; i >= 0; i-- {

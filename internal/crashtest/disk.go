@@ -59,10 +59,10 @@ var (
 type diskNode struct {
 	data, durable []byte // copied on write, never modified
 	writes        []diskWrite
-	left          map[int]leftPage // by page number
+	left          map[int]leftPage // the pages that a failed sync left only in the cache, by page number
 	failure       error            // error of a background writeback, which the next Sync returns
 
-	names, onDisk map[string]*diskNode // nil for a file
+	names, onDisk map[string]*diskNode // a directory's cached and durable entries; nil for a file
 	renames       []func(names map[string]*diskNode)
 }
 
@@ -71,7 +71,7 @@ type leftPage struct {
 	unwritten bool // later writes to the page do not reach the disk either
 }
 
-// cachePage is the size of a page.
+// cachePage is the size in bytes of a page of the simulated page cache.
 const cachePage = 8 * Sector
 
 // diskWrite is a change of a file since its last sync.
@@ -238,13 +238,13 @@ func (n *diskNode) write(w diskWrite) {
 	}
 }
 
-// rename changes names in the page cache.
+// rename applies a change to a directory's cached entries, and records it as not yet synced.
 func (n *diskNode) rename(change func(names map[string]*diskNode)) {
 	change(n.names)
 	n.renames = append(n.renames, change)
 }
 
-// do runs an operation unless Before refuses it.
+// do runs a file system operation, unless the test's Before hook fails or skips it.
 func (d *Disk) do(op, path string, f func() error) error {
 	d.turn.Lock()
 	defer d.turn.Unlock()

@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// failFlushes installs a seccomp filter, which needs no privileges and applies to C code as well.
+// failFlushes makes every later sync system call of this process fail with the given errno. It installs a
+// seccomp filter, which needs no privileges and applies to C code as well.
 func failFlushes(number syscall.Errno) error {
 	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // load the system call number
 	calls := []uint32{unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_MSYNC, unix.SYS_SYNCFS}

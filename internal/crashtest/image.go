@@ -11,7 +11,7 @@ import (
 // Image is the immutable content of a file. The zero value is an empty file.
 type Image struct {
 	Size  int64
-	pages map[int64][]byte // by page number; missing pages are zeros
+	pages map[int64][]byte // the content by page number; missing pages are zeros
 }
 
 // pageSize is bbolt's default page size.

@@ -15,7 +15,8 @@ func IsRefused(err error) bool {
 	return errors.Is(err, refused) || errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// SaysRefused is IsRefused for an error of which only the text is left.
+// SaysRefused reports whether the text of an error means "connection refused", for errors of which only the
+// text is left.
 func SaysRefused(text string) bool { return strings.Contains(text, refused.Error()) }
 
 // IsHangUp reports whether the peer accepted the connection and then closed it instead of responding.

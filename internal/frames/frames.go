@@ -14,7 +14,7 @@ type Frame struct {
 	// Urgent frames overtake the others in a Queue.
 	Urgent bool
 
-	// Owner, if set, is consulted when the frame's turn has come.
+	// Owner can cancel the frame just before it is written, and is notified afterwards. It may be nil.
 	Owner Owner
 
 	data bytes.Buffer
@@ -38,7 +38,7 @@ var (
 // maxReused is the capacity of the largest frame whose memory is used again.
 const maxReused = 2 << 20
 
-// Encode returns a frame with all that write writes.
+// Encode calls write and returns its output as a frame, ready to be queued.
 func Encode(write func(*bufio.Writer)) *Frame {
 	f, w := unused.Get().(*Frame), encoders.Get().(*bufio.Writer)
 	w.Reset(&f.data)

@@ -10,10 +10,11 @@ import (
 
 var types sync.Map
 
-// By registers T as a transport that passes ownership of requests. Types that wrap T are not covered.
+// By registers T as a transport that never reuses a request after delivering it, so the node may keep the
+// request's memory. Types that wrap T are not covered.
 func By[T any]() { types.Store(reflect.TypeFor[T](), nil) }
 
-// IsBy reports whether the type of trans has been registered with By.
+// IsBy reports whether trans is of a type that is registered as never reusing the requests that it delivers.
 func IsBy(trans any) bool {
 	_, ok := types.Load(reflect.TypeOf(trans))
 	return ok

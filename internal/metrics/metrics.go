@@ -11,7 +11,7 @@ func Installed() bool { return first.installed() != nil || second.installed() !=
 // IncrCounter adds n to a counter.
 func IncrCounter(name []string, n float32) { IncrCounterWithLabels(name, n, nil) }
 
-// IncrCounterWithLabels adds n to a counter.
+// IncrCounterWithLabels adds n to the counter metric with the given name and labels.
 func IncrCounterWithLabels(name []string, n float32, labels []Label) {
 	first.incrCounter(name, n, labels)
 	second.incrCounter(name, n, labels)
@@ -20,7 +20,7 @@ func IncrCounterWithLabels(name []string, n float32, labels []Label) {
 // SetGauge sets a gauge.
 func SetGauge(name []string, value float32) { SetGaugeWithLabels(name, value, nil) }
 
-// SetGaugeWithLabels sets a gauge.
+// SetGaugeWithLabels sets the gauge metric with the given name and labels.
 func SetGaugeWithLabels(name []string, value float32, labels []Label) {
 	first.setGauge(name, value, labels)
 	second.setGauge(name, value, labels)

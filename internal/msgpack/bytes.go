@@ -89,7 +89,7 @@ func (d *Bytes) ReadBytes() ([]byte, error) {
 	}
 }
 
-// ReadString is ReadBytes for a string.
+// ReadString decodes the next value, a string or a container of byte values, as a Go string.
 func (d *Bytes) ReadString() (string, error) {
 	b, err := d.ReadBytes()
 	return string(b), err
@@ -130,7 +130,7 @@ func (d *Bytes) ReadUint() (uint64, error) {
 	return v, err
 }
 
-// ReadUint8 is ReadUint for a number of eight bits. A larger one is an error.
+// ReadUint8 reads an unsigned integer, and fails if it does not fit in eight bits.
 func (d *Bytes) ReadUint8() (uint8, error) {
 	v, err := d.ReadUint()
 	if err == nil && v > math.MaxUint8 {

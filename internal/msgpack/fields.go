@@ -42,8 +42,8 @@ type Fields struct {
 
 	d     *Stream
 	left  uint64 // fields that have not been identified
-	begun uint64 // fields that have
-	name  []byte // of the pending field of a map; points into the stream's buffer
+	begun uint64 // the number of fields identified so far
+	name  []byte // the map key of the pending field; points into the stream's buffer
 }
 
 // More reports whether another pass is needed. It returns false after an error.

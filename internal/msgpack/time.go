@@ -58,7 +58,7 @@ func wellFormed(t time.Time) time.Time {
 
 var errTimestamp = errors.New("msgpack: malformed time")
 
-// parseTimestamp is the inverse of AppendTimestamp, given the payload.
+// parseTimestamp decodes the payload of a msgpack timestamp into a time.
 func parseTimestamp(p []byte) (time.Time, error) {
 	var sec int64
 	var nsec uint64

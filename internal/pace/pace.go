@@ -70,7 +70,8 @@ func (p *Pace) Enough(now time.Time, uncommitted int, writing bool) int {
 	}
 }
 
-// Deadline returns when the result of Enough will change through time alone, or zero if it will not.
+// Deadline returns when the leader's current wait before starting a batch expires, or zero if no timed wait is
+// in force.
 func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 	at := p.hold
 	if uncommitted == 0 {

@@ -16,7 +16,7 @@ type Network[A ~string] struct {
 	// a mutex while it writes, and a goroutine that waits for a mutex stops virtual time.
 	Buffered bool
 
-	listeners sync.Map // from A to *Layer[A]
+	listeners sync.Map // the listener at each address: a map from A to *Layer[A]
 }
 
 // Listen returns a Layer that listens at addr, replacing any earlier one.

@@ -170,7 +170,8 @@ func (p *Progress) Rejected(prev, hint uint64, bytes, epoch int, floor, last uin
 	return false
 }
 
-// bisect probes the middle of what is left between match and ceiling.
+// bisect takes one step of the binary search for the last entry that leader and follower share: the next probe
+// is halfway between the known match and the highest possible one.
 func (p *Progress) bisect() {
 	p.step = 0
 	p.probeAt(p.Match + (p.ceiling-p.Match+1)/2)

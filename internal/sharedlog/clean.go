@@ -25,8 +25,8 @@ const (
 // cleaning is the progress of emptying a segment.
 type cleaning struct {
 	of     *segment
-	groups []*group // those that may still have live data in it
-	asked  bool     // some of them were asked for a snapshot
+	groups []*group // the groups that may still have live data in the segment
+	asked  bool     // some groups were asked to take a snapshot
 	failed bool     // a failure was logged
 }
 
@@ -63,8 +63,8 @@ func (l *Log) needsCleaning() bool {
 	return size > limit || l.segments[0].live == 0
 }
 
-// clean does one step of cleaning if one is due. The step grows with the bytes that the groups have just written, so that
-// cleaning keeps up with them.
+// clean copies some live data out of the oldest segment, if that segment is due to be removed. The step grows
+// with the bytes that the groups have just written, so that cleaning keeps up with them.
 func (l *Log) clean(written int64) error {
 	if !l.needsCleaning() {
 		return nil
@@ -143,7 +143,7 @@ func (l *Log) cleanStep(budget int64) error {
 	return nil
 }
 
-// mover builds the record of one step of cleaning.
+// mover builds one record of live data copied from the oldest segment, so that the segment can be removed.
 type mover struct {
 	from   *segment
 	record []byte

@@ -23,7 +23,7 @@ const (
 // request is an operation that waits for a flush. A group has at most one at a time.
 type request struct {
 	encoded []byte
-	vital   bool // it may overtake others, and use the reserve on a full disk
+	vital   bool // the request may overtake others, and use reserved space on a full disk
 	err     error
 	done    chan struct{} // nil if the caller is the flusher
 }
@@ -62,7 +62,8 @@ func (l *Log) submit(r *request) error {
 	return r.err
 }
 
-// becomeFlusher takes the role of the flusher if it is free. The caller holds l.mu.
+// becomeFlusher makes the caller the flusher, the one goroutine that writes to the log, unless there is one
+// already. The caller holds l.mu.
 func (l *Log) becomeFlusher() bool {
 	if l.flushing {
 		return false
@@ -85,7 +86,7 @@ func (l *Log) keepFlushing(succeeded bool) bool {
 	return false
 }
 
-// waitIdle waits until there is no flusher.
+// waitIdle waits until no goroutine is writing to the log.
 func (l *Log) waitIdle() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -148,7 +149,8 @@ func (l *Log) takeBatch() (batch []*request, size int64) {
 	return batch, size
 }
 
-// noteBroken publishes the failure of the disk, once.
+// noteBroken checks whether the disk has failed and, the first time, logs the error and stores it for all
+// groups to see.
 func (l *Log) noteBroken() {
 	if err := l.dir.Err(); err != nil && l.broken == nil {
 		l.mu.Lock()

@@ -20,15 +20,16 @@ type segment struct {
 	live int64
 }
 
-// group is the state of one group.
+// group is the in-memory state of one Raft group in the shared log: the positions of its entries, and its
+// stable values.
 type group struct {
 	name string
-	salt uint64 // of its frames
+	salt uint64 // seeds the checksums of the group's entries
 
 	bounds       // as readers see them: first is ahead of the disk while the group is in Log.trimmed
-	runs   []run // by index; changed only by durable operations
+	runs   []run // where the entries are, sorted by index; changed only by durable operations
 
-	values []byte   // encoded; replaced, never modified
+	values []byte   // the encoded stable values; replaced, never modified
 	home   *segment // holds the values; nil if there are none
 	open   bool     // a Store exists
 }
@@ -36,7 +37,7 @@ type group struct {
 // run is a sequence of consecutive entries in one segment, in ascending positions.
 type run struct {
 	in     *segment
-	index  uint64 // of the first entry
+	index  uint64 // the log index of the first entry
 	frames []wal.Place
 }
 
@@ -61,7 +62,7 @@ func (g *group) isEmpty() bool { return g.next == 0 && g.home == nil }
 // overhead returns the most that an operation of the group takes besides its payload.
 func (g *group) overhead() int64 { return int64(maxOpHead + len(g.name)) }
 
-// find returns the position of the first run that ends after index.
+// find returns the position in g.runs of the first run of consecutive entries that ends after index.
 func (g *group) find(index uint64) int {
 	return sort.Search(len(g.runs), func(i int) bool { return g.runs[i].next() > index })
 }

@@ -66,24 +66,24 @@ const remedy = "remove this host from its groups and add it again empty; only if
 type Log struct {
 	// Immutable.
 	path    string
-	options Options // with defaults
+	options Options // the caller's options, with defaults filled in
 	unlock  func() error
 
 	// Owned by the flusher, see flush.go.
 	dir      *wal.Dir
-	buf      []byte      // reused for the next record
-	frames   []wal.Place // reused by applyEntries
+	buf      []byte      // a buffer that is reused for each record
+	frames   []wal.Place // scratch space for the entry positions of one operation
 	needed   uint64      // the oldest segment that the last record says is needed
 	cleaning cleaning
 	space    space
 
 	// mu guards the fields below and all groups. It is never held during I/O.
 	mu         sync.Mutex
-	segments   []*segment // oldest first; only the flusher changes it
+	segments   []*segment // the log's files, oldest first; only the flusher changes the list
 	groups     map[string]*group
 	queue      []*request
 	trimmed    map[*group]bool // groups that have deleted a prefix, which no record says yet
-	flushing   bool            // there is a flusher
+	flushing   bool            // a goroutine is writing queued requests
 	idle       sync.Cond       // signaled when flushing becomes false
 	busySince  time.Time       // when the flusher last made progress
 	flushes    uint64
@@ -188,7 +188,7 @@ func (l *Log) Remove(name string) error {
 
 // Stats describe a Log at one moment.
 type Stats struct {
-	DiskBytes  int64 // in segments; reserves and preallocated space are not counted
+	DiskBytes  int64 // the size of all segments, without reserves and preallocated space
 	LiveBytes  int64 // the part of DiskBytes that groups still need, slightly overestimated
 	Segments   int
 	Flushes    uint64        // records written since Open
@@ -197,7 +197,7 @@ type Stats struct {
 	Err        error         // not nil once the disk has failed; every write fails from then on
 }
 
-// Stats returns the current figures. It does not wait for the disk.
+// Stats returns the log's current disk usage, flush times and failure, if any. It does not wait for the disk.
 func (l *Log) Stats() Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// GetLog implements [raft.LogStore]. The caller owns Data and Extensions. On an error log is unchanged.
+// GetLog reads the entry at an index, or returns [raft.ErrLogNotFound] if there is none. The caller owns Data
+// and Extensions. On an error log is unchanged.
 func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	var p piece
 	if err := s.readPiece(index, index, &p); err != nil {
@@ -18,7 +19,8 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	return p.in.Decode(p.buf, p.frames[0], index, s.group.salt, log)
 }
 
-// ReadLogs implements [raft.RangeLogStore]. A slow visit blocks neither writes nor other readers.
+// ReadLogs calls visit with the entries first to last, in order, until visit returns false. A slow visit
+// blocks neither writes nor other readers.
 func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 	var p piece
 	var e raft.Log
@@ -37,7 +39,8 @@ func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 	return nil
 }
 
-// ReadsLogsOf implements [raft.RangeLogStore].
+// ReadsLogsOf returns the store itself, which lets a node read ranges of entries with ReadLogs; see
+// [raft.RangeLogStore].
 func (s *Store) ReadsLogsOf() raft.LogStore { return s }
 
 // piece holds consecutive entries of one segment.

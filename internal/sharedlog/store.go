@@ -18,7 +18,7 @@ type Store struct {
 
 	staged  atomic.Uint64 // the commit index for the next StoreLogs, 0 if there is none
 	writing sync.Mutex    // held for the whole of a call that writes; nothing else changes the group's bounds or values
-	closed  bool          // guarded by log.mu
+	closed  bool          // Close has been called; guarded by log.mu
 }
 
 var (
@@ -55,7 +55,8 @@ func (s *Store) state() (bounds, []byte, error) {
 	return s.group.bounds, s.group.values, nil
 }
 
-// write makes a vital operation durable.
+// write writes an operation and waits until it is durable. The operation may overtake queued entries, and use
+// reserved space on a full disk.
 func (s *Store) write(op operation) error {
 	r := newRequest(true)
 	r.encoded = op.append(r.encoded, s.group.name)
@@ -67,39 +68,41 @@ func (s *Store) refusal(err error) error {
 	return fmt.Errorf("shared log: group %q: %w", s.group.name, err)
 }
 
-// IsMonotonic implements [raft.MonotonicLogStore]: the entries are always consecutive.
+// IsMonotonic returns true, which tells raft that the log allows no gaps: the entries are always consecutive.
 func (s *Store) IsMonotonic() bool { return true }
 
-// FirstIndex implements [raft.LogStore].
+// FirstIndex returns the index of the oldest entry, or 0 if the log is empty.
 func (s *Store) FirstIndex() (uint64, error) {
 	b, _, err := s.state()
 	return b.first, err
 }
 
-// LastIndex implements [raft.LogStore].
+// LastIndex returns the index of the newest entry, or 0 if the log is empty.
 func (s *Store) LastIndex() (uint64, error) {
 	b, _, err := s.state()
 	return max(b.next, 1) - 1, err
 }
 
-// StageCommitIndex implements [raft.CommitTrackingLogStore]. The next StoreLogs consumes the index, even if it fails.
+// StageCommitIndex sets the commit index to be stored with the next entries. The next StoreLogs consumes the
+// index, even if it fails.
 func (s *Store) StageCommitIndex(index uint64) error {
 	s.staged.Store(index)
 	return nil
 }
 
-// GetCommitIndex implements [raft.CommitTrackingLogStore]. The result is never above the last index.
+// GetCommitIndex returns the stored commit index, or 0 if there is none. The result is never above the last
+// index.
 func (s *Store) GetCommitIndex() (uint64, error) {
 	b, _, err := s.state()
 	return b.commit, err
 }
 
-// StoreLog implements [raft.LogStore].
+// StoreLog writes one entry to the log, with the guarantees of StoreLogs.
 func (s *Store) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements [raft.LogStore]. When it returns nil the entries and a staged commit index are durable. More than
-// 1 MiB takes several flushes, so a call that fails may have stored its first entries. The entries must follow the last
-// one of the log, unless the log is empty.
+// StoreLogs writes entries to the log. When it returns nil the entries and a staged commit index are durable.
+// More than 1 MiB takes several flushes, so a call that fails may have stored its first entries. The entries
+// must follow the last one of the log, unless the log is empty.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -142,8 +145,9 @@ func (s *Store) writeEntries(logs []*raft.Log, size int, b bounds) (err error) {
 	return s.log.submit(r)
 }
 
-// DeleteRange implements [raft.LogStore]. The range must reach one end of the log. The deletion of a suffix is durable
-// when it returns nil. That of a prefix does not wait for its flush, so a crash may undo it.
+// DeleteRange deletes the entries in a range of indexes, both ends included. The range must reach one end of
+// the log. The deletion of a suffix is durable when it returns nil. That of a prefix does not wait for its
+// flush, so a crash may undo it.
 func (s *Store) DeleteRange(from, to uint64) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// New returns a logger that writes to l, see raft.SlogLogger.
+// New returns an hclog.Logger that writes to the slog.Logger l.
 func New(l *slog.Logger) hclog.Logger { return &logger{out: l} }
 
 type logger struct {

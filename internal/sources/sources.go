@@ -9,7 +9,7 @@ import "sync"
 type Sources struct {
 	mu      sync.Mutex
 	numbers map[string]int
-	lost    func(string) // may be nil
+	lost    func(string) // called when a server's last connection is lost; may be nil
 }
 
 // Handle sets the function to call when a server's last connection is lost.

@@ -13,7 +13,7 @@ import (
 type Workload struct {
 	Rand  *rand.Rand
 	Store Store
-	Term  uint64 // of the entries
+	Term  uint64 // the term of the entries that are stored
 }
 
 // payload returns random data, from empty to several pages long.

@@ -12,7 +12,7 @@ type ReadOnly struct{}
 // ErrReadOnly is returned by [ReadOnly] for a modification. Stores that get it skip their optional writes.
 var ErrReadOnly = errors.New("opened to be read only")
 
-// Mkdir reports that the directory exists. If it does not, reading it fails later.
+// Mkdir creates nothing and always returns fs.ErrExist. If the directory is missing, reading it fails later.
 func (ReadOnly) Mkdir(string) error { return fs.ErrExist }
 
 func (ReadOnly) ReadDir(dir string) ([]fs.DirEntry, error) { return OS{}.ReadDir(dir) }

@@ -2,7 +2,7 @@ package vfs
 
 import "golang.org/x/sys/unix"
 
-// SpaceOf measures the file system that holds dir.
+// SpaceOf returns the total and the available space of the file system that holds dir.
 func SpaceOf(dir string) Space {
 	var s unix.Statfs_t
 	if unix.Statfs(dir, &s) != nil {

@@ -2,7 +2,7 @@ package vfs
 
 import "golang.org/x/sys/windows"
 
-// SpaceOf measures the file system that holds dir.
+// SpaceOf returns the total and the available space of the file system that holds dir.
 func SpaceOf(dir string) Space {
 	var free, total uint64
 	name, err := windows.UTF16PtrFromString(dir)

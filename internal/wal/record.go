@@ -20,8 +20,8 @@ const (
 
 // Sizes in bytes.
 const (
-	HeadSize  = 48 // of an encoded Head
-	FrameHead = 8  // of the length and the checksum that precede an entry
+	HeadSize  = 48 // the size of an encoded record header
+	FrameHead = 8  // the size of the length and the checksum that precede an entry
 	ValueHead = 32 // the most that a stable value takes besides its key and its bytes
 	Alignment = 8  // records begin at multiples of this
 )
@@ -29,14 +29,15 @@ const (
 // Head is the fixed part at the start of every record.
 type Head struct {
 	Kind   Kind
-	Length uint32 // of the body, without padding
+	Length uint32 // the size of the body, without padding
 	Sum    uint32 // checksum of the body; for KindEntries, whose frames have their own, the number of frames
 
 	// Flags of KindState. Versions that predate a flag ignore it.
 	Settled  bool // all earlier segments were durable when this one was created
 	Complete bool // the segment was created with two more records, which therefore cannot be torn
 
-	// The log that writes the record defines what these mean.
+	// Index, First and Commit are positions in the log, which this package stores but does not interpret. For
+	// raftwal they are the record's entry index, the log's first index and the commit index.
 	Index, First, Commit uint64
 }
 

@@ -40,7 +40,7 @@ type scanner struct {
 	g        *Segment
 	f        io.ReaderAt
 	buffered *bufio.Reader
-	body     []byte // reused for the next record
+	body     []byte // a buffer that is reused for each record
 }
 
 const readSize = 1 << 20

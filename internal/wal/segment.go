@@ -20,9 +20,9 @@ type Segment struct {
 	dir    *Dir
 
 	// Owned by the writer.
-	End     int64 // of the last record
+	End     int64 // the offset at which the last record ends
 	written int64 // size of the file; the bytes after End have no meaning
-	settled bool  // see Head.Settled
+	settled bool  // all earlier segments were durable when this one was created
 
 	// Readers hold mu while they use the file. Only the writer changes the fields below.
 	mu      sync.RWMutex
@@ -86,7 +86,8 @@ func (g *Segment) Read(read func(io.ReaderAt) error) error {
 	return g.ReadNow(read)
 }
 
-// ReadNow is Read by a descriptor of its own, for the writer, which must not queue behind other readers.
+// ReadNow opens the segment's file and calls read with it, ignoring the limit on concurrent readers. It is for
+// the writer, which must not queue behind them.
 func (g *Segment) ReadNow(read func(io.ReaderAt) error) error {
 	g.mu.RLock()
 	defer g.mu.RUnlock()

@@ -21,7 +21,7 @@ const muchLater = 400*24*time.Hour + 5*time.Hour + 7*time.Minute + 11*time.Secon
 
 // effect is the outcome of applying a log to a fresh FSM.
 type effect struct {
-	results []any // one for each command
+	results []any // the FSM's response to each command
 	state   any
 }
 

@@ -106,7 +106,7 @@ func (m *fsmProbe) checkLastDurable() {
 	}
 }
 
-// durableLog returns the first entries of a log of several terms.
+// durableLog generates size command entries whose term rises every seven indexes.
 func (m *fsmProbe) durableLog(size int) []*raft.Log {
 	log := m.log(0, size)
 	for _, e := range log {
@@ -204,7 +204,7 @@ const (
 	callRestoreAt  = "RestoreAt"
 
 	victimKey   = "RAFTTEST_VICTIM"
-	victimLog   = 5000 // entries
+	victimLog   = 5000 // the number of entries in the log of a process that is to be killed
 	victimBatch = 8
 	lastWords   = "rafttest: the process kills itself"
 )
@@ -224,8 +224,8 @@ func (m *fsmProbe) kill(v victim) {
 	}
 }
 
-// beVictim runs the victim's calls and never returns if this process was started as a victim. Otherwise it
-// does nothing.
+// beVictim calls the FSM until the process is killed, if this is a child process started for that purpose.
+// Otherwise it does nothing.
 func beVictim(t *testing.T, command func(rng *rand.Rand) []byte, o *checkOptions) {
 	task := os.Getenv(victimKey)
 	if task == "" || o.openFSM == nil {

@@ -40,7 +40,7 @@ func (l *logProbe) touch(indexes ...uint64) {
 	}
 }
 
-// remember puts a copy of an entry into the model.
+// remember adds a copy of an entry to the content that the store is expected to have.
 func (l *logProbe) remember(e *raft.Log) {
 	kept := *e
 	l.model[e.Index] = &kept
@@ -70,7 +70,7 @@ func (l *logProbe) reopen() {
 	l.openStore.reopen()
 }
 
-// ends returns the first and the last index of the model.
+// ends returns the first and the last index that the store is expected to have.
 func (l *logProbe) ends() (first, last uint64) {
 	for i := range l.model {
 		if first == 0 || i < first {
@@ -81,7 +81,7 @@ func (l *logProbe) ends() (first, last uint64) {
 	return first, last
 }
 
-// verifyEnds compares FirstIndex and LastIndex with the model.
+// verifyEnds checks that the store's FirstIndex and LastIndex return the expected values.
 func (l *logProbe) verifyEnds() {
 	first, last := l.ends()
 	if got, err := l.store.FirstIndex(); got != first || err != nil {
@@ -92,7 +92,7 @@ func (l *logProbe) verifyEnds() {
 	}
 }
 
-// verify compares all of the store with the model.
+// verify checks that the store holds exactly the expected entries.
 func (l *logProbe) verify() {
 	l.verifyEnds()
 	for _, i := range slices.Sorted(maps.Keys(l.touched)) {

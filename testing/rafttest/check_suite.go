@@ -44,7 +44,8 @@ func Deviation(check, reason string) CheckOption {
 	return func(o *checkOptions) { o.deviations[check] = deviation{reason: reason} }
 }
 
-// RareDeviation is like [Deviation] for a check that fails intermittently: the check is allowed to pass.
+// RareDeviation declares that the implementation fails a check intermittently, and why this is accepted.
+// Unlike with [Deviation], the check is allowed to pass.
 func RareDeviation(check, reason string) CheckOption {
 	return func(o *checkOptions) { o.deviations[check] = deviation{reason, true} }
 }
@@ -64,7 +65,7 @@ func newCheckOptions(options []CheckOption) *checkOptions {
 
 // check is one check of a suite. Its texts are printed when it fails.
 type check[R any] struct {
-	name      string // of the subtest
+	name      string // the name of the subtest
 	contract  string // the behavior that raft relies on
 	otherwise string // the consequence of breaking the contract
 	run       func(R)
@@ -174,7 +175,7 @@ func (p *probe) guard(f func()) {
 	f()
 }
 
-// errorf adds a finding. Any goroutine may call it.
+// errorf records a failure of the running check, which continues. Any goroutine may call it.
 func (p *probe) errorf(format string, args ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -184,7 +185,7 @@ func (p *probe) errorf(format string, args ...any) {
 	}
 }
 
-// fatalf adds a finding and ends the calling goroutine.
+// fatalf records a failure of the running check and ends the calling goroutine.
 func (p *probe) fatalf(format string, args ...any) {
 	p.errorf(format, args...)
 	runtime.Goexit()
@@ -205,7 +206,7 @@ func (p *probe) skipf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// failed reports whether there is a finding.
+// failed reports whether the running check has recorded a failure.
 func (p *probe) failed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

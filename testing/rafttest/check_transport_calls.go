@@ -205,8 +205,8 @@ func (n *transportProbe) checkClosedPeer() {
 	n.reach(0, 2)
 }
 
-// reach sends requests until one is answered: a busy machine may need longer than
-// shortTimeout.
+// reach sends RequestVote from one transport to another until it is answered, and fails the check after 50
+// attempts. On a busy machine single attempts may time out.
 func (n *transportProbe) reach(from, to int) {
 	const attempts = 50
 	var err error

@@ -16,7 +16,7 @@ type transportProbe struct {
 	*probe
 	connect func(n int, timeout time.Duration) ([]raft.Transport, error)
 	trans   []raft.Transport
-	timeout time.Duration // of a call
+	timeout time.Duration // how long the transports wait for a response
 }
 
 func (n *transportProbe) open(count int, timeout time.Duration) {

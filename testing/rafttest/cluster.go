@@ -99,8 +99,8 @@ func MakeCluster(n int, t *testing.T, conf *raft.Config) *Cluster {
 	return MakeClusterCustom(t, &MakeClusterOpts{Peers: n, Bootstrap: true, Conf: conf})
 }
 
-// MakeClusterNoBootstrap is [MakeCluster] without bootstrapping: the servers can
-// reach each other and wait for a configuration.
+// MakeClusterNoBootstrap starts a test cluster without bootstrapping it: the servers can reach each other and
+// wait for a configuration.
 func MakeClusterNoBootstrap(n int, t *testing.T, conf *raft.Config) *Cluster {
 	t.Helper()
 	return MakeClusterCustom(t, &MakeClusterOpts{Peers: n, Conf: conf})

@@ -13,14 +13,16 @@ func (r *run) coordinate(conf *raft.Config) (err error) {
 	return err
 }
 
-// closeCoordinator does not wait, because the calls of a paused server are held.
+// closeCoordinator closes the server's Coordinator, if it has one. It does so in the background, because the
+// calls of a paused server block.
 func (r *run) closeCoordinator() {
 	if r != nil && r.coordinator != nil {
 		go r.coordinator.Close()
 	}
 }
 
-// coordinatorEndpoint is an endpoint whose forward handler gets the batches of heartbeats alone.
+// coordinatorEndpoint is the transport given to a server's Coordinator: the server's own, except that its
+// forward handler receives only batched heartbeats.
 type coordinatorEndpoint struct{ *endpoint }
 
 func (e coordinatorEndpoint) SetForwardHandler(cb func(raft.RPC)) {

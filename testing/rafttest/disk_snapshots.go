@@ -70,7 +70,8 @@ type diskSink struct {
 	sink raft.SnapshotSink
 }
 
-// Write has no latency, like a write to a file before its fsync.
+// Write passes snapshot data to the underlying sink, subject to the disk's faults. It adds no latency, like a
+// write to a file before its fsync.
 func (s *diskSink) Write(p []byte) (written int, err error) {
 	err = s.write(&write{instant: true, do: func(f fraction) (int, int, error) {
 		var err error

@@ -286,7 +286,8 @@ func (b *diskBatches) SetAll(values []raft.StableValue) error {
 	return b.write(func() error { return b.store.SetAll(values) }, values...)
 }
 
-// SetsAllOf returns nil if a server without a Disk would not use SetAll.
+// SetsAllOf returns the wrapper itself to enable SetAll, or nil if a server would not use the SetAll of the
+// underlying store.
 func (b *diskBatches) SetsAllOf() raft.StableStore {
 	if _, ok := setsAll(b.disk.stable); !ok {
 		return nil

@@ -66,7 +66,7 @@ func (m *MockFSM) applied() commands {
 	return m.commands
 }
 
-// Snapshot returns a [MockSnapshot].
+// Snapshot captures the commands applied so far in a [MockSnapshot].
 func (m *MockFSM) Snapshot() (raft.FSMSnapshot, error) {
 	return &MockSnapshot{logs: m.applied().logs}, nil
 }
@@ -113,7 +113,7 @@ func (s *MockSnapshot) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-// Release does nothing.
+// Release does nothing, because the snapshot holds no resources to free.
 func (s *MockSnapshot) Release() {}
 
 // MockFSMConfigStore is a [raft.ConfigurationStore] that records configurations in the [MockFSM] it wraps.

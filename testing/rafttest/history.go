@@ -83,8 +83,8 @@ type Operation struct {
 	Kind   OperationKind
 	Via    string // how a read was made linearizable, for reports
 
-	Command []byte // set for a write
-	Query   any    // set for a read
+	Command []byte // the command that a write submits
+	Query   any    // the query that a read makes
 
 	Outcome Outcome
 	Err     error
@@ -104,7 +104,8 @@ type Operation struct {
 // Extensions returns the value for [raft.Log].Extensions that ties a log entry to this operation.
 func (o *Operation) Extensions() []byte { return binary.BigEndian.AppendUint64(nil, o.ID) }
 
-// operationID decodes the result of Operation.Extensions. It returns 0 for bytes of another length.
+// operationID decodes the ID of a client operation from the Extensions of a log entry. It returns 0 for bytes
+// of another length.
 func operationID(extensions []byte) uint64 {
 	if len(extensions) != 8 {
 		return 0

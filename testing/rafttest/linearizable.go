@@ -56,7 +56,8 @@ type Model struct {
 	unmarked bool // the cluster's FSMs did not see the Extensions of operations
 }
 
-// apply applies an entry as the cluster's FSMs have seen it.
+// apply applies an entry to fsm and returns the response. It first strips the Extensions if the cluster's FSMs
+// did not see them.
 func (m Model) apply(fsm raft.FSM, e raft.Log) any {
 	if m.unmarked {
 		e.Extensions = nil
@@ -96,7 +97,7 @@ func (m Model) Check(ops []Operation, committed []raft.Log) error {
 type logCheck struct {
 	Model
 	log    []raft.Log
-	writes []*Operation // in the order of their calls, as are reads
+	writes []*Operation // the history's writes in the order of their calls, as are reads
 	reads  []*Operation
 	at     map[uint64]uint64 // the index of a write's entry, by its ID
 	broken []error
@@ -122,7 +123,7 @@ func (c *logCheck) sort(ops []Operation) {
 	slices.SortFunc(c.reads, byCall)
 }
 
-// locate finds the operation of every entry.
+// locate matches each committed log entry with the client operation that wrote it.
 func (c *logCheck) locate() {
 	byID := make(map[uint64]*Operation, len(c.writes))
 	for _, op := range c.writes {

@@ -22,21 +22,21 @@ func (m *MockMonotonicLogStore) inmem() *raft.InmemStore {
 	return m.store
 }
 
-// IsMonotonic returns true.
+// IsMonotonic returns true, which tells raft that the store allows no gaps between indexes.
 func (m *MockMonotonicLogStore) IsMonotonic() bool { return true }
 
-// FirstIndex implements [raft.LogStore].
+// FirstIndex returns the index of the oldest entry, or 0 if the log is empty.
 func (m *MockMonotonicLogStore) FirstIndex() (uint64, error) { return m.inmem().FirstIndex() }
 
-// LastIndex implements [raft.LogStore].
+// LastIndex returns the index of the newest entry, or 0 if the log is empty.
 func (m *MockMonotonicLogStore) LastIndex() (uint64, error) { return m.inmem().LastIndex() }
 
-// GetLog implements [raft.LogStore].
+// GetLog reads the entry at an index, or returns [raft.ErrLogNotFound] if there is none.
 func (m *MockMonotonicLogStore) GetLog(index uint64, log *raft.Log) error {
 	return m.inmem().GetLog(index, log)
 }
 
-// StoreLog stores an entry, see StoreLogs.
+// StoreLog appends one entry, which must directly follow the last one unless the store is empty.
 func (m *MockMonotonicLogStore) StoreLog(log *raft.Log) error {
 	return m.StoreLogs([]*raft.Log{log})
 }

@@ -44,19 +44,19 @@ type fabric struct {
 	latency     span
 	loss        float64
 	duplication float64
-	endpoints   map[raft.ServerAddress]*endpoint // includes closed endpoints
+	endpoints   map[raft.ServerAddress]*endpoint // the transport at each address, including closed ones
 	cuts        map[link]bool
 	stalls      map[raft.ServerAddress]*stall
 	intercept   func(Message) error
 	counts      NetworkCounts
 }
 
-// link is one direction between two servers.
+// link identifies a one-way network path from one server to another.
 type link struct{ from, to raft.ServerAddress }
 
 // stall holds the messages from and to a stalled server.
 type stall struct {
-	held    []*packet // in the order of arrival
+	held    []*packet // the delayed messages, in the order of arrival
 	resumed chan struct{}
 }
 

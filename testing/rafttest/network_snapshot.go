@@ -72,7 +72,8 @@ func (s *snapshotStream) await() bool {
 	}
 }
 
-// obstacle returns nil if the link is free, or else a channel that is closed when data can flow again.
+// obstacle returns nil if the link can carry snapshot data now, or else a channel to wait on. For a stalled
+// link the channel is closed when the stall ends; for a cut link it is never closed.
 func (s *snapshotStream) obstacle() <-chan struct{} {
 	f := s.net.lock()
 	defer f.mu.Unlock()

@@ -37,10 +37,10 @@ type endpoint struct {
 
 	// Guarded by the lock of the network.
 	backlog   []raft.RPC                           // the overflow of requests; pump runs while it is not empty
-	heartbeat func(raft.RPC)                       // of SetHeartbeatHandler; may be nil
-	forwarded func(raft.RPC)                       // of SetForwardHandler; may be nil
-	batches   func(raft.RPC)                       // of a Coordinator; may be nil
-	lost      func(raft.ServerID)                  // of SetConnectionLossHandler; may be nil
+	heartbeat func(raft.RPC)                       // handles heartbeats; may be nil
+	forwarded func(raft.RPC)                       // handles forwarded requests; may be nil
+	batches   func(raft.RPC)                       // handles a Coordinator's batched heartbeats; may be nil
+	lost      func(raft.ServerID)                  // is called when a peer's connection closes; may be nil
 	sources   map[raft.ServerAddress]raft.ServerID // the servers that have sent AppendEntries here, by address
 }
 
@@ -72,7 +72,8 @@ func (e *endpoint) SetHeartbeatHandler(cb func(raft.RPC)) {
 	e.heartbeat = cb
 }
 
-// SetConnectionLossHandler implements [raft.WithConnectionLoss]. Each call of cb runs on a new goroutine.
+// SetConnectionLossHandler sets the function that is called when a server that has sent AppendEntries here
+// closes its connection. Each call of cb runs on a new goroutine.
 func (e *endpoint) SetConnectionLossHandler(cb func(raft.ServerID)) {
 	f := e.net.lock()
 	defer f.mu.Unlock()
@@ -270,7 +271,7 @@ func copyAnswer[R any](a raft.RPCResponse, resp *R) error {
 // roundTrip is a request and its answer.
 type roundTrip struct {
 	link
-	endpoint *endpoint // of the sender
+	endpoint *endpoint // the sender's transport
 	request  any
 	data     *snapshotStream // nil unless the request is followed by a snapshot
 

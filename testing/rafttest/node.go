@@ -22,7 +22,7 @@ type Node struct {
 	mu     sync.Mutex
 	disk   *Disk
 	run    *run     // nil while the server is down
-	fsm    raft.FSM // of the latest run
+	fsm    raft.FSM // the FSM of the server's latest start
 	paused bool
 }
 

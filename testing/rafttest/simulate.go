@@ -120,9 +120,10 @@ func Simulate(t *testing.T, opts SimulateOptions) *Report {
 	return report
 }
 
-// SimulateWithErr is like [Simulate], but returns an error instead of failing t. Failed checks are joined
-// errors of type [*Violation]. An error of another type means that the options are invalid, goroutines
-// leaked, or t failed during the simulation, for example by a data race.
+// SimulateWithErr runs a cluster under random faults and checks the outcome, as [Simulate] does, but returns
+// an error instead of failing t. Failed checks are joined errors of type [*Violation]. An error of another
+// type means that the options are invalid, goroutines leaked, or t failed during the simulation, for example
+// by a data race.
 func SimulateWithErr(t *testing.T, opts SimulateOptions) (*Report, error) {
 	t.Helper()
 	if opts.NewFSM == nil || opts.Command == nil || (opts.Query == nil) != (opts.Read == nil) {

@@ -7,7 +7,7 @@ import (
 
 // agenda is a queue of functions scheduled by time. It belongs to one goroutine, which runs them.
 type agenda struct {
-	items []agendaItem // sorted by time
+	items []agendaItem // the scheduled functions, sorted by time
 }
 
 type agendaItem struct {

@@ -32,7 +32,7 @@ const (
 	FaultHungDisks   Fault = "hung disks"   // all disks hang, as with shared storage
 	FaultFullDisk    Fault = "full disk"    // writes fail with ENOSPC for a while
 	FaultBrokenDisk  Fault = "broken disk"  // writes fail with EIO: the server stops, and is restarted
-	FaultBrokenState Fault = "broken state" // like FaultBrokenDisk, for the stable store
+	FaultBrokenState Fault = "broken state" // writes to the stable store fail: the server stops, and is restarted
 
 	FaultCrash        Fault = "crash"         // a server crashes and restarts; a write in progress may be torn or lost
 	FaultWriteCrash   Fault = "write crash"   // a crash in the middle of a write
@@ -61,7 +61,7 @@ const (
 
 // Faults selects the faults of a simulation. The zero value selects all kinds, at a rate drawn from the seed.
 type Faults struct {
-	Only    []Fault // nil means all
+	Only    []Fault // the kinds of faults to inject; nil means all
 	Without []Fault
 
 	// Every is the average time between faults. A fault lasts from a fraction of a second to several seconds,

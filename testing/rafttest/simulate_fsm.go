@@ -24,7 +24,7 @@ const (
 // journal records every entry that any FSM of the cluster has applied.
 type journal struct {
 	violate func(*Violation)
-	seed    uint64 // of the simulation
+	seed    uint64 // the simulation's random seed
 
 	mu      sync.Mutex
 	applied map[uint64]journalEntry
@@ -269,7 +269,8 @@ func (f *simFSM) countInstall() {
 	}
 }
 
-// simSnapshot puts the header before the user's snapshot.
+// simSnapshot wraps a snapshot of the user's FSM, and writes the last applied index and the entry count before
+// its data.
 type simSnapshot struct {
 	raft.FSMSnapshot
 	fsm *simFSM
@@ -292,7 +293,7 @@ func (s *simSnapshot) Persist(sink raft.SnapshotSink) error {
 	return err
 }
 
-// simBatchingFSM is the simFSM for a raft.BatchingFSM.
+// simBatchingFSM wraps a user's raft.BatchingFSM in a simulation, to record applied entries and inject faults.
 type simBatchingFSM struct {
 	*simFSM
 	user raft.BatchingFSM
@@ -306,7 +307,8 @@ func (f simBatchingFSM) ApplyBatch(entries []*raft.Log) []interface{} {
 	return f.user.ApplyBatch(entries)
 }
 
-// simConfigurationStore is the simFSM for a raft.ConfigurationStore.
+// simConfigurationStore wraps a user's raft.ConfigurationStore in a simulation, to record applied entries and
+// inject faults.
 type simConfigurationStore struct {
 	*simFSM
 	user raft.ConfigurationStore

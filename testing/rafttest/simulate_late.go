@@ -70,7 +70,8 @@ func readSnapshot(store raft.SnapshotStore, request *raft.InstallSnapshotRequest
 	return nil, raft.ErrLogNotFound
 }
 
-// repeatSnapshot delivers a snapshot once more.
+// repeatSnapshot injects a late duplicate: it sends a random earlier InstallSnapshot request to its receiver
+// again.
 func repeatSnapshot(s *simulation, _ *simServer) (func(), bool) {
 	all := s.sent.list()
 	if len(all) == 0 {

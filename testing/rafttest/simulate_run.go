@@ -51,7 +51,7 @@ type simulation struct {
 	history *History
 	journal *journal
 	counts  eventCounts
-	ctx     context.Context // for reads and proposals; canceled at the end
+	ctx     context.Context // the context of reads and proposals; canceled at the end
 	cancel  context.CancelFunc
 	sent    sentSnapshots
 	calls   atomic.Int32 // the number of outstanding calls
@@ -497,7 +497,8 @@ func (s *simulation) origin(log []raft.Log) string {
 	return fmt.Sprintf("two replays of the log differ, too, since %s\n%s", entryString(&log[at]), usualCauses)
 }
 
-// sameSnapshots is the default of SameState.
+// sameSnapshots reports whether two FSMs produce byte-identical snapshots, and false if either snapshot fails.
+// It is the default of SameState.
 func sameSnapshots(a, b raft.FSM) bool {
 	x, err := stateOf(a)
 	y, err2 := stateOf(b)

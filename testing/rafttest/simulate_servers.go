@@ -63,7 +63,8 @@ func (s *simulation) makeFSM() raft.FSM {
 	return fsm
 }
 
-// begun notes that a node has started.
+// begun makes a server that has just started available to clients, observes its elections, counts the start
+// and calls Hooks.Started.
 func (s *simulation) begun(sv *simServer) {
 	life := &life{sv.Raft(), sv.FSM().(interface{ base() *simFSM }).base()}
 	life.fsm.begin(sv.ID())
@@ -76,7 +77,7 @@ func (s *simulation) begun(sv *simServer) {
 	}
 }
 
-// observe counts elections.
+// observe is an observer filter that counts each time a server becomes leader. It lets no observation through.
 func (s *simulation) observe(o *raft.Observation) bool {
 	if o.Data == raft.Leader {
 		s.counts.add(&s.counts.n.Elections)
@@ -107,7 +108,7 @@ func (s *simulation) stop(sv *simServer) {
 	}
 }
 
-// crash ends a server without warning.
+// crash crashes a server, as a power failure would.
 func (s *simulation) crash(sv *simServer) {
 	if s.over(sv) {
 		s.tracef("crash %s", sv.ID())
@@ -162,7 +163,8 @@ func (s *simulation) stopped(sv *simServer, life *life) {
 	}
 }
 
-// report describes the run when it is over.
+// report builds the Report of a finished simulation: its faults, client calls, committed commands and
+// counters.
 func (s *simulation) report() *Report {
 	r := &Report{Seed: s.opts.Seed, Virtual: s.took, SimulateCounts: s.counts.n, Schedule: s.schedule}
 	r.History, r.Committed = s.history.Operations(), s.journal.commands()

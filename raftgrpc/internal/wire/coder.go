@@ -14,7 +14,7 @@ type coder struct {
 	mode  coding
 	size  int             // total so far, when sizing
 	out   []byte          // output so far, when writing
-	found *raft.RPCHeader // when finding
+	found *raft.RPCHeader // the message's header, once a search has found it
 
 	// For reading.
 	in     []byte // unread rest of the message
@@ -171,7 +171,7 @@ func (c *coder) bytes(number protowire.Number, v *[]byte) {
 	}
 }
 
-// byteSlices visits a list, whose values are sent even if they are empty.
+// byteSlices sizes, encodes or decodes a repeated field, whose values are sent even if they are empty.
 func (c *coder) byteSlices(number protowire.Number, list *[][]byte) {
 	switch c.mode {
 	case reading:
@@ -200,7 +200,7 @@ func (c *coder) byteSlices(number protowire.Number, list *[][]byte) {
 // sliceMemory is the size of a slice header.
 const sliceMemory = 24
 
-// uint64s visits a packed list of numbers.
+// uint64s sizes, encodes or decodes a packed list of numbers.
 func (c *coder) uint64s(number protowire.Number, list *[]uint64) {
 	if c.mode == reading {
 		c.readUint64s(number, list)
@@ -224,7 +224,7 @@ func (c *coder) uint64s(number protowire.Number, list *[]uint64) {
 	}
 }
 
-// readUint64s accepts both the packed and the unpacked form, as protobuf requires.
+// readUint64s decodes a list of numbers, in the packed or the unpacked form, as protobuf requires.
 func (c *coder) readUint64s(number protowire.Number, list *[]uint64) {
 	field := c.value
 	if c.has(number, protowire.VarintType) {

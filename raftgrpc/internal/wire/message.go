@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/runtime/protoiface"
 )
 
-// A Kind is a type of message.
+// Kind describes how one of raft's message types, T, is encoded as protobuf.
 type Kind[T any] struct {
 	visit     func(*coder, *T)     // gives each field to the coder, in the order of their numbers
 	generated protoreflect.Message // an empty message of the corresponding type in package pb
@@ -55,7 +55,8 @@ func (m *Message[T]) Reset() {
 	*m.Body = zero
 }
 
-// ProtoReflect is for the codec, and for interceptors, which may read the message but not change it.
+// ProtoReflect returns the protobuf reflection view of the message, for the codec and for interceptors, which
+// may read the message but not change it.
 func (m *Message[T]) ProtoReflect() protoreflect.Message { return &m.reflection }
 
 // visit runs a pooled coder over the fields and returns it. The caller must free the coder.
