@@ -21,7 +21,7 @@ const (
 	Staging
 )
 
-// String returns the name of the constant, "ServerSuffrage" for others.
+// String returns the name of the voting status, such as "Voter", or "ServerSuffrage" for an unknown value.
 func (s ServerSuffrage) String() string {
 	switch s {
 	case Voter:
@@ -79,10 +79,11 @@ const (
 	moveServer
 )
 
-// AddStaging is the former name of AddVoter.
+// AddStaging is the membership change that adds a voter: the former name of AddVoter.
 const AddStaging = 0
 
-// String returns the name of the constant, the name of the type for others.
+// String returns the name of the kind of change, such as "AddVoter", or the name of the type for an unknown
+// value.
 func (c ConfigurationChangeCommand) String() string {
 	switch c {
 	case AddVoter:
@@ -346,8 +347,8 @@ func EncodeConfiguration(configuration Configuration) []byte {
 	return buf
 }
 
-// DecodeConfiguration is the inverse of [EncodeConfiguration]. It panics if buf is not a valid encoding, so use
-// it only on trusted data.
+// DecodeConfiguration decodes the cluster membership from the bytes that [EncodeConfiguration] produces. It
+// panics if buf is not a valid encoding, so use it only on trusted data.
 func DecodeConfiguration(buf []byte) Configuration {
 	c, err := decodeConfiguration(buf)
 	if err != nil {

@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// Coordinator does once for all Raft groups of a process what each node would otherwise do for itself. A node takes
-// part if its [Config] names the Coordinator; all servers of its group must do so. Package raftgroups sets this up.
+// Coordinator batches the heartbeats, and paces the elections and snapshot transfers, of all Raft groups in one
+// process. A node takes part if its [Config] names the Coordinator; all servers of its group must do so. Package
+// raftgroups sets this up.
 //
 //   - The heartbeats of all idle groups go to each other process in one message, and wake no node.
 //   - At most 64 nodes begin an election at a time, and at most four send a snapshot.
@@ -31,12 +32,12 @@ type Coordinator struct {
 	goroutines  sync.WaitGroup
 	pauses      pauseLog
 	turns       electionTurns
-	snapshots   chan struct{} // one element for each snapshot that is being sent
+	snapshots   chan struct{} // semaphore that limits how many snapshots are sent at a time
 	diskStalled atomic.Bool
 
 	mu      sync.RWMutex
-	members map[string]*groupMember // by the name of the group
-	ordered []*groupMember          // by age, which is roughly their order in memory
+	members map[string]*groupMember // the registered nodes, keyed by group name
+	ordered []*groupMember          // the registered nodes, oldest first, which is roughly their order in memory
 }
 
 const (
@@ -94,7 +95,8 @@ func (c *Coordinator) diskDrawback() Capabilities {
 
 func (c *Coordinator) interval() time.Duration { return c.timeout / ticksPerTimeout }
 
-// run ticks until ctx is done. It never waits for a node or for the network.
+// run sends the batched heartbeats of all groups at a fixed interval until ctx is done. It never waits for a node
+// or for the network.
 func (c *Coordinator) run(ctx context.Context) {
 	for ticks := time.Tick(c.interval()); ; {
 		select {
@@ -113,7 +115,8 @@ func (c *Coordinator) run(ctx context.Context) {
 	}
 }
 
-// tick does what is due once in an interval, and returns the heartbeats to be sent.
+// tick does the Coordinator's periodic work: it detects pauses of the process, expires permissions to campaign,
+// and returns the heartbeat batches to send.
 func (c *Coordinator) tick(clock func() time.Time) []*heartbeatBatch {
 	now := clock()
 	c.pauses.tick(now)
@@ -129,7 +132,8 @@ func (c *Coordinator) tick(clock func() time.Time) []*heartbeatBatch {
 	return batches.list
 }
 
-// checkConfig returns the reason why a node with conf can't take part, or nil. A nil Coordinator accepts all.
+// checkConfig returns an error if conf is unsuitable for a node of this Coordinator. A nil Coordinator accepts
+// all.
 func (c *Coordinator) checkConfig(conf *Config) error {
 	switch {
 	case c == nil:
@@ -149,12 +153,12 @@ func (c *Coordinator) checkConfig(conf *Config) error {
 type groupMember struct {
 	coordinator *Coordinator
 	name        string
-	node        *node       // other goroutines than main use it between tryLock and unlock
-	leads       atomic.Bool // as of the end of the last step
+	node        *node       // the group's local node; other goroutines than main must call tryLock first
+	leads       atomic.Bool // the node was the leader at the end of its last step
 
 	// Owned by the main goroutine; see coordinator_elections.go.
 	turn turnState
-	lost ServerID // the leader whose connection ended while the node had no turn
+	lost ServerID // the disconnected leader to probe once the Coordinator permits an election
 }
 
 func newGroupMember(n *node) *groupMember {
@@ -188,7 +192,8 @@ func (m *groupMember) unregister() {
 	}
 }
 
-// flush tells the Coordinator what a step has changed.
+// flush tells the Coordinator whether the node leads, and gives back a permission to campaign that the node no
+// longer needs.
 func (m *groupMember) flush() {
 	if m != nil {
 		m.leads.Store(m.node.state == Leader)
@@ -196,8 +201,8 @@ func (m *groupMember) flush() {
 	}
 }
 
-// limitSnapshot runs send once fewer than maxSnapshotSends others run, or not at all if over is closed before. A nil
-// Coordinator has no limit.
+// limitSnapshot runs send when fewer than maxSnapshotSends snapshots are being sent, or gives up if over is
+// closed first. A nil Coordinator has no limit.
 func (c *Coordinator) limitSnapshot(over <-chan struct{}, send func()) {
 	if c == nil {
 		send()
@@ -225,17 +230,18 @@ type pauseLog struct {
 	interval time.Duration
 
 	mu       sync.Mutex
-	lastTick time.Time  // zero once the ticks have stopped for good
-	pauses   []timeSpan // the last maxPauses, oldest first
+	lastTick time.Time  // when the Coordinator's timer last fired; zero once it has stopped
+	pauses   []timeSpan // the most recent periods in which the process did not run, oldest first
 }
 
 type timeSpan struct{ from, to time.Time }
 
-// maxPauses covers the longest election timeout even if every tick is late.
+// maxPauses is how many pauses of the process are remembered: enough for the longest election timeout even if
+// every tick is late.
 const maxPauses = 4 * ticksPerTimeout
 
-// current returns the pause that lasts until now, if the next tick is overdue. After a pause the timers of nodes may
-// fire before that tick.
+// current returns the ongoing pause of the process, if the Coordinator's next tick is overdue. After a pause the
+// timers of nodes may fire before that tick.
 func (l *pauseLog) current(now time.Time) (p timeSpan, ok bool) {
 	return timeSpan{l.lastTick.Add(l.interval), now}, !l.lastTick.IsZero() && now.Sub(l.lastTick) > 2*l.interval
 }

@@ -16,17 +16,20 @@ import (
 // gives it back when it has a leader or cannot get a majority. A turn also expires at the second tick, so groups that
 // cannot elect anyone, and nodes that hang, block nobody. Voting, a repeated campaign and a transfer need no turn.
 
-// maxElections is the number of turns of a Coordinator.
+// maxElections is how many Raft groups of one process may hold a turn, the permission to begin an election, at a
+// time.
 const maxElections = 64
 
-// electionTurns hands out the turns, in the order in which nodes ask for them.
+// electionTurns limits concurrent elections in a process. It grants turns (permissions to campaign) in the order
+// in which nodes ask.
 type electionTurns struct {
 	mu         sync.Mutex
-	young, old []*groupMember // the holders since the last tick, and since the one before
+	young, old []*groupMember // nodes permitted to campaign in the current and in the previous tick interval
 	waiting    []*groupMember
 }
 
-// take gives m a turn if one is free. Otherwise m gets a turnEvent with its turn later.
+// take permits m to campaign, and returns true, if the limit on concurrent elections allows. Otherwise m gets a
+// turnEvent with its turn later.
 func (t *electionTurns) take(m *groupMember) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -53,7 +56,8 @@ func (t *electionTurns) expire() {
 	t.grant()
 }
 
-// grant passes the free turns on to waiting nodes. The caller holds mu.
+// grant permits waiting nodes to campaign, up to the limit on concurrent elections, and wakes them. The caller
+// holds mu.
 func (t *electionTurns) grant() {
 	for len(t.waiting) > 0 && len(t.young)+len(t.old) < maxElections {
 		m := t.waiting[0]
@@ -65,7 +69,7 @@ func (t *electionTurns) grant() {
 	}
 }
 
-// turnState says whether a node has a turn.
+// turnState says whether a node holds, awaits or has not requested the Coordinator's permission to campaign.
 type turnState uint8
 
 const (
@@ -74,10 +78,11 @@ const (
 	hasTurn
 )
 
-// turnEvent tells a node that the turn for which it waits has come.
+// turnEvent tells a waiting node that the Coordinator now permits it to campaign.
 type turnEvent struct{}
 
-// takeTurn reports whether the node may go ahead. If not, handleTurn resumes the election later.
+// takeTurn asks the Coordinator for permission to campaign, and reports whether the node has it. If not,
+// handleTurn resumes the election later.
 func (m *groupMember) takeTurn() bool {
 	if m == nil {
 		return true
@@ -100,8 +105,9 @@ func (m *groupMember) mayProbe(from ServerID) bool {
 	return false
 }
 
-// probeNow begins the probe that mayProbe has put off, if any. A node also does so without a turn when another voter
-// asks for its pre-vote: that voter's turn would otherwise be spent waiting.
+// probeNow starts the postponed check of whether a disconnected leader is alive, if there is one. A node also
+// does so without a turn when another voter asks for its pre-vote: that voter's turn would otherwise be spent
+// waiting.
 func (m *groupMember) probeNow() {
 	if m == nil || m.lost == "" {
 		return
@@ -112,7 +118,8 @@ func (m *groupMember) probeNow() {
 	m.lost = ""
 }
 
-// handleTurn resumes what has waited for the turn. The group may have found a leader meanwhile.
+// handleTurn resumes the leader probe or election that was waiting for the Coordinator's permission. The group
+// may have found a leader meanwhile.
 func (m *groupMember) handleTurn() {
 	m.turn = hasTurn
 	m.probeNow()
@@ -121,7 +128,8 @@ func (m *groupMember) handleTurn() {
 	}
 }
 
-// releaseTurn gives the turn back if the node has no use for it any more.
+// releaseTurn gives back the permission to campaign once the node is neither probing its leader nor in an
+// election that it can win.
 func (m *groupMember) releaseTurn() {
 	if m.turn != hasTurn {
 		return
@@ -150,8 +158,8 @@ func (c *Coordinator) foundingTimeout() time.Duration {
 	return max(foundingTimeout, 2*c.timeout)
 }
 
-// campaignSoon makes the founder of a group campaign once the others have asked again, and not after the long
-// HeartbeatTimeout that groups have.
+// campaignSoon schedules an early first election on the server that has bootstrapped a group. It leaves the
+// others time to join, but does not wait for the long HeartbeatTimeout that groups have.
 func (m *groupMember) campaignSoon() {
 	if m != nil {
 		m.node.election.at = sooner(m.node.election.at, m.node.now.Add(2*foundingPause))

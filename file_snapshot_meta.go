@@ -21,14 +21,14 @@ import (
 // the file.
 type fileSnapshotMeta struct {
 	SnapshotMeta
-	CRC []byte // of the state
+	CRC []byte // checksum of the snapshot's state file
 
 	// Members is the configuration in its log encoding. It is set only if an ID or address is not valid UTF-8,
 	// which JSON would alter.
 	Members []byte `json:",omitempty"`
 }
 
-// metaSum is the prefix of the final field, the checksum.
+// metaSum is the text that introduces the checksum, the final field of meta.json.
 const metaSum = `,"MetaCRC":`
 
 var metaTable = crc32.MakeTable(crc32.Castagnoli)

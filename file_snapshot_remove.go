@@ -16,8 +16,9 @@ import (
 // this automatically whenever a snapshot is finished.
 func (s *FileSnapshotStore) ReapSnapshots() error { return s.reap("") }
 
-// reap is like ReapSnapshots, but spares the snapshot named keep. A snapshot that was just finished is about to
-// be opened, and may sort below snapshots of an abandoned history.
+// reap removes the snapshots beyond the retention count and any leftovers of crashes, but spares the snapshot
+// named keep. A snapshot that was just finished is about to be opened, and may sort below snapshots of an
+// abandoned history.
 func (s *FileSnapshotStore) reap(keep string) error {
 	all, err := s.List()
 	if err != nil {
@@ -103,7 +104,7 @@ func (s *FileSnapshotStore) syncNames() error {
 	return err
 }
 
-// rename makes a snapshot appear or disappear.
+// rename renames a path in the store, which makes a snapshot appear or disappear, while no listing runs.
 func (s *FileSnapshotStore) rename(from, to string) error {
 	s.names.Lock()
 	defer s.names.Unlock()

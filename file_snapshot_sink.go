@@ -15,10 +15,10 @@ import (
 type FileSnapshotSink struct {
 	store *FileSnapshotStore
 	meta  fileSnapshotMeta
-	tmp   string // the directory until it is renamed
+	tmp   string // the temporary directory in which the snapshot is written
 
 	state vfs.File
-	w     *stateWriter // writes to state
+	w     *stateWriter // buffers and checksums the writes to the state file
 	end   sinkEnd
 
 	encodePeers func() error // set by reconfigure to update meta.Peers; otherwise nil
@@ -41,7 +41,7 @@ func (s *FileSnapshotSink) ID() string { return s.meta.ID }
 // then.
 func (s *FileSnapshotSink) endWith(stopping <-chan struct{}) { s.w.stopping = stopping }
 
-// Write appends to the state. After an error the snapshot can't be finished.
+// Write appends bytes to the snapshot's state file. After an error the snapshot can't be finished.
 func (s *FileSnapshotSink) Write(b []byte) (int, error) {
 	if s.end.done {
 		return 0, errSinkEnded
@@ -51,9 +51,9 @@ func (s *FileSnapshotSink) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// copyState is io.Copy into a sink. A FileSnapshotSink reads directly into its buffers, which saves a copy. It
-// deliberately does not implement io.ReaderFrom: io.Copy would then bypass the Write method of a type that
-// embeds the sink, for example to compress the data.
+// copyState copies snapshot data from a reader into a sink, like io.Copy. A FileSnapshotSink reads directly into
+// its buffers, which saves a copy. It deliberately does not implement io.ReaderFrom: io.Copy would then bypass
+// the Write method of a type that embeds the sink, for example to compress the data.
 func copyState(sink SnapshotSink, r io.Reader) (int64, error) {
 	if s, ok := sink.(*FileSnapshotSink); ok {
 		return s.readFrom(r)
@@ -85,7 +85,8 @@ func (s *FileSnapshotSink) Close() error {
 	return s.endTrial(true)
 }
 
-// closeOnTrial is like Close, but keeps all older snapshots.
+// closeOnTrial makes the snapshot durable and visible, but keeps all older snapshots in case the FSM rejects this
+// one.
 func (s *FileSnapshotSink) closeOnTrial() error {
 	return s.end.close(func() error {
 		defer s.setLive(false)

@@ -31,7 +31,7 @@ func (s *FileSnapshotStore) freeSpace(n int) bool {
 	return errors.Join(s.hide(all[len(all)-1].ID), s.removeLeftovers(nil)) == nil
 }
 
-// refillReserve refills the reserve, if the disk has space for it.
+// refillReserve reserves disk space again for writing a snapshot on a full disk, if enough is free.
 func (s *FileSnapshotStore) refillReserve() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

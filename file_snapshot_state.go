@@ -17,7 +17,7 @@ import (
 // encoding an FSM's state, so they run concurrently with the producer.
 
 const (
-	// stateBuffer is the size of a buffer of a stateWriter.
+	// stateBuffer is the size in bytes of each buffer through which a snapshot's state file is written.
 	stateBuffer = 128 << 10
 
 	// stateBuffers is the number of buffers: one being filled, one being written, and spares that absorb delays
@@ -37,14 +37,14 @@ type stateWriter struct {
 
 	stopping <-chan struct{} // once closed, writes fail and so does the snapshot; may be nil
 
-	buf    []byte // being filled
+	buf    []byte // the buffer that is being filled
 	full   chan []byte
 	free   chan []byte
 	failed atomic.Pointer[error] // the first failure in the background
 
 	// Owned by the writing goroutine while it runs.
 	crc   crc64.Digest
-	dirty int64         // written since the last sync was begun
+	dirty int64         // bytes written since the last sync began
 	sync  chan struct{} // requests a sync; capacity 1
 	ended chan struct{} // closed after both goroutines' last access to f
 }
@@ -192,7 +192,7 @@ func (w *stateWriter) cancel() {
 	w.end()
 }
 
-// end waits for the goroutines to end.
+// end waits for the background goroutines that write and sync the file to exit.
 func (w *stateWriter) end() {
 	if w.full == nil {
 		return
@@ -270,14 +270,14 @@ type stateStream struct {
 	f     vfs.File
 	crc   crc64.Digest
 	left  int64       // bytes of f still to be read, according to the metadata
-	marks []stateMark // checkpoints for goBack, in ascending order
+	marks []stateMark // offsets with checksums to which the stream can rewind, in ascending order
 
-	stopping <-chan struct{} // see endWith
+	stopping <-chan struct{} // once closed, reads fail with ErrRaftShutdown
 
 	buf   []byte
 	ready []byte // the part of buf not yet returned by Read
 	whole bool   // the entire state has been read and verified
-	err   error  // sticky; returned once ready is drained
+	err   error  // the error for all reads once the buffered bytes are consumed
 }
 
 func (s *stateStream) Read(p []byte) (int, error) {
@@ -340,10 +340,11 @@ type stateMark struct {
 	crc crc64.Digest
 }
 
-// markInterval is the distance between marks, which bounds how much goBack must reread.
+// markInterval is the number of bytes between checksum checkpoints in a snapshot stream, which bounds how much a
+// rewind must reread.
 const markInterval = 4 << 20
 
-// lastMark returns the last mark, or the beginning.
+// lastMark returns the stream's latest checksum checkpoint, or the start of the stream if there is none.
 func (s *stateStream) lastMark() stateMark {
 	if len(s.marks) == 0 {
 		return stateMark{}
@@ -385,7 +386,8 @@ func (s *stateStream) finish() error {
 	return nil
 }
 
-// fail remembers that the snapshot is to be verified before it is read again.
+// fail ends the stream with err and, unless the file was merely closed, marks the snapshot to be verified before
+// it is read again.
 func (s *stateStream) fail(err error) error {
 	s.err = err
 	if !errors.Is(err, fs.ErrClosed) { // a closed file does not indicate damage

@@ -25,7 +25,7 @@ type IndexFuture interface {
 	Index() uint64
 }
 
-// ApplyFuture is the [Future] of [Raft.Apply].
+// ApplyFuture is the pending result of a replicated command: its error, its log index and the FSM's response.
 type ApplyFuture interface {
 	IndexFuture
 
@@ -34,7 +34,7 @@ type ApplyFuture interface {
 	Response() interface{}
 }
 
-// ConfigurationFuture is the [Future] of [Raft.GetConfiguration].
+// ConfigurationFuture is the result of asking a node for the cluster's membership, see [Raft.GetConfiguration].
 type ConfigurationFuture interface {
 	IndexFuture
 
@@ -42,7 +42,7 @@ type ConfigurationFuture interface {
 	Configuration() Configuration
 }
 
-// SnapshotFuture is the [Future] of [Raft.Snapshot].
+// SnapshotFuture is the pending result of taking a snapshot, and gives access to that snapshot.
 type SnapshotFuture interface {
 	Future
 
@@ -58,7 +58,7 @@ type LeadershipTransferFuture interface {
 // future is the common part of all futures: an error that is set exactly once
 // (R15). Later attempts to set it do nothing.
 type future struct {
-	pending sync.WaitGroup // 1 until the error is set
+	pending sync.WaitGroup // blocks waiters until the future has completed
 	set     atomic.Bool
 	err     error
 }
@@ -87,7 +87,7 @@ func (f *future) Error() error {
 // logFuture is the future of a call that appends a log entry.
 type logFuture struct {
 	future
-	log      *Log // the leader sets index and term; a pointer, so that the log does not retain the future
+	log      *Log // the entry to append; a pointer, so that the log does not retain the future
 	response interface{}
 
 	claim       atomic.Uint32  // the ownership state of a Propose command (propose.go); 0 for other calls
@@ -100,7 +100,7 @@ func newLogFuture(l Log) *logFuture {
 	return f
 }
 
-// Index and Response are valid once Error has returned.
+// Index returns the log index of the entry. Like Response, it is valid once Error has returned.
 func (f *logFuture) Index() uint64 {
 	f.pending.Wait()
 	return f.log.Index

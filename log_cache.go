@@ -42,18 +42,18 @@ func NewLogCache(capacity int, store LogStore) (*LogCache, error) {
 	}, nil
 }
 
-// IsMonotonic implements [MonotonicLogStore]. It returns the underlying store's answer, or false if that store
-// lacks the method.
+// IsMonotonic reports whether the underlying store forbids gaps between entries. It is false if that store is no
+// [MonotonicLogStore].
 func (c *LogCache) IsMonotonic() bool { return c.monotonic }
 
-// FirstIndex implements [LogStore].
+// FirstIndex returns the index of the oldest stored entry, or 0 if the log is empty.
 func (c *LogCache) FirstIndex() (uint64, error) { return c.store.FirstIndex() }
 
-// LastIndex implements [LogStore].
+// LastIndex returns the index of the newest stored entry, or 0 if the log is empty.
 func (c *LogCache) LastIndex() (uint64, error) { return c.store.LastIndex() }
 
-// GetLog implements [LogStore]. The entry's Data may be shared with other
-// callers: it must not be modified.
+// GetLog reads the entry at an index into log, from memory if it is cached and otherwise from the store. The
+// entry's Data may be shared with other callers: it must not be modified.
 func (c *LogCache) GetLog(index uint64, log *Log) error {
 	c.mu.RLock()
 	e := c.recent.get(index)
@@ -65,7 +65,8 @@ func (c *LogCache) GetLog(index uint64, log *Log) error {
 	return nil
 }
 
-// ReadLogs implements [RangeLogStore]. It serves cached entries from memory, and the rest from the store.
+// ReadLogs calls visit with the entries first to last, in order, until visit returns false. It serves cached
+// entries from memory, and the rest from the store.
 func (c *LogCache) ReadLogs(first, last uint64, visit func(*Log) bool) error {
 	for more := true; more && first <= last; {
 		e, hi := c.lookup(first, last)
@@ -98,7 +99,8 @@ func (c *LogCache) lookup(first, last uint64) (e *Log, missing uint64) {
 	return e, last
 }
 
-// ReadsLogsOf implements [RangeLogStore]. It enables range reads only if the underlying store supports them.
+// ReadsLogsOf tells a node whether it may read ranges of entries with ReadLogs: it returns the cache itself if
+// the underlying store supports range reads, and nil otherwise.
 func (c *LogCache) ReadsLogsOf() LogStore {
 	if _, ok := rangesOf(c.store); !ok {
 		return nil
@@ -106,10 +108,10 @@ func (c *LogCache) ReadsLogsOf() LogStore {
 	return c
 }
 
-// StoreLog implements [LogStore].
+// StoreLog writes one entry to the underlying store and caches it.
 func (c *LogCache) StoreLog(log *Log) error { return c.StoreLogs([]*Log{log}) }
 
-// StoreLogs implements [LogStore]. Its error wraps that of the underlying store.
+// StoreLogs writes entries to the underlying store and caches them. Its error wraps that of the underlying store.
 func (c *LogCache) StoreLogs(logs []*Log) error {
 	c.writing.Lock()
 	defer c.writing.Unlock()
@@ -131,7 +133,8 @@ func (c *LogCache) StoreLogs(logs []*Log) error {
 	return nil
 }
 
-// DeleteRange implements [LogStore].
+// DeleteRange deletes the entries in a range of indexes, including both ends, from the cache and the underlying
+// store.
 func (c *LogCache) DeleteRange(min, max uint64) error {
 	c.writing.Lock()
 	defer c.writing.Unlock()
@@ -171,8 +174,8 @@ func commitTracker(s LogStore) (CommitTrackingLogStore, bool) {
 	return &trackingLogCache{cache, t}, true
 }
 
-// trackingLogCache is a LogCache around a CommitTrackingLogStore. If LogCache itself had these methods, it
-// would claim commit tracking for every store.
+// trackingLogCache is a log cache that also exposes its store's methods for persisting the commit index. If
+// LogCache itself had these methods, it would claim commit tracking for every store.
 type trackingLogCache struct {
 	*LogCache
 	tracker CommitTrackingLogStore

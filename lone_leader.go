@@ -28,7 +28,8 @@ const (
 	// no-op.
 	bootstrapEntries = 2
 
-	// maxTwinEntries is how many further entries a lone leader may have and still merge with another cluster.
+	// maxTwinEntries is how many entries beyond the first two the leader of a new one-server cluster may have and
+	// still merge with another cluster.
 	maxTwinEntries = 64
 )
 

@@ -37,7 +37,8 @@ type forwardAnswer struct {
 	err     error
 }
 
-// Forward implements [WithForwarding].
+// Forward asks another server to perform an operation, such as appending commands, and waits for the response
+// until ctx is done. It delivers the request at most once.
 func (n *NetworkTransport) Forward(ctx context.Context, id ServerID, target ServerAddress, args *ForwardRequest, resp *ForwardResponse) error {
 	addr := target
 	if id != "" {
@@ -245,8 +246,8 @@ func (n *NetworkTransport) closeForwards() {
 	}
 }
 
-// SetForwardHandler implements [WithForwarding]. cb is called on the goroutine that reads from the sender's
-// connection.
+// SetForwardHandler sets the function that handles the requests that other servers forward to this one. cb is
+// called on the goroutine that reads from the sender's connection.
 func (n *NetworkTransport) SetForwardHandler(cb func(rpc RPC)) { n.forwarded.set(cb) }
 
 // forwardHandler holds the callback set by WithForwarding.SetForwardHandler.

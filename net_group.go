@@ -28,9 +28,10 @@ type GroupTransport struct {
 	heartbeat  heartbeatHandler
 	forwarded  forwardHandler
 	lost       atomic.Pointer[func(ServerID)]
-	unanswered atomic.Int64 // the cost of the received requests that have no answer yet
+	unanswered atomic.Int64 // estimated memory of the received requests that have no answer yet
 
-	// lastConsumed is closed when the latest request has left the line for Consumer; the next one waits for that.
+	// lastConsumed keeps incoming requests in order: it is closed when the latest one no longer waits for Consumer,
+	// and the next one waits for that.
 	lastConsumed atomic.Pointer[chan struct{}]
 }
 
@@ -68,7 +69,7 @@ func (n *NetworkTransport) Group(name string) (*GroupTransport, error) {
 
 // groupTable holds the groups of a NetworkTransport and the connections that they share.
 type groupTable struct {
-	unanswered atomic.Int64 // the cost of all groups' received requests that have no answer yet
+	unanswered atomic.Int64 // estimated memory of all groups' received requests that have no answer yet
 
 	mu    sync.RWMutex
 	open  map[string]*GroupTransport
@@ -113,52 +114,57 @@ func (g *GroupTransport) Consumer() <-chan RPC { return g.requests }
 // LocalAddr returns the address of the shared transport.
 func (g *GroupTransport) LocalAddr() ServerAddress { return g.net.LocalAddr() }
 
-// EncodePeer implements [Transport].
+// EncodePeer encodes a server's address for use in messages, as the shared transport does.
 func (g *GroupTransport) EncodePeer(id ServerID, addr ServerAddress) []byte {
 	return g.net.EncodePeer(id, addr)
 }
 
-// DecodePeer implements [Transport].
+// DecodePeer decodes a server's address from its encoding in a message.
 func (g *GroupTransport) DecodePeer(buf []byte) ServerAddress { return g.net.DecodePeer(buf) }
 
-// SetHeartbeatHandler implements [Transport]. Each call of cb has a goroutine of its own.
+// SetHeartbeatHandler delivers the group's incoming heartbeats to cb instead of Consumer. Each call of cb has a
+// goroutine of its own.
 func (g *GroupTransport) SetHeartbeatHandler(cb func(rpc RPC)) { g.heartbeat.set(cb) }
 
-// SetForwardHandler implements [WithForwarding]. Each call of cb has a goroutine of its own.
+// SetForwardHandler sets the function that handles the requests that other servers forward to this one. Each call
+// of cb has a goroutine of its own.
 func (g *GroupTransport) SetForwardHandler(cb func(rpc RPC)) { g.forwarded.set(cb) }
 
-// SetConnectionLossHandler implements [WithConnectionLoss].
+// SetConnectionLossHandler sets the function to call with a server's ID when that server has closed its last
+// replication connection to this one; see [WithConnectionLoss].
 func (g *GroupTransport) SetConnectionLossHandler(cb func(from ServerID)) { g.lost.Store(&cb) }
 
 func (g *GroupTransport) maxRPCsInFlight() int { return g.net.inFlight }
 
-// AppendEntries implements [Transport]. Like all calls, it fails with an error that matches syscall.ECONNREFUSED if the
-// group is not open on the other server.
+// AppendEntries sends log entries or a heartbeat to a server and waits for the response. Like all calls, it fails
+// with an error that matches syscall.ECONNREFUSED if the group is not open on the other server.
 func (g *GroupTransport) AppendEntries(id ServerID, target ServerAddress, args *AppendEntriesRequest, resp *AppendEntriesResponse) error {
 	return callGroup(context.Background(), g, id, target, rpcAppendEntries, args, resp)
 }
 
-// RequestVote implements [Transport].
+// RequestVote asks a server for its vote and waits for the response.
 func (g *GroupTransport) RequestVote(id ServerID, target ServerAddress, args *RequestVoteRequest, resp *RequestVoteResponse) error {
 	return callGroup(context.Background(), g, id, target, rpcRequestVote, args, resp)
 }
 
-// RequestPreVote implements [WithPreVote].
+// RequestPreVote asks a server whether it would grant a vote, and waits for the response.
 func (g *GroupTransport) RequestPreVote(id ServerID, target ServerAddress, args *RequestPreVoteRequest, resp *RequestPreVoteResponse) error {
 	return callGroup(context.Background(), g, id, target, rpcRequestPreVote, args, resp)
 }
 
-// TimeoutNow implements [Transport].
+// TimeoutNow asks a server to start an election at once, and waits for the response.
 func (g *GroupTransport) TimeoutNow(id ServerID, target ServerAddress, args *TimeoutNowRequest, resp *TimeoutNowResponse) error {
 	return callGroup(context.Background(), g, id, target, rpcTimeoutNow, args, resp)
 }
 
-// Forward implements [WithForwarding].
+// Forward asks another server to perform an operation, such as appending commands, and waits for the response
+// until ctx is done. It delivers the request at most once.
 func (g *GroupTransport) Forward(ctx context.Context, id ServerID, target ServerAddress, args *ForwardRequest, resp *ForwardResponse) error {
 	return callGroup(ctx, g, id, target, rpcForward, args, resp)
 }
 
-// InstallSnapshot is like [NetworkTransport.InstallSnapshot].
+// InstallSnapshot sends a snapshot to the group's node on another server and waits for the response, like
+// [NetworkTransport.InstallSnapshot].
 func (g *GroupTransport) InstallSnapshot(id ServerID, target ServerAddress, args *InstallSnapshotRequest, resp *InstallSnapshotResponse, data io.Reader) error {
 	if err := args.checkSize(); err != nil {
 		return err
@@ -216,27 +222,29 @@ func callGroup[R any, P interface {
 	return c.err
 }
 
-// groupPipeline is an AppendPipeline over the shared connections. It has a goroutine only while requests are under way.
+// groupPipeline sends one group's AppendEntries requests over the shared connections without waiting for the
+// responses. It has a goroutine only while requests are under way.
 type groupPipeline struct {
 	group    *GroupTransport
 	to       Server
-	slots    chan struct{} // each unanswered request holds one
+	slots    chan struct{} // semaphore that limits the number of unanswered requests
 	sent     writequeue.Queue[pipedCall]
 	finished chan AppendFuture
 	end      pipelineEnd
 
 	mu   sync.Mutex // serializes AppendEntries
-	last *groupCall // nil before the first request
+	last *groupCall // the most recent request; nil before the first
 }
 
-// pipedCall is one request of a groupPipeline.
+// pipedCall is an AppendEntries request in flight in a group's pipeline.
 type pipedCall struct {
 	future *pendingAppend
 	call   *groupCall
 	answer AppendEntriesResponse
 }
 
-// AppendEntriesPipeline is like [NetworkTransport.AppendEntriesPipeline], but needs no connection of its own.
+// AppendEntriesPipeline opens a session that sends entries to a server without waiting for the responses. Unlike
+// [NetworkTransport.AppendEntriesPipeline] it needs no connection of its own.
 func (g *GroupTransport) AppendEntriesPipeline(id ServerID, target ServerAddress) (AppendPipeline, error) {
 	switch {
 	case g.net.inFlight < 2:

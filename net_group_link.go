@@ -27,35 +27,36 @@ type groupLink struct {
 	net *NetworkTransport
 	linkKey
 	queue *frames.Queue
-	dead  chan struct{} // closed when err is set
+	dead  chan struct{} // closed when the connection has failed or ended
 
-	numbers atomic.Uint64 // of the last call
-	ticks   atomic.Int64  // of the watchdog, from 1
+	numbers atomic.Uint64 // the sequence number of the latest call
+	ticks   atomic.Int64  // the clock for timeouts: counts the watchdog's periodic checks, from 1
 
 	// unansweredSince is the tick at which the first request was written after the last answer, 0 if none was.
 	unansweredSince atomic.Int64
 
 	mu       sync.Mutex
-	calls    map[uint64]*groupCall // those that are not done
-	lastUsed int64                 // the tick of the last call
+	calls    map[uint64]*groupCall // unfinished calls, keyed by sequence number
+	lastUsed int64                 // the watchdog tick at which the latest call began
 	err      error
 }
 
-// linkKey identifies a link.
+// linkKey identifies a shared outgoing connection by its destination and by whether it carries large requests.
 type linkKey struct {
-	id     ServerID // empty: whichever server is at the address
+	id     ServerID // the expected server; empty accepts whichever is at the address
 	addr   ServerAddress
 	isBulk bool // the link is for large requests, which would delay the heartbeats of all groups
 }
 
 const (
-	// bulkRequest is the size from which a request counts as large.
+	// bulkRequest is the size in bytes from which a request uses the separate connection for large requests.
 	bulkRequest = 64 << 10
 
-	// timeoutTicks is the number of watchdog ticks in the transport's timeout.
+	// timeoutTicks is how many times a shared connection is checked for overdue calls within the transport's
+	// timeout.
 	timeoutTicks = 4
 
-	// unusedTicks is the number of ticks without a call after which a link is closed.
+	// unusedTicks is the number of periodic checks without a call after which a shared connection is closed.
 	unusedTicks = 3 * timeoutTicks
 )
 
@@ -73,15 +74,15 @@ func isUrgent(req wireMessage) bool {
 	}
 }
 
-// groupCall is one request on a link.
+// groupCall tracks one request on a shared connection until it is answered or fails.
 type groupCall struct {
 	link    *groupLink
 	number  uint64
-	resp    wireMessage // the read loop's until done is closed with isAnswered
+	resp    wireMessage // receives the response; the read loop owns it until done is closed with isAnswered
 	expires bool        // the transport's timeout applies; a Forward has its context instead
 	done    chan struct{}
 
-	writtenAt atomic.Int64 // a tick, 0 until all of the request is written
+	writtenAt atomic.Int64 // the watchdog tick at which the request was completely written; 0 before
 
 	// Guarded by link.mu, and constant once done is closed.
 	isBegun    bool // some of the request may have been written
@@ -89,7 +90,7 @@ type groupCall struct {
 	err        error
 }
 
-// linkTo returns the link to a server, and begins to dial if there is none.
+// linkTo returns the shared connection to a server, and begins to dial if there is none.
 func (n *NetworkTransport) linkTo(id ServerID, addr ServerAddress, isBulk bool) *groupLink {
 	if id != "" {
 		addr = n.address(id, addr)
@@ -109,7 +110,8 @@ func (n *NetworkTransport) linkTo(id ServerID, addr ServerAddress, isBulk bool) 
 	return l
 }
 
-// errNoGroups replaces io.EOF, which a candidate would take for a server without pre-vote, and count as a grant.
+// errNoGroups reports that a server closed the connection instead of agreeing to carry Raft groups. It replaces
+// io.EOF, which a candidate would take for a server without pre-vote, and count as a grant.
 var errNoGroups = errors.New("the server has hung up: perhaps its version knows no groups")
 
 // dialGroups returns a connection to a server that has agreed to take the requests of groups over it.
@@ -199,7 +201,7 @@ func (l *groupLink) watch() {
 	}
 }
 
-// fail ends the link and all its calls. The first cause stays.
+// fail closes the shared connection and fails all its calls. Only the first error is kept.
 func (l *groupLink) fail(err error) {
 	t := &l.net.groups
 	t.mu.Lock()
@@ -219,7 +221,8 @@ func (l *groupLink) fail(err error) {
 	}
 }
 
-// send queues a request, of which it keeps nothing. The answer is decoded into resp.
+// send encodes a request and queues it for writing, so the caller may reuse the request. The answer is decoded
+// into resp.
 func (l *groupLink) send(group string, t rpcType, req, resp wireMessage) *groupCall {
 	c := &groupCall{link: l, number: l.numbers.Add(1), resp: resp, expires: t != rpcForward, done: make(chan struct{})}
 	f := frames.Encode(func(w *bufio.Writer) {
@@ -248,7 +251,8 @@ func writeCallPrefix(w *bufio.Writer, number uint64, group string) {
 
 func writePing(w *bufio.Writer) { _, _ = w.Write(msgpack.AppendUint(w.AvailableBuffer(), pingNumber)) }
 
-// Begin implements frames.Owner: a call that has failed in the queue is not sent.
+// Begin reports whether the queued request should still be written: a call that has failed in the queue is not
+// sent.
 func (c *groupCall) Begin() bool {
 	c.link.mu.Lock()
 	defer c.link.mu.Unlock()
@@ -259,7 +263,7 @@ func (c *groupCall) Begin() bool {
 	return c.isBegun
 }
 
-// Written implements frames.Owner: the timeout starts.
+// Written starts the call's timeout, once its request has been completely written.
 func (c *groupCall) Written() {
 	now := c.link.ticks.Load()
 	c.writtenAt.Store(now)

@@ -25,10 +25,10 @@ import (
 //
 // The read loop never waits for a group: each request gets a goroutine, and beyond the limits below it is refused.
 
-// rpcGroups is the first byte of a connection for groups.
+// rpcGroups is the first byte of a connection that carries the requests of many Raft groups.
 const rpcGroups = rpcContinueSnapshot + 1
 
-// pingNumber is the call number of a ping.
+// pingNumber is the call number reserved for pings, which test whether a shared connection is alive.
 const pingNumber = 0
 
 // callOutcome says whether a request has reached its group.
@@ -41,12 +41,14 @@ const (
 )
 
 const (
-	// maxGroupUnanswered and maxGroupsUnanswered bound the cost of the requests that wait for an answer, for one group
-	// and for all. One request may exceed them. Urgent requests have twice the limits, so entries can't crowd them out.
+	// maxGroupUnanswered and maxGroupsUnanswered bound the memory of the requests that wait for an answer, for one
+	// group and for all. One request may exceed them. Urgent requests have twice the limits, so entries can't crowd
+	// them out.
 	maxGroupUnanswered  = writequeue.MaxUnansweredBytes
 	maxGroupsUnanswered = 16 * maxGroupUnanswered
 
-	// goroutineCost is added to the cost of each request.
+	// goroutineCost is the estimated memory, in bytes, of the goroutine that serves a request. It counts toward the
+	// limits on unanswered requests.
 	goroutineCost = 8 << 10
 
 	// maxUnwritten is the number of requests of one connection whose answers are not written yet. At this number the
@@ -62,7 +64,7 @@ type groupConn struct {
 
 	// Owned by the read loop.
 	isWriting bool     // the write loop runs
-	leader    ServerID // whose heartbeats arrive here, empty before the first
+	leader    ServerID // the server whose heartbeats arrive on this connection; empty before the first
 }
 
 // serveGroups reads the requests of groups until the connection ends. Like readOne, it returns io.EOF for an orderly end.
@@ -192,10 +194,10 @@ func (c *groupConn) queue(f *frames.Frame) {
 	c.answers.Put(f)
 }
 
-// Begin implements frames.Owner: every answer is written.
+// Begin tells the write queue that a queued response should be written, which is always the case.
 func (c *groupConn) Begin() bool { return true }
 
-// Written implements frames.Owner: the read loop may read another request.
+// Written frees a slot after a response has been written, so that the read loop may read another request.
 func (c *groupConn) Written() { <-c.unwritten }
 
 // admits reports whether the limits on unanswered requests allow one more.

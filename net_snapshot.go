@@ -132,7 +132,7 @@ func (a *announcedReader) Read(p []byte) (int, error) {
 // stallReader reads from a connection and fails when nothing arrives for the
 // timeout, if the connection has deadlines.
 type stallReader struct {
-	r       *bufio.Reader // reads from conn
+	r       *bufio.Reader // buffers the bytes read from conn
 	conn    net.Conn
 	timeout time.Duration
 }

@@ -25,7 +25,7 @@ type Observation struct {
 //
 // Prefer [Raft.WatchLeader], which begins with the current leader and says why the previous one was lost.
 type LeaderObservation struct {
-	// Leader is the same as LeaderAddr, under its former name.
+	// Leader is the leader's address. It is the former name of LeaderAddr, and has the same value.
 	Leader ServerAddress
 
 	LeaderAddr ServerAddress
@@ -91,7 +91,7 @@ const notifierTimeout = time.Second
 // notifier delivers events to LeaderCh, Config.NotifyCh and the observers. Only stop and awaitFilters block,
 // for a limited time. All methods except leadership are safe for concurrent use.
 type notifier struct {
-	leader chan bool // capacity 1; holds only the newest value
+	leader chan bool // reports gain or loss of leadership; capacity 1, holds only the newest value
 	notify *outbox[bool]
 
 	mu        sync.RWMutex // guards the fields below

@@ -9,7 +9,7 @@ import (
 // Sample records a server's state at one moment, see [Raft.Samples].
 type Sample struct {
 	At          time.Time
-	CommitIndex uint64        // grows by the number of writes between two samples, plus a few internal entries
+	CommitIndex uint64        // the last committed entry; grows by one per write, plus a few internal entries
 	WriteTime   time.Duration // how long writes to this server's disk took
 	Leader      LeaderInfo    // the leader known to this server
 }
@@ -25,7 +25,7 @@ func (r *Raft) Samples() []Sample {
 	return slices.Clone(r.samples.all)
 }
 
-// maxSamples is the number of samples taken in one hour.
+// maxSamples is how many samples of a server's state are kept: one hour's worth.
 const maxSamples = int(time.Hour / gaugeInterval)
 
 // samples holds this server's most recent samples. It is safe for concurrent use.

@@ -12,15 +12,16 @@ import (
 // from a leader and those passed to Restore. Without the record, a start could assume that an FSM which keeps
 // its own state includes such a snapshot, or could fail because the FSM refuses it.
 
-// unrestored is the record in the StableStore. It identifies snapshots by ID, not by index and term, because
-// some stores list the FSM's live state at the same position under another ID. A snapshot whose sink is being
-// closed has no final ID yet, and is recorded under its closingID.
+// unrestored is the record, kept in the StableStore, of the stored snapshots that the FSM has not restored. It
+// identifies snapshots by ID, not by index and term, because some stores list the FSM's live state at the same
+// position under another ID. A snapshot whose sink is being closed has no final ID yet, and is recorded under its
+// closingID.
 type unrestored struct {
 	base      string   // the ID of the log's base snapshot, or empty
 	snapshots []string // the IDs of snapshots that are not restored yet, or were refused
 }
 
-// maxUnrestored limits the size of the record. No store retains that many snapshots.
+// maxUnrestored limits how many snapshots are recorded as not restored. No store retains that many snapshots.
 const maxUnrestored = 16
 
 const closingPrefix = "closing "
@@ -32,7 +33,7 @@ func (u *unrestored) has(listed *SnapshotMeta) bool {
 	return slices.Contains(u.snapshots, listed.ID) || slices.Contains(u.snapshots, closingID(entryID{listed.Index, listed.Term}))
 }
 
-// save stores the record, with one ID per line.
+// save writes the list of unrestored snapshots to the StableStore, with one ID per line.
 func (u *unrestored) save(s StableStore) error {
 	rec := strings.Join(append([]string{u.base}, u.snapshots...), "\n")
 	if rec == "" {
@@ -44,7 +45,7 @@ func (u *unrestored) save(s StableStore) error {
 	return nil
 }
 
-// loadUnrestored reads the record from the StableStore.
+// loadUnrestored reads from the StableStore which snapshots the FSM has not restored.
 func loadUnrestored(s StableStore) (unrestored, error) {
 	rec, err := stableBytes(s, keyUnrestored)
 	if err != nil {
@@ -54,7 +55,8 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 	return unrestored{ids[0], slices.DeleteFunc(ids[1:], func(id string) bool { return id == "" })}, nil
 }
 
-// noteUnrestored removes old from the record, adds id, and queues the record for writing. Either may be empty.
+// noteUnrestored replaces old by id in the list of snapshots that the FSM has not restored, and queues the list
+// for writing. Either may be empty.
 func (n *node) noteUnrestored(old, id string) {
 	snapshots := slices.Clone(n.unrestored)
 	if i := slices.Index(snapshots, old); i >= 0 { // only the first: two sinks with the same closingID may be closing
@@ -145,7 +147,7 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 // trialSink is a sink whose store can defer the removal of old snapshots. The file and in-memory sinks
 // implement it.
 type trialSink interface {
-	// closeOnTrial is Close, but all older snapshots stay.
+	// closeOnTrial finishes the snapshot, but keeps all older snapshots in case the FSM rejects this one.
 	closeOnTrial() error
 
 	// endTrial removes the snapshots beyond the store's retention if good is set, and otherwise this snapshot.

@@ -69,7 +69,8 @@ const (
 	maxYieldPause   = 1 << 10 * firstYieldPause
 )
 
-// deadline returns when checkDisk must next run, or the zero time if there is nothing to check.
+// deadline returns when the leader must next check its disk for a stall, or the zero time if there is nothing to
+// check.
 func (o *autoTransfer) deadline() time.Time {
 	switch at, since := o.writer.stallsAt(o.conf()), o.writer.since; {
 	case at.IsZero() || o.transfer != nil || o.group != nil: // groups share one verdict on their disk
@@ -111,7 +112,7 @@ func (o *autoTransfer) others(is func(*peer) bool) (found []*peer) {
 	return found
 }
 
-// advance begins a transfer if there is a reason for one.
+// advance begins an automatic leadership transfer if another server would be a better leader.
 func (o *autoTransfer) advance() {
 	switch {
 	case o.transfer != nil || o.restore != nil:
@@ -186,7 +187,7 @@ func (o *autoTransfer) yield() {
 // writeTimes tracks the latency of a server's disk writes, and the backoff that results from stalls and
 // failures.
 type writeTimes struct {
-	last    time.Duration // of the most recent write
+	last    time.Duration // the duration of the most recent write
 	usual   time.Duration // smoothed write time; one write at most halves or doubles it
 	stalled time.Time     // when the last stalled write completed; zero if none has stalled
 	stalls  again.Caution // grows with each stall long enough to justify a transfer
