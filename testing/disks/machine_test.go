@@ -75,15 +75,31 @@ func (m *machine) halt() {
 	}
 }
 
-// reboot mounts the file system anew. It repairs the disk only if the mount fails otherwise.
+// reboot mounts the file system anew. It repairs the disk, and then the file system, only if the mount fails otherwise.
 func (m *machine) reboot() {
 	m.t.Helper()
 	m.halt()
 	m.tellDisk("PowerOn")
-	if m.boot() != nil {
-		m.tellDisk("Repair")
-		must(m.t, m.boot())
+	if m.boot() == nil {
+		return
 	}
+	m.tellDisk("Repair")
+	err := m.boot()
+	if err != nil && m.system == "ext4" {
+		m.t.Logf("%v; e2fsck says:\n%s", err, m.fsck())
+		err = m.boot()
+	}
+	must(m.t, err)
+}
+
+// fsck repairs ext4, as a machine does when it boots, and returns the report. The superblock spans two sectors, so a
+// power cut can tear it, and the kernel then refuses its checksum.
+func (m *machine) fsck() []byte {
+	loop, err := attach(m.device)
+	must(m.t, err)
+	defer loop.Close()
+	report, _ := exec.Command("e2fsck", "-y", loop.Name()).CombinedOutput() // the next mount shows whether it helped
+	return report
 }
 
 // start starts the machine's process.
