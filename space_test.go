@@ -189,7 +189,11 @@ func TestSpaceSetAsideForSnapshot(t *testing.T) {
 	s := newSpaceStage(t)
 	s.watch(fixedSpace(ampleSpace), "n1")
 	w, v := &s.node("n1").raft.space, storageOf(s.node("n1").raft)
-	w.last.baseSize = 10 << 20
+	v.receiving = true
+	if w.flush(v); w.store.floor.Load() != minMargin/2 {
+		t.Errorf("a leader's snapshot must leave %d bytes", w.store.floor.Load())
+	}
+	v.receiving, w.last.baseSize = false, 10<<20
 	for i, step := range []struct {
 		taking   bool
 		appended int64
