@@ -11,6 +11,9 @@
 //   - The tests mount the disks in another namespace. When the last process there exits, the kernel unmounts the file
 //     systems and then detaches their loop devices.
 //   - Each store or node runs in a child of the tests, and dies with them.
+//
+// No arrangement protects against a bug in the kernel. Linux 6.18 has oopsed in about one of 60 histories on xfs, which
+// left a file system that could not be unmounted and a hanging sync(2). xfs therefore runs only with -xfs.
 package disks
 
 import (
@@ -28,6 +31,7 @@ var (
 	runs     = flag.Int("runs", 0, "random histories of each store on each file system")
 	clusters = flag.Int("clusters", 0, "random histories of a cluster, for each store on each file system")
 	seed     = flag.Uint64("seed", 1, "seed of the first history")
+	xfs      = flag.Bool("xfs", false, "also run on xfs, which can crash the kernel")
 )
 
 // roleVariable is the environment variable that tells a process of this program which part it plays.

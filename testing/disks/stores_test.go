@@ -14,6 +14,10 @@ func TestStores(t *testing.T) { runHistories(t, *runs, live) }
 // runHistories runs count random histories for each kind of store on each file system.
 func runHistories(t *testing.T, count int, run func(t *testing.T, kind, system string, seed uint64, sum *tally)) {
 	for system, tool := range fileSystems {
+		if system == "xfs" && !*xfs {
+			t.Log("skipped xfs: failing disks can crash the kernel there; use -xfs on a machine that you can reboot")
+			continue
+		}
 		for kind := range stores {
 			t.Run(kind+"/"+system, func(t *testing.T) {
 				if _, err := exec.LookPath(tool[0]); err != nil {
