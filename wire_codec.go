@@ -2,6 +2,7 @@ package raft
 
 import (
 	"io"
+	"sync"
 
 	"github.com/hashicorp/raft/internal/msgpack"
 )
@@ -13,6 +14,7 @@ type wireCodec struct {
 	count       int  // fields encoded so far
 	omitEntries bool // the caller sends the entries itself, between out[:entriesAt] and the rest
 	entriesAt   int
+	rest        []byte // a copy of out[entriesAt:]; its memory is reused
 
 	// For decoding.
 	in          *msgpack.Stream // nil when encoding
@@ -20,31 +22,44 @@ type wireCodec struct {
 	isFirstPass bool
 }
 
+// wireCodecs avoids an allocation for each message. Passing the codec by value would too, but its copies outgrow
+// the initial stack of the short-lived write loops, which costs microseconds.
+var wireCodecs = sync.Pool{New: func() any { return new(wireCodec) }}
+
+func newWireCodec() *wireCodec { return wireCodecs.Get().(*wireCodec) }
+
+func (c *wireCodec) free() {
+	*c = wireCodec{rest: c.rest[:0]}
+	wireCodecs.Put(c)
+}
+
 // appendMessage appends the encoding of m to b.
 func appendMessage(b []byte, m wireMessage) []byte {
-	c := wireCodec{out: b}
-	c.encode(m)
+	c := newWireCodec()
+	defer c.free()
+	c.encode(b, m)
 	return c.out
 }
 
-// encode appends m to c.out. It fills in the map header last, when the number of fields is known. The one byte
+// encode sets c.out to b plus m. It fills in the map header last, when the number of fields is known. The one byte
 // reserved for the header suffices for 15 fields.
-func (c *wireCodec) encode(m wireMessage) {
-	start := len(c.out)
-	c.out = append(c.out, 0)
-	*c = m.fields(*c)
-	_ = msgpack.AppendMapHeader(c.out[:start], c.count)
+func (c *wireCodec) encode(b []byte, m wireMessage) {
+	c.out = append(b, 0)
+	m.fields(c)
+	_ = msgpack.AppendMapHeader(c.out[:len(b)], c.count)
 }
 
 // readMessage decodes a message into m. A missing field keeps its value, unless it is optional. A nil in place
 // of the message sets all fields to zero.
 func readMessage(d *msgpack.Stream, m wireMessage) {
-	c := wireCodec{in: d, input: d.Struct(), isFirstPass: true}
+	c := newWireCodec()
+	defer c.free()
+	c.in, c.input, c.isFirstPass = d, d.Struct(), true
 	if c.input.Nil {
 		c.in = new(msgpack.Stream)
 		c.in.Fail(io.EOF) // a failed stream reads every value as zero
 	}
-	for c = m.fields(c); c.input.More(); c = m.fields(c) {
+	for m.fields(c); c.input.More(); m.fields(c) {
 		c.isFirstPass = false
 	}
 }
