@@ -18,6 +18,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftboltdb"
+	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -49,6 +50,7 @@ var libraryErrors = map[string]error{
 	"ErrUnsupportedProtocol":             raft.ErrUnsupportedProtocol,
 	"StoreError":                         &raft.StoreError{Op: "store", Err: errors.New("disk full")},
 	"raftboltdb.ErrKeyNotFound":          raftboltdb.ErrKeyNotFound,
+	"raftgroups.ErrClosed":               raftgroups.ErrClosed,
 	"raftwal.ErrClosed":                  raftwal.ErrClosed,
 	"raftwal.ErrCorrupt":                 raftwal.ErrCorrupt,
 	"raftwal.ErrKeyNotFound":             raftwal.ErrKeyNotFound,
