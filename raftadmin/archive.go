@@ -12,7 +12,7 @@ import (
 
 // This file verifies backup archives for raftctl inspect.
 
-// isArchive reports whether a file is compressed by gzip.
+// isArchive reports whether a file looks like a backup, that is, begins with gzip's magic number.
 func isArchive(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {

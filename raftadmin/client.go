@@ -17,7 +17,8 @@ type client interface {
 	// report returns the current state of the cluster.
 	report() (Report, error)
 
-	// apply carries out op and waits for it to finish. r is the result of the preceding call of report.
+	// apply carries out a change of the members or the leader, and waits for it to finish. r is the result of the
+	// preceding call of report.
 	apply(ctx context.Context, r *Report, op operation) error
 
 	close()
@@ -57,7 +58,7 @@ func clientFlags(f *flag.FlagSet) *options {
 	return o
 }
 
-// addRaftFlags adds the flags that apply to Raft addresses.
+// addRaftFlags adds -group and -tls, the flags for connecting to Raft ports, to f.
 func (o *options) addRaftFlags(f *flag.FlagSet) {
 	addGroupFlag(f, &o.group)
 	f.StringVar(&o.tlsFiles, "tls", "", "`files` with your certificate and key, and with the servers' authority: OPS.pem,CA.pem")
@@ -67,10 +68,12 @@ func addGroupFlag(f *flag.FlagSet, group *string) {
 	f.StringVar(group, "group", "", "the `NAME` of the group, if the servers are hosts of package raftgroups")
 }
 
-// raftFlags returns the flags that a suggested command must repeat, each preceded by a space.
+// raftFlags formats the -group and -tls flags in use, each preceded by a space, for the commands that raftctl
+// suggests.
 func (o *options) raftFlags() string { return flagText("group", o.group) + flagText("tls", o.tlsFiles) }
 
-// tls loads and checks the files of -tls. It returns nil if the flag is not set.
+// tls returns the TLS settings from the certificate files named by the flag -tls, after checking that they
+// load. It returns nil if the flag is not set.
 func (o *options) tls() (*raft.TransportTLS, error) {
 	if o.tlsFiles == "" {
 		return nil, nil
@@ -84,7 +87,8 @@ func (o *options) tls() (*raft.TransportTLS, error) {
 	return tls, err
 }
 
-// token reads the file of -token-file. It returns "" if the flag is not set.
+// token returns the HTTP bearer token from the file named by the flag -token-file. It returns "" if the flag is
+// not set.
 func (o *options) token() (string, error) {
 	if o.tokenFile == "" {
 		return "", nil

@@ -18,7 +18,7 @@ type httpClient struct {
 	http     *http.Client
 	token    string
 	handlers []*url.URL
-	chosen   *url.URL // the handler that delivered the latest report
+	chosen   *url.URL // the URL that delivered the latest status report; changes are sent there
 }
 
 func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
@@ -51,7 +51,8 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	return c, nil
 }
 
-// report asks all handlers at once, so that a hung server delays nothing, and returns the first report.
+// report fetches the cluster's status from all URLs at once, so that a hung server delays nothing, and returns
+// the first that succeeds.
 func (c *httpClient) report() (Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*statusTimeout) // a handler itself may wait for statusTimeout
 	defer cancel()

@@ -15,8 +15,8 @@ import (
 // raftClient reaches a cluster through the Raft ports of its servers.
 type raftClient struct {
 	network *raft.NetworkTransport // makes only outgoing connections
-	trans   raft.Transport         // network, or its transport for the selected group
-	flags   string                 // repeated in suggested commands
+	trans   raft.Transport         // carries the requests: network itself, or its transport for the selected group
+	flags   string                 // the -group and -tls flags to repeat in commands suggested to the operator
 	servers []raft.ServerAddress
 }
 

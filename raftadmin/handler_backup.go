@@ -26,7 +26,8 @@ func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// download sets the headers of an archive at the first write, so that an earlier failure can be sent as an error.
+// download writes a backup to an HTTP response. It sets the headers only at the first write, so that an earlier
+// failure can be sent as an error.
 type download struct {
 	w       http.ResponseWriter
 	started bool

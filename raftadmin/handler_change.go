@@ -15,7 +15,7 @@ import (
 
 const (
 	formType = "application/x-www-form-urlencoded"
-	maxForm  = 64 << 10 // bytes; a form holds only an ID and an address
+	maxForm  = 64 << 10 // the maximum size in bytes of a posted form, which holds only an ID and an address
 )
 
 func (h *Handler) members(w http.ResponseWriter, r *http.Request) { h.change(w, r, parseMembersForm) }
@@ -33,7 +33,8 @@ func parseMembersForm(form url.Values) (operation, error) {
 	}
 }
 
-// parseTransferForm rejects unknown fields, since a misspelled one would move leadership to an arbitrary server.
+// parseTransferForm turns a posted form into a request to transfer leadership. It rejects unknown fields, since
+// a misspelled one would move leadership to an arbitrary server.
 func parseTransferForm(form url.Values) (operation, error) {
 	for name := range form {
 		if name != "id" {
@@ -56,7 +57,8 @@ func readForm(w http.ResponseWriter, r *http.Request) (url.Values, error) {
 	return url.ParseQuery(string(body))
 }
 
-// change carries out the operation in the request's form and responds when it has finished.
+// change serves an HTTP request to add a server, remove one or transfer leadership, and responds when that has
+// finished.
 func (h *Handler) change(w http.ResponseWriter, r *http.Request, parse func(url.Values) (operation, error)) {
 	var op operation
 	form, err := readForm(w, r)

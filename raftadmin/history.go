@@ -12,10 +12,10 @@ import (
 // history is the part of the status page that covers the last hour, so that the reader sees when a problem began.
 type history struct {
 	Curves  []curve
-	Changes []leaderChange // newest first; empty if the leader has not changed
+	Changes []leaderChange // the latest changes of leader, newest first; empty if there were none
 }
 
-// curve is one time series of the chart.
+// curve is one time series plotted on the status page.
 type curve struct {
 	About     string
 	Now, Most string
@@ -29,11 +29,13 @@ const (
 	curveHeight = 60
 	maxChanges  = 5
 
-	// mostWrites exceeds any real rate of writes per second. A higher rate is the jump in indexes after a restore.
+	// mostWrites is the rate of writes per second from which the status page's chart drops a value as unreal. A
+	// higher rate is the jump in indexes after a restore.
 	mostWrites = 10_000_000
 )
 
-// newHistory builds the history from a server's samples and its current status.
+// newHistory builds the status page's charts and list of leader changes from a server's samples and its current
+// status.
 func newHistory(samples []raft.Sample, own *raft.Status, now time.Time) (h history) {
 	if len(samples) > 2 {
 		writes, times := make([]float64, len(samples)), make([]float64, len(samples))

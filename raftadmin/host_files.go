@@ -15,8 +15,8 @@ import (
 
 // This file lets inspect and recover work on the directory of a raftgroups.Host.
 
-// isHostDir reports whether dir has a shared log. A single server may have a subdirectory of the same name, but
-// keeps its snapshots directly in dir.
+// isHostDir reports whether dir is the data directory of a raftgroups.Host rather than of a single server. Both
+// may have a log subdirectory, but only a single server has a snapshots directory directly in dir.
 func isHostDir(dir string) bool {
 	return exists(hostdir.Log(dir)) && !exists(filepath.Join(dir, snapshotsName))
 }
@@ -54,7 +54,7 @@ func (s *stored) openGroup(options sharedlog.Options) (logStore, error) {
 	return groupStore{store, log}, nil
 }
 
-// groupStore is the store of a group that closes the shared log with itself.
+// groupStore is one group's store in a host's shared log. Closing it closes the shared log too.
 type groupStore struct {
 	*sharedlog.Store
 	log *sharedlog.Log
@@ -87,7 +87,8 @@ func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 	return len(host.problems) == 0, t.Flush()
 }
 
-// readHost checks every group once. host collects the problems of the shared log and of all groups.
+// readHost verifies the stored files of every group in a host's directory, in one pass. host collects the
+// problems of the shared log and of all groups.
 func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 	host = new(inspection)
 	log, err := sharedlog.Open(hostdir.Log(dir), sharedlog.Options{ReadOnly: true})

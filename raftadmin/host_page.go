@@ -20,7 +20,7 @@ type hostPage struct {
 type groupList struct {
 	Title string
 	Links []link
-	More  int // groups beyond maxLinks
+	More  int // how many groups are left out because the list is too long
 }
 
 type link struct{ Name, Path string }

@@ -12,7 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// inspect runs raftctl inspect. The exit status is 1 if any path is damaged and 2 if any can't be read.
+// inspect runs raftctl inspect, which verifies and describes servers' directories and backups. The exit status
+// is 1 if any path is damaged and 2 if any can't be read.
 func (c *command) inspect(name string, args []string) (exit int, err error) {
 	f := c.flagsOf(name)
 	var group string
@@ -39,7 +40,8 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 	return exit, nil
 }
 
-// inspectOne verifies and describes one path. If entries is set it also prints the log.
+// inspectOne verifies and describes one backup, or the files of one server or host. If entries is set it also
+// prints the log.
 func (c *command) inspectOne(path, group string, entries bool) (isWhole bool, err error) {
 	if isArchive(path) {
 		return c.inspectArchive(path), nil
@@ -58,7 +60,7 @@ func (c *command) inspectOne(path, group string, entries bool) (isWhole bool, er
 	return len(l.problems) == 0, err
 }
 
-// write prints the findings as human-readable text.
+// write prints the result of inspecting a server's files: any damage, and its term, members, log and snapshots.
 func (l *inspection) write(w io.Writer, path string) error {
 	var b strings.Builder
 	if len(l.problems) == 0 {

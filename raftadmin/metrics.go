@@ -169,7 +169,7 @@ type gaugeWriter struct {
 	last string // name of the gauge written last
 }
 
-// write adds one value, labeled with member unless that is empty.
+// write adds one sample of a Prometheus gauge, labeled with member unless that is empty.
 func (g *gaugeWriter) write(name, help string, member raft.ServerID, value float64) {
 	if name != g.last {
 		fmt.Fprintf(&g.text, "# HELP %s %s\n# TYPE %s gauge\n", name, help, name)

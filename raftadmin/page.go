@@ -12,7 +12,8 @@ import (
 //go:embed *.html
 var templateFiles embed.FS
 
-// page.html is the frame of both pages, with the style and the script.
+// The templates of the status pages of a cluster and of a host. page.html is the frame of both, with the style
+// and the script.
 var (
 	clusterTemplate = template.Must(template.ParseFS(templateFiles, "page.html", "page_cluster.html"))
 	hostTemplate    = template.Must(template.ParseFS(templateFiles, "page.html", "page_host.html"))

@@ -61,7 +61,8 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	return 0, nil
 }
 
-// recovery is a directory from which the cluster could continue.
+// recovery describes a surviving server's directory from which a cluster that has lost its majority could
+// restart.
 type recovery struct {
 	*inspection
 	path string
@@ -179,7 +180,8 @@ func findAlive(trans raft.Transport, members []raft.Server) (alive []string) {
 	return alive
 }
 
-// describeLife describes a running member. It returns "" if the member is down or has no data.
+// describeLife probes a member's address and returns a phrase saying that a process still runs there. It
+// returns "" if the member is down or has no data.
 func describeLife(ctx context.Context, trans raft.Transport, s raft.Server) string {
 	status, err := raft.AskStatus(ctx, trans, s.Address)
 	switch {

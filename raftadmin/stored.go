@@ -28,7 +28,7 @@ import (
 type stored struct {
 	log       string // directory of a raftwal.Store, or a BoltDB file; empty if there is no log
 	isBolt    bool
-	group     string // if set, log is the shared log of a raftgroups.Host
+	group     string // the Raft group to read if log is the shared log of a raftgroups.Host; otherwise empty
 	snapshots string // parent of the directory "snapshots"; empty if there is none
 	isPart    bool   // the user has named only the log, so the snapshots may be elsewhere
 }

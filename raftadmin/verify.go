@@ -17,7 +17,7 @@ import (
 type inspection struct {
 	stored
 	isOpen   bool          // the log could be opened; otherwise the fields that describe it are zero
-	id       raft.ServerID // empty if the files don't record the ID
+	id       raft.ServerID // the server's ID; empty if the files don't record it
 	term     uint64
 	vote     string // address of the candidate that the server voted for in term, if any
 	plan     raft.RecoveryPlan
@@ -43,8 +43,9 @@ func verify(path, group string) (*inspection, error) {
 	})
 }
 
-// confirm calls read until it finds no problem, or the same problem twice in a row. A running server deletes
-// segments and snapshots while they are being read, which looks like damage, but each time in another place.
+// confirm repeats an inspection of a server's files until it finds no problem, or the same problem twice in a
+// row. A running server deletes segments and snapshots while they are being read, which looks like damage, but
+// each time in another place.
 func confirm(read func() (*inspection, error)) (*inspection, error) {
 	const attempts = 20
 	var before []string
@@ -202,7 +203,7 @@ func (l *inspection) checkLog(store raft.LogStore) {
 // gaps summarizes a set of missing or unreadable entries.
 type gaps struct {
 	first, last, count uint64
-	err                error // the error of the first entry
+	err                error // why the first of these entries could not be read
 }
 
 func (g *gaps) add(index uint64, err error) {

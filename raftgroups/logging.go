@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// maxRepeats is how often the groups of a host may log the same message between two reports. When a machine dies,
-// thousands of groups have the same to say.
+// maxRepeats is how often the groups of a host may log the same message in one housekeepingInterval before it
+// is suppressed. When a machine dies, thousands of groups have the same to say.
 const maxRepeats = 5
 
-// repeatLimiter counts the log messages of all groups.
+// repeatLimiter counts identical log messages across all groups, so that frequent ones can be suppressed.
 type repeatLimiter struct {
 	mu     sync.Mutex
 	counts map[message]int
@@ -31,7 +31,7 @@ func (l *repeatLimiter) allows(m message) bool {
 	return l.counts[m] <= maxRepeats
 }
 
-// report logs how often each message was left out, and starts counting anew.
+// report logs how many repeats of each log message were suppressed, and resets the counts.
 func (l *repeatLimiter) report(logger *slog.Logger) {
 	l.mu.Lock()
 	counts := l.counts
@@ -44,7 +44,8 @@ func (l *repeatLimiter) report(logger *slog.Logger) {
 	}
 }
 
-// limitedHandler is the slog.Handler of a group. It leaves nothing out if debug messages are enabled.
+// limitedHandler is a slog.Handler that suppresses messages that the host's groups repeat too often. It leaves
+// nothing out if debug messages are enabled.
 type limitedHandler struct {
 	slog.Handler
 	limiter *repeatLimiter

@@ -91,7 +91,7 @@ type diskJudge struct {
 	// Owned by watch.
 	flushes  uint64 // the number of finished fsyncs at the last check
 	waited   int    // how many checks have found the current fsync unfinished
-	recovery int    // how many checks remain until the last stall is forgotten
+	recovery int    // how many more periodic checks the disk counts as stalled for
 }
 
 // look decides from the log's latest statistics whether the disk counts as stalled, and reports whether that

@@ -94,7 +94,7 @@ func (t *Transport) use(c *conn, answer *raft.RPCHeader, exchange func(*conn) er
 	return err
 }
 
-// message is a wire.Message of any type.
+// message is any Raft request or response in the form of a protobuf message.
 type message interface {
 	proto.Message
 	Header() *raft.RPCHeader

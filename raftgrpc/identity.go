@@ -87,7 +87,7 @@ func (t *Transport) forgery(ctx context.Context, err error) error {
 // gRPC asks for those after connecting but before sending anything.
 type destination struct {
 	t    *Transport
-	id   raft.ServerID            // empty accepts any server
+	id   raft.ServerID            // the server that the call is meant for; empty accepts any
 	peer atomic.Pointer[identity] // the authenticated remote end; nil without WithTLSServerIDs
 }
 

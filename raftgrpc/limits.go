@@ -66,7 +66,8 @@ func (l *messageLimits) learn(server raft.ServerAddress, err error) bool {
 	return true
 }
 
-// piece returns a buffer for one piece: size bytes, or fewer if the server's limit requires it.
+// piece returns a buffer for one chunk of a snapshot or large request: size bytes, or fewer if the server's
+// message limit requires it.
 func (l *messageLimits) piece(server raft.ServerAddress, size int) []byte {
 	return make([]byte, min(size, l.of(server)-maxPieceOverhead))
 }

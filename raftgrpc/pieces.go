@@ -56,17 +56,18 @@ func fill(buf []byte, r io.Reader) (n int, err error) {
 	return n, err
 }
 
-// minStall is the shortest time that a receiver waits for the next piece.
+// minStall is the lower bound of a receiver's timeout for the next chunk of a snapshot or large request.
 const minStall = 10 * time.Second
 
-// receiveWithin receives the next piece, and calls end if none arrives within t.stall. end must make the
-// call's handler return, which is the only way to interrupt RecvMsg.
+// receiveWithin reads the next chunk from an incoming stream, and calls end if none arrives within the timeout
+// t.stall. end must make the call's handler return, which is the only way to interrupt RecvMsg.
 func (t *Transport) receiveWithin(s grpc.ServerStream, piece proto.Message, end func()) error {
 	defer time.AfterFunc(t.stall, end).Stop()
 	return s.RecvMsg(piece)
 }
 
-// pieceReader is an io.Reader over the pieces of a call. It ends the call if the next piece takes too long.
+// pieceReader is an io.Reader over a snapshot or large request that arrives in pieces on a gRPC stream. It ends
+// the call if the next piece takes too long.
 type pieceReader struct {
 	t      *Transport
 	ctx    context.Context // the context of the gRPC call
@@ -147,7 +148,8 @@ const (
 	maxRequestOverhead = 16 << 10
 	maxPieceOverhead   = 64
 
-	// maxRequest limits a request that arrives in pieces. It fits one entry of the maximum size.
+	// maxRequest is the maximum size in bytes of a request that arrives in pieces. It fits one entry of the
+	// maximum size.
 	maxRequest = raft.MaxEntrySize + maxEntryOverhead + maxRequestOverhead
 
 	// maxPieces bounds the total memory of requests being reassembled. A request may go on beyond the bound
@@ -155,7 +157,8 @@ const (
 	maxPieces = 64 << 20
 )
 
-// inPieces describes a method for requests that arrive in pieces.
+// inPieces returns the descriptor, with its handler, of a streaming gRPC method that receives one large request
+// in chunks and answers it.
 func inPieces[Request, Response any](name string, requests *wire.Kind[Request], responses *wire.Kind[Response]) *grpc.StreamDesc {
 	return &grpc.StreamDesc{StreamName: name, ClientStreams: true, Handler: func(srv any, s grpc.ServerStream) error {
 		t := srv.(*Transport)
@@ -183,7 +186,7 @@ func inPieces[Request, Response any](name string, requests *wire.Kind[Request], 
 	}}
 }
 
-// answerPieces reassembles a request, dispatches it, and returns the response.
+// answerPieces reassembles a request from its chunks, passes it to the Raft node, and returns the response.
 func answerPieces[Request, Response any](r *pieceReader, requests *wire.Kind[Request], responses *wire.Kind[Response]) (proto.Message, error) {
 	whole, err := r.t.collect(r)
 	defer func() { r.t.pieces.Add(-int64(len(whole))) }()
@@ -197,7 +200,8 @@ func answerPieces[Request, Response any](r *pieceReader, requests *wire.Kind[Req
 	return exchange(r.ctx, r.t, req, nil, responses)
 }
 
-// collect reassembles a request. It adds len(whole) to t.pieces, even on error; the caller must subtract it.
+// collect reads all chunks of a large request into one buffer, within the memory limits. It adds len(whole) to
+// t.pieces, even on error; the caller must subtract it.
 func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 	piece := make([]byte, pieceSize)
 	for err == nil {
@@ -214,8 +218,8 @@ func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 	return whole, err
 }
 
-// countPiece adds a piece of n bytes to t.pieces. request is the size of its request so far; countPiece fails
-// if that or the total exceeds its limit.
+// countPiece charges n received bytes to the memory used for reassembling requests, t.pieces. request is the
+// size of its request so far; countPiece fails if that or the total exceeds its limit.
 func (t *Transport) countPiece(n, request int) error {
 	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // the largest one goes on, or it would never get through
 		return status.Error(codes.ResourceExhausted, "other large requests are arriving")

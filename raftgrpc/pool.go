@@ -31,7 +31,7 @@ type conn struct {
 	id         raft.ServerID // the intended server
 	addr       raft.ServerAddress
 	piped      bool      // the connection belongs to a pipeline
-	generation int       // the pool's generation when the connection was created
+	generation int       // how often the pool had been renewed at the dial; a later renewal prevents reuse
 	kept       time.Time // when the connection last became idle
 
 	open context.Context // canceled when the connection is closed
@@ -41,7 +41,7 @@ type conn struct {
 	appends *stream
 }
 
-// connPool has the connections to other servers.
+// connPool creates and tracks the outgoing connections to other servers, and keeps idle ones for reuse.
 type connPool struct {
 	open    context.Context // canceled when the transport is closed
 	options []grpc.DialOption
@@ -170,7 +170,8 @@ func (p *connPool) closeIdle(id raft.ServerID) {
 	p.dropIdle(id)
 }
 
-// renew closes idle connections and those of pipelines, and the others when they are put back.
+// renew forces new connections: it closes idle ones and those of pipelines now, and the others when their calls
+// end.
 func (p *connPool) renew() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

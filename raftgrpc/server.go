@@ -43,7 +43,8 @@ func pathOf(method string) string { return "/" + serviceName + "/" + method }
 // Register adds the transport's gRPC service to server. Call it before the server starts serving.
 func (t *Transport) Register(server grpc.ServiceRegistrar) { server.RegisterService(&service, t) }
 
-// method describes a method with one request and one answer.
+// method returns the descriptor of a unary gRPC method whose handler passes the request to the Raft node and
+// returns its response.
 func method[Request, Response any](name string, requests *wire.Kind[Request], responses *wire.Kind[Response]) grpc.MethodDesc {
 	handle := func(srv any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
 		t := srv.(*Transport)
@@ -115,8 +116,8 @@ func isHeartbeat(req any) bool {
 		r.PrevLogEntry == 0 && r.PrevLogTerm == 0 && len(r.Entries) == 0 && r.LeaderCommitIndex == 0
 }
 
-// await waits for the node's response. If the node has shut down it returns Unavailable, as if the process
-// had died.
+// await waits for the local Raft node's response to an incoming request, and converts it for gRPC. If the node
+// has shut down it returns Unavailable, as if the process had died.
 func await[Response any](ctx context.Context, t *Transport, answer <-chan raft.RPCResponse, kind *wire.Kind[Response]) (*wire.Message[Response], error) {
 	select {
 	case got := <-answer:

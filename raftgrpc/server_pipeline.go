@@ -30,7 +30,7 @@ type receivedPipeline struct {
 	from       string // the sender's ID; empty before the first request
 }
 
-// received is a dispatched request that awaits its response.
+// received is an incoming pipelined request that was passed to the Raft node and awaits its response.
 type received struct {
 	answer <-chan raft.RPCResponse
 	size   int64

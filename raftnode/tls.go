@@ -11,9 +11,10 @@ import (
 	"github.com/hashicorp/raft/internal/handwritten"
 )
 
-// TLSFiles returns the TLS of a server whose certificate, for its ID as a DNS name, and key are in one file, and the
-// certificate of the authority that has signed those of all servers is in another, both as PEM. The files are read for
-// every new connection: replace one in a single step, such as a rename.
+// TLSFiles returns a server's TLS settings, read from two PEM files. certificate holds the server's key and its
+// certificate, which has the server's ID as a DNS name. authority holds the certificate of the CA that has
+// signed those of all servers. The files are read for every new connection: replace one in a single step, such
+// as a rename.
 func TLSFiles(certificate, authority string) *raft.TransportTLS {
 	return &raft.TransportTLS{Config: func() (*tls.Config, error) {
 		pem, err := handwritten.ReadFile(certificate)

@@ -342,7 +342,7 @@ func (m *fsmProbe) persist(handle raft.FSMSnapshot) []byte {
 	return sink.Bytes()
 }
 
-// snapshot takes a snapshot of fsm and returns the bytes that Persist writes.
+// snapshot captures the state of fsm and returns the bytes that Persist writes for it.
 func (m *fsmProbe) snapshot(fsm raft.FSM) []byte {
 	handle := m.handle(fsm)
 	defer handle.Release()
@@ -367,8 +367,8 @@ func (m *fsmProbe) sameState(what string, got, want any) {
 	}
 }
 
-// sameResults reports a finding if two FSMs returned different results for the same log. where describes the
-// two FSMs.
+// sameResults fails the running check if two FSMs returned different results for the same log. where describes
+// the two FSMs.
 func (m *fsmProbe) sameResults(where string, log []*raft.Log, a, b []any) {
 	if diff := resultsApart(log, a, b); diff != "" {
 		m.errorf("%s: %s", where, diff)

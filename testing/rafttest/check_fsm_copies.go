@@ -16,7 +16,8 @@ import (
 // This file compares copies of an FSM that are given the same commands, as the servers of a
 // cluster are.
 
-// muchLater is an offset that changes every field of a date and of a time of day.
+// muchLater is how far virtual time advances to expose an FSM that reads the clock: far enough to change every
+// field of a date and of a time of day.
 const muchLater = 400*24*time.Hour + 5*time.Hour + 7*time.Minute + 11*time.Second
 
 // effect is the outcome of applying a log to a fresh FSM.
@@ -53,14 +54,16 @@ func (m *fsmProbe) effectLater(age time.Duration, log []*raft.Log) (e effect) {
 	return e
 }
 
-// checkDeterminism compares two FSMs that apply the same log at about the same time.
+// checkDeterminism verifies that two FSMs that apply the same log at about the same time reach the same results
+// and state.
 func (m *fsmProbe) checkDeterminism() {
 	if diff := effectsApart(m.log(1, 500), m.effect, m.effect); diff != "" {
 		m.errorf("%s\n%s", diff, usualCauses)
 	}
 }
 
-// checkClock compares two FSMs, one of which applies the log much later.
+// checkClock verifies that an FSM does not depend on the current time, by comparing it with one that applies
+// the same log much later.
 func (m *fsmProbe) checkClock() {
 	log := m.log(1, 500)
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
@@ -115,7 +118,8 @@ func (m *fsmProbe) checkCommands() {
 	}
 }
 
-// another calls newFSM and verifies that the result is a new instance.
+// another makes an FSM with newFSM and registers it for closing. It fails the check if the FSM is nil or the
+// same as the previous one.
 func (m *fsmProbe) another(newFSM func() raft.FSM) raft.FSM {
 	fsm := newFSM()
 	if fsm == nil {
@@ -141,7 +145,8 @@ func (m *fsmProbe) closeFSMs() {
 	m.made = nil
 }
 
-// applyOne applies a command, and names it if the FSM panics.
+// applyOne gives fsm a copy of one command and returns the result. A panic fails the check, with the command in
+// the message.
 func (m *fsmProbe) applyOne(fsm raft.FSM, e *raft.Log) any {
 	defer func() {
 		if v := recover(); v != nil {

@@ -63,7 +63,7 @@ var durableChecks = []check[*fsmProbe]{
 	},
 }
 
-// durable returns a new FSM as a DurableFSM.
+// durable returns a new FSM as a DurableFSM, or skips the check if the FSM is not one.
 func (m *fsmProbe) durable() raft.DurableFSM {
 	fsm, ok := m.newFSM().(raft.DurableFSM)
 	if !ok {
@@ -189,8 +189,8 @@ type victim struct {
 	Call      string
 	Directory string
 	Snapshots []victimSnapshot
-	Calls     int     // how many calls complete before the kill is scheduled
-	Moment    float64 // the delay of the kill, as a fraction of an average call
+	Calls     int     // how many FSM calls the child process completes before it schedules its own kill
+	Moment    float64 // how long the child process waits before killing itself, as a fraction of an average FSM call
 }
 
 type victimSnapshot struct {
@@ -240,7 +240,8 @@ func beVictim(t *testing.T, command func(rng *rand.Rand) []byte, o *checkOptions
 	t.Fatal(err)
 }
 
-// live calls the FSM until the process is killed. It returns only on an error.
+// live is the work of a child process: it opens the FSM, calls it repeatedly, and kills the process in the
+// middle of a call. It returns only on an error.
 func (v victim) live(log []*raft.Log, o *checkOptions) error {
 	fsm, err := o.openFSM(v.Directory)
 	if err != nil {

@@ -17,7 +17,7 @@ type logProbe struct {
 
 	operations []string
 	model      map[uint64]*raft.Log
-	touched    map[uint64]bool // the indexes that verify reads, including absent ones
+	touched    map[uint64]bool // the indexes to read when the store is checked, including those that must be absent
 	highest    uint64          // the highest index ever stored
 }
 
@@ -136,7 +136,8 @@ func readsRanges(store raft.LogStore) (raft.RangeLogStore, bool) {
 	return ranges, true
 }
 
-// verifyRange reads at most enough entries of a range, and compares them with the model.
+// verifyRange checks that ReadLogs returns the expected entries from first to last. The parameter enough is the
+// number of entries after which it stops reading.
 func (l *logProbe) verifyRange(first, last uint64, enough int) {
 	what := fmt.Sprintf("after %s: ReadLogs(%d, %d) for %d entries", l.history(), first, last, enough)
 	next, more := first, true

@@ -23,7 +23,8 @@ type exchange struct {
 	data              []byte
 }
 
-// exchanges returns at least two exchanges of each request type, and a heartbeat.
+// exchanges returns sample requests, with their responses, for testing a transport: at least two of each type,
+// and a heartbeat.
 func exchanges() []exchange {
 	var all []exchange
 	for _, seed := range []uint64{1 << 40, math.MaxUint64 - 100} {
@@ -40,7 +41,7 @@ func exchanges() []exchange {
 	return append(all, exchange{request: heartbeat(5), response: &raft.AppendEntriesResponse{Term: 5, Success: true}})
 }
 
-// fullAppendEntries returns a request with entries and with every field set.
+// fullAppendEntries returns a sample AppendEntries request with entries and with every field set.
 func fullAppendEntries(term uint64) *raft.AppendEntriesRequest {
 	req := fill(new(raft.AppendEntriesRequest), 1<<40)
 	req.Term = term
@@ -144,9 +145,9 @@ func junkResponse(request any) any {
 	return resp
 }
 
-// diff compares a received message with the one sent. A transport without [raft.WithForwarding] may have been
-// written for hashicorp/raft, so it may drop the fields that this library has added: servers work without
-// them.
+// diff describes how a received message differs from the one sent, or returns "" if they agree. A transport
+// without [raft.WithForwarding] may have been written for hashicorp/raft, so it may drop the fields that this
+// library has added: servers work without them.
 func (n *transportProbe) diff(got, want any) string {
 	if _, ok := n.trans[0].(raft.WithForwarding); !ok && got != nil && reflect.TypeOf(got) == reflect.TypeOf(want) {
 		want = withoutMissing(reflect.ValueOf(got).Elem(), reflect.ValueOf(want).Elem())

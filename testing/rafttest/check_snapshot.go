@@ -395,7 +395,7 @@ type snapshotOf struct {
 	data        []byte
 }
 
-// newSnapshotOf returns a snapshot whose content follows from the parameters.
+// newSnapshotOf generates the data and metadata of a test snapshot; equal parameters give equal content.
 func newSnapshotOf(index, term uint64, size int) *snapshotOf {
 	return &snapshotOf{
 		index: index, term: term, configIndex: index / 2,
@@ -461,7 +461,7 @@ func (s *snapshotProbe) verifyList(want ...*snapshotOf) {
 	}
 }
 
-// verifyNewest checks that a snapshot is the first of the list.
+// verifyNewest checks that the store lists the given snapshot first, as its latest, with the right metadata.
 func (s *snapshotProbe) verifyNewest(want *snapshotOf) {
 	metas := s.list()
 	if len(metas) == 0 {
@@ -471,7 +471,7 @@ func (s *snapshotProbe) verifyNewest(want *snapshotOf) {
 	s.verifyMeta("List", metas[0], want)
 }
 
-// verifyOrder checks that the list is sorted and names nothing twice.
+// verifyOrder checks that the store lists its snapshots newest first, each only once.
 func (s *snapshotProbe) verifyOrder() {
 	metas := s.list()
 	seen := map[string]bool{}
@@ -507,7 +507,8 @@ func (s *snapshotProbe) verifyOpen(snap *snapshotOf) {
 	}
 }
 
-// read reads a snapshot and compares its bytes and metadata.
+// read loads a snapshot from the store, and fails the check if its bytes or metadata differ from those written.
+// It returns the error if the snapshot cannot be opened or read.
 func (s *snapshotProbe) read(snap *snapshotOf) error {
 	meta, r, err := s.store.Open(snap.id)
 	if err != nil {

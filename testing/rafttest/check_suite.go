@@ -63,7 +63,7 @@ func newCheckOptions(options []CheckOption) *checkOptions {
 	return o
 }
 
-// check is one check of a suite. Its texts are printed when it fails.
+// check is one test of a conformance suite, with the texts that explain its failure.
 type check[R any] struct {
 	name      string // the name of the subtest
 	contract  string // the behavior that raft relies on
@@ -71,7 +71,8 @@ type check[R any] struct {
 	run       func(R)
 }
 
-// suite is the checks of one interface. Each check sets up its own instance of the implementation.
+// suite is the list of conformance checks for one interface, such as LogStore. Each check sets up its own
+// instance of the implementation.
 type suite []check[*probe]
 
 // bindChecks builds a suite whose checks each run on a fresh result of setUp.
@@ -112,7 +113,8 @@ func (s suite) test(t *testing.T, o *checkOptions) {
 	}
 }
 
-// probe collects the findings and cleanups of one running check, as a testing.T does for a test.
+// probe collects the failure messages (findings) and cleanups of one running conformance check, as a testing.T
+// does for a test.
 type probe struct {
 	dir   string        // a temporary directory, empty at first
 	ended chan struct{} // closed when the check has returned, before the cleanups
@@ -123,7 +125,7 @@ type probe struct {
 	skipped  string
 }
 
-// verdict is the result of a check.
+// verdict is the result of a conformance check: its failure messages, or why it was skipped.
 type verdict struct {
 	findings []string
 	skipped  string // the reason, if the check was skipped
@@ -165,7 +167,7 @@ func (p *probe) spawn(f func()) <-chan struct{} {
 	return done
 }
 
-// guard calls f and records a panic as a finding.
+// guard calls f and turns a panic into a failure of the running check.
 func (p *probe) guard(f func()) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -191,14 +193,14 @@ func (p *probe) fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// must records a finding and ends the calling goroutine if err is not nil.
+// must fails the running check and ends the calling goroutine if err is not nil.
 func (p *probe) must(err error, format string, args ...any) {
 	if err != nil {
 		p.fatalf("%s: %v", fmt.Sprintf(format, args...), err)
 	}
 }
 
-// skipf ends a check that does not apply to the implementation.
+// skipf ends the running check as skipped, with the reason why it does not apply to the implementation.
 func (p *probe) skipf(format string, args ...any) {
 	p.mu.Lock()
 	p.skipped = fmt.Sprintf(format, args...)
@@ -229,8 +231,7 @@ func (p *probe) cleanUp() {
 	}
 }
 
-// openStore is a store in the probe's directory that can be closed and opened
-// again.
+// openStore holds the store under test, which a check can close and reopen in its temporary directory.
 type openStore[S any] struct {
 	*probe
 	open     func(dir string) (S, error)

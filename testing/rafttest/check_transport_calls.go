@@ -52,7 +52,8 @@ func (n *transportProbe) checkConcurrentCalls() {
 	}
 }
 
-// checkEcho calls a peer that is served by echo, and verifies that the response has the request's term.
+// checkEcho verifies that a call gets its own response: it sends a term to a peer that must answer with the
+// same term.
 func (n *transportProbe) checkEcho(from, to int, term uint64) {
 	var got uint64
 	var err error

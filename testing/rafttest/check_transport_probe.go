@@ -132,7 +132,8 @@ func (n *transportProbe) sendTo(pipe raft.AppendPipeline, term uint64) raft.Appe
 	return f
 }
 
-// echo answers with the term of the request.
+// echo is a request handler for transport checks. It answers AppendEntries and RequestVote with the request's
+// term, and other requests with an empty response.
 func echo(rpc raft.RPC) {
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:

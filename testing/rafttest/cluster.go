@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// defaultLongstop bounds every wait; only a failing test ever waits so long.
+	// defaultLongstop is how long a test cluster waits for a condition before failing the test, unless
+	// LongstopTimeout is set.
 	defaultLongstop = 15 * time.Second
 
 	// pollInterval is the pause between two evaluations of an awaited condition.
@@ -35,7 +36,7 @@ type MakeClusterOpts struct {
 	// short timeouts suitable for tests. A server logs to the test unless Logger or LogOutput is set.
 	Conf *raft.Config
 
-	// ConfigStoreFSM makes the FSMs of type [MockFSMConfigStore] rather than
+	// ConfigStoreFSM gives the servers FSMs that also record configurations: [MockFSMConfigStore] rather than
 	// [MockFSM].
 	ConfigStoreFSM bool
 
@@ -43,13 +44,14 @@ type MakeClusterOpts struct {
 	// when the test ends. Until then the test may inspect the FSM, or close it.
 	MakeFSMFunc func() raft.FSM
 
-	// LongstopTimeout bounds every wait of the cluster; 15 seconds if it is 0.
+	// LongstopTimeout is how long the cluster's helpers wait for a condition before failing the test; 15 seconds
+	// if it is 0.
 	LongstopTimeout time.Duration
 
-	// MonotonicLogs makes the log stores of type [MockMonotonicLogStore].
+	// MonotonicLogs gives the servers log stores that refuse gaps and overwrites, of type [MockMonotonicLogStore].
 	MonotonicLogs bool
 
-	// CommitTrackingLogs makes the log stores of type
+	// CommitTrackingLogs gives the servers log stores that also keep the commit index, of type
 	// [raft.InmemCommitTrackingStore]. It excludes MonotonicLogs.
 	CommitTrackingLogs bool
 

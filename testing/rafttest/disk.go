@@ -26,7 +26,7 @@ type Disk struct {
 	stable raft.StableStore
 	snaps  raft.SnapshotStore
 
-	gate gate.Gate // held while the disk hangs
+	gate gate.Gate // blocks writes while the disk is made to hang
 
 	mu            sync.Mutex
 	rng           *rand.Rand
@@ -108,7 +108,7 @@ func (d *Disk) SetLying(lying bool) {
 	d.lying, d.volatile = lying, nil
 }
 
-// Counts returns the disk's counters.
+// Counts returns how many writes and faults the disk has had so far.
 func (d *Disk) Counts() DiskCounts {
 	d.mu.Lock()
 	defer d.mu.Unlock()

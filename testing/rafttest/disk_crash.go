@@ -37,7 +37,7 @@ type write struct {
 	do func(fraction) (done, total int, err error)
 
 	stable  bool // the write goes to the stable store
-	instant bool // the write has no latency
+	instant bool // the write is exempt from the disk's simulated latency
 
 	// prepare is called before do, and returns a function that undoes the write. If prepare is nil, the write
 	// flushes the cache of a lying disk.
@@ -57,10 +57,11 @@ type lie struct {
 	revert       func()
 }
 
-// lieTime is how long a write to a lying disk takes to become durable.
+// lieTime is how long a crash can still undo an acknowledged write, on a disk with SetLying.
 const lieTime = 100 * time.Millisecond
 
-// read calls do, or returns ErrCrashed if boot b has ended. A crash waits for do to return.
+// read runs do, an access to the underlying stores, without injecting faults. It returns ErrCrashed instead if
+// the disk has crashed since b began. A crash waits for do to return.
 func (d *Disk) read(b *boot, do func() error) error {
 	d.mu.Lock()
 	if b.crashed() {
@@ -73,7 +74,8 @@ func (d *Disk) read(b *boot, do func() error) error {
 	return do()
 }
 
-// write performs w subject to the disk's faults, or returns ErrCrashed if boot b ends first.
+// write applies a change to an underlying store, subject to the disk's latency, hangs and errors. It returns
+// ErrCrashed if the disk has crashed since b began.
 func (d *Disk) write(b *boot, w *write, count *int) error {
 	latency, ok := d.begin(b, w, count)
 	if !ok {
@@ -90,7 +92,7 @@ func (d *Disk) write(b *boot, w *write, count *int) error {
 	return d.carryOut(w, how, err)
 }
 
-// begin registers a write as under way, and draws its latency.
+// begin registers a disk write as in progress and returns its random latency, or false if the disk has crashed.
 func (d *Disk) begin(b *boot, w *write, count *int) (time.Duration, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -127,7 +129,7 @@ func (d *Disk) reach(b *boot, w *write) (fraction, error) {
 	}
 }
 
-// carryOut applies a fraction of w to the store. err is the injected failure, or nil.
+// carryOut applies a write, wholly or in part, to the underlying store. err is the injected failure, or nil.
 func (d *Disk) carryOut(w *write, how fraction, err error) error {
 	revert := d.remember(w)
 	done, total, failure := w.do(how)
@@ -141,7 +143,8 @@ func (d *Disk) carryOut(w *write, how fraction, err error) error {
 	return err
 }
 
-// remember returns a function that undoes w, or nil if the disk is not lying or w cannot be undone.
+// remember returns a function with which a crash can undo the write w. It returns nil unless SetLying is on and
+// w can be undone.
 func (d *Disk) remember(w *write) (revert func()) {
 	d.mu.Lock()
 	lying := d.lying
@@ -188,7 +191,8 @@ func (d *Disk) count(done, total int) {
 // Stores obtained after Crash returns show the surviving content. Other faults remain in force.
 func (d *Disk) Crash() { d.end(true) }
 
-// retire simulates the exit of the process. It is like Crash, but a lying disk keeps its cache.
+// retire simulates the exit of the process: as after Crash, the stores obtained so far become unusable, but no
+// acknowledged write is lost, even with SetLying.
 func (d *Disk) retire() { d.end(false) }
 
 func (d *Disk) end(powerLost bool) {
@@ -213,7 +217,8 @@ func (d *Disk) end(powerLost bool) {
 	close(b.over)
 }
 
-// kill marks the current boot as crashed and returns it, or returns nil if it had crashed already.
+// kill begins a crash: it makes the stores obtained so far refuse further calls. It returns their shared state,
+// or nil if another crash is in progress.
 func (d *Disk) kill() *boot {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -225,14 +230,16 @@ func (d *Disk) kill() *boot {
 	return b
 }
 
-// forget undoes a random number of a lying disk's latest writes.
+// forget undoes a random number of the latest writes that were acknowledged before they were durable; see
+// SetLying.
 func (d *Disk) forget() {
 	for _, l := range d.drawForgotten() {
 		l.revert()
 	}
 }
 
-// drawForgotten empties the cache of a lying disk and returns the writes to undo, the latest first.
+// drawForgotten picks at random the acknowledged writes that a crash loses (see SetLying), and returns them,
+// the latest first. The others become durable.
 func (d *Disk) drawForgotten() []lie {
 	d.mu.Lock()
 	defer d.mu.Unlock()

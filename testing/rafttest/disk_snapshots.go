@@ -8,7 +8,7 @@ import (
 
 // This file has the snapshot store wrapper of a Disk.
 
-// SnapshotStore returns the snapshot store, for use until the next crash.
+// SnapshotStore returns a snapshot store that is subject to the disk's faults, for use until the next crash.
 func (d *Disk) SnapshotStore() raft.SnapshotStore { return &diskSnapshots{d, d.present()} }
 
 type diskSnapshots struct {
@@ -64,7 +64,8 @@ func whole(do func() error) func(fraction) (int, int, error) {
 	}
 }
 
-// diskSink wraps a snapshot sink. A crash neither closes nor cancels the underlying sink.
+// diskSink wraps a snapshot sink to inject a Disk's faults into its writes. A crash neither closes nor cancels
+// the underlying sink.
 type diskSink struct {
 	*diskSnapshots
 	sink raft.SnapshotSink

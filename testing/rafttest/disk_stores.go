@@ -4,7 +4,7 @@ import "github.com/hashicorp/raft"
 
 // This file has the log store and stable store wrappers of a Disk.
 
-// LogStore returns the log store, for use until the next crash.
+// LogStore returns a log store that is subject to the disk's faults, for use until the next crash.
 func (d *Disk) LogStore() raft.LogStore {
 	s := &diskLogs{disk: d, boot: d.present()}
 	store := s.extended()
@@ -41,7 +41,7 @@ func (s *diskLogs) extended() raft.LogStore {
 	}
 }
 
-// StableStore returns the stable store, for use until the next crash.
+// StableStore returns a stable store that is subject to the disk's faults, for use until the next crash.
 func (d *Disk) StableStore() raft.StableStore {
 	s := &diskStable{disk: d, boot: d.present()}
 	if b, ok := d.stable.(raft.BatchStableStore); ok {
@@ -201,8 +201,8 @@ type diskCommits struct {
 	store raft.CommitTrackingLogStore
 }
 
-// StageCommitIndex holds the index back until entries are stored. The underlying store might persist it at
-// once, and a crash would then leave a commit index beyond the written entries.
+// StageCommitIndex keeps a commit index in memory, to be written with the next entries. The underlying store
+// might persist it at once, and a crash would then leave a commit index beyond the written entries.
 func (c diskCommits) StageCommitIndex(index uint64) error {
 	return c.logs.disk.read(c.logs.boot, func() error {
 		c.logs.boot.staged.Store(index)
@@ -247,7 +247,8 @@ func (s *diskStable) SetUint64(key []byte, value uint64) error {
 	return s.write(func() error { return s.disk.stable.SetUint64(key, value) }, raft.StableValue{Key: key, Number: value})
 }
 
-// write sets values atomically, by calling do.
+// write runs do, which sets values in the stable store, as one atomic write that is subject to the disk's
+// faults.
 func (s *diskStable) write(do func() error, values ...raft.StableValue) error {
 	return s.disk.write(s.boot, &write{
 		do:      whole(do),
@@ -276,7 +277,7 @@ func (s *diskStable) before(values []raft.StableValue) (revert func()) {
 	}
 }
 
-// diskBatches is the wrapper of a stable store that has SetAll.
+// diskBatches injects a Disk's faults into a stable store that can set several values at once.
 type diskBatches struct {
 	*diskStable
 	store raft.BatchStableStore

@@ -58,7 +58,8 @@ func (o Outcome) String() string {
 	}
 }
 
-// OutcomeOf classifies the error of [raft.Raft.Apply] or a similar call.
+// OutcomeOf tells from the error of [raft.Raft.Apply], or of a similar call, whether the command took effect,
+// did not, or may have.
 func OutcomeOf(err error) Outcome {
 	switch err {
 	case nil:
@@ -74,8 +75,8 @@ func OutcomeOf(err error) Outcome {
 
 // Operation is one call of a client to a cluster.
 type Operation struct {
-	// ID is nonzero and unique within a history. The log entry of a write carries the ID, see
-	// [Operation.Extensions].
+	// ID identifies the operation; it is nonzero and unique within a history. The log entry of a write carries the
+	// ID, see [Operation.Extensions].
 	ID uint64
 
 	Client int

@@ -12,7 +12,7 @@ import (
 
 // Violation is the error for a broken correctness property.
 type Violation struct {
-	Property string // a short name, the same for all violations of the property
+	Property string // the short name of the broken guarantee, such as "lost write"
 	Detail   string
 }
 
@@ -53,7 +53,7 @@ type Model struct {
 	// their text and other values with [reflect.DeepEqual].
 	Equal func(a, b any) bool
 
-	unmarked bool // the cluster's FSMs did not see the Extensions of operations
+	unmarked bool // a replay strips the entries' Extensions, because the cluster's FSMs did not see them
 }
 
 // apply applies an entry to fsm and returns the response. It first strips the Extensions if the cluster's FSMs
@@ -93,7 +93,7 @@ func (m Model) Check(ops []Operation, committed []raft.Log) error {
 	return errors.Join(c.broken...)
 }
 
-// logCheck is the state of one call of Model.Check.
+// logCheck is the working state of one linearizability check of a history against the committed log.
 type logCheck struct {
 	Model
 	log    []raft.Log
@@ -198,7 +198,8 @@ type readPoint struct {
 	tried  bool // lo is final: it accounts for earlier reads as well as writes
 }
 
-// readPoints bounds each read by the writes that precede and follow it in real time.
+// readPoints returns for each read the range of log indexes whose state it may have seen, given the writes that
+// precede and follow it in real time.
 func (c *logCheck) readPoints() []*readPoint {
 	points := make([]*readPoint, len(c.reads))
 	last := newest(c.writes, c.place)
@@ -257,7 +258,8 @@ func ownEntry(e *raft.Log) *raft.Log {
 	return &own
 }
 
-// applyTo applies one entry, as a node would.
+// applyTo passes a copy of a log entry to fsm, through the method that a server would use, and returns the
+// response.
 func applyTo(fsm raft.FSM, e *raft.Log) any {
 	e = ownEntry(e)
 	batching, ok := fsm.(raft.BatchingFSM)

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// requestTimeout is how long a caller waits for an answer.
+	// requestTimeout is how long a call on the simulated network waits for its response.
 	requestTimeout = 500 * time.Millisecond
 
 	// snapshotTimeout is how long a caller of InstallSnapshot waits for an answer.
@@ -37,7 +37,7 @@ type Network struct {
 	fabric atomic.Pointer[fabric]
 }
 
-// fabric is the state of one or, after a merge, of several Networks.
+// fabric holds the servers, faults and counters of a Network. Merged Networks share one.
 type fabric struct {
 	mu          sync.Mutex // guards all fields, and the fields of endpoint that say so
 	rng         *rand.Rand
@@ -238,7 +238,7 @@ func (n *Network) intercepted(l link, request any) error {
 	return hook(Message{l.from, l.to, request})
 }
 
-// Counts returns the network's counters.
+// Counts returns how many messages the network has carried, lost, duplicated, refused and stalled so far.
 func (n *Network) Counts() NetworkCounts {
 	f := n.lock()
 	defer f.mu.Unlock()
@@ -349,7 +349,8 @@ func (f *fabric) hold(s *stall, p *packet) {
 	s.held = append(s.held, p)
 }
 
-// stalled returns the stall that holds a link up, nil if none does.
+// stalled returns the queue that holds back a link's messages if Stall is in force at either end, and otherwise
+// nil.
 func (f *fabric) stalled(l link) *stall {
 	if s := f.stalls[l.from]; s != nil {
 		return s

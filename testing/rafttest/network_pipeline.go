@@ -113,7 +113,8 @@ func (p *pipeline) send(a *pipeAppend) error {
 
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.finished }
 
-// Close fails all unanswered requests. Their futures may not appear on the Consumer channel.
+// Close ends the pipeline and fails all unanswered requests. Their futures may not appear on the Consumer
+// channel.
 func (p *pipeline) Close() error {
 	p.closing.Do(func() { close(p.closed) })
 	p.fail(raft.ErrPipelineShutdown)

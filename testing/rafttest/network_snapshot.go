@@ -16,7 +16,7 @@ type snapshotStream struct {
 
 	reading chan struct{} // has a token in it while the sender's reader is in use
 	failed  chan error    // receives the first error of the sender's reader
-	ended   chan struct{} // closed when the call returns
+	ended   chan struct{} // closed when the sender's InstallSnapshot call returns
 }
 
 func newSnapshotStream(n *Network, l link, data io.Reader) *snapshotStream {
@@ -44,7 +44,7 @@ func (s *snapshotStream) Read(p []byte) (int, error) {
 	}
 }
 
-// read reads from the sender's reader. An error also ends the sender's call.
+// read gets the next bytes of the snapshot from the sender's reader. An error also ends the sender's call.
 func (s *snapshotStream) read(p []byte) (int, error) {
 	n, err := s.data.Read(p)
 	if err != nil && err != io.EOF {

@@ -31,12 +31,12 @@ type endpoint struct {
 
 	// Safe for any goroutine.
 	requests chan raft.RPC
-	paused   gate.Gate     // held while the server is paused
+	paused   gate.Gate     // blocks the server's request handlers and log calls while it is paused
 	closed   chan struct{} // closed by Close
 	closing  sync.Once
 
 	// Guarded by the lock of the network.
-	backlog   []raft.RPC                           // the overflow of requests; pump runs while it is not empty
+	backlog   []raft.RPC                           // incoming requests that wait for space in the Consumer channel; pump moves them there
 	heartbeat func(raft.RPC)                       // handles heartbeats; may be nil
 	forwarded func(raft.RPC)                       // handles forwarded requests; may be nil
 	batches   func(raft.RPC)                       // handles a Coordinator's batched heartbeats; may be nil
@@ -268,7 +268,7 @@ func copyAnswer[R any](a raft.RPCResponse, resp *R) error {
 	return errors.New(a.Error.Error())
 }
 
-// roundTrip is a request and its answer.
+// roundTrip tracks one request through the simulated network, and its response on the way back.
 type roundTrip struct {
 	link
 	endpoint *endpoint // the sender's transport

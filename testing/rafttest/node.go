@@ -76,7 +76,8 @@ func (n *Node) present() *run {
 	return n.run
 }
 
-// begin starts a server for the first time.
+// begin starts a server for the first time, after bootstrapping its stores if the cluster's options ask for
+// that.
 func (n *Node) begin(all raft.Configuration) error {
 	if n.cluster.opts.Bootstrap {
 		d, trans := n.disk, newEndpoint(n.cluster.network, n.addr)
@@ -124,7 +125,8 @@ func (n *Node) newFSM() raft.FSM {
 	return fsm
 }
 
-// takeDown marks the server as down and returns its run, or nil if it was down already.
+// takeDown marks the server as down and closes its Coordinator. It returns the running instance for the caller
+// to stop, or nil if the server was down already.
 func (n *Node) takeDown() *run {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -178,9 +180,9 @@ func (n *Node) Wipe() {
 	n.disk = disk
 }
 
-// Pause approximates SIGSTOP. The server's messages are stalled in both directions, its disk writes hang, its
-// FSM is not called, and it neither steps down nor campaigns. Computations in progress run to their end.
-// Pause does nothing if the server is down.
+// Pause freezes the server until Resume, much as SIGSTOP would. The server's messages are stalled in both
+// directions, its disk writes hang, its FSM is not called, and it neither steps down nor campaigns.
+// Computations in progress run to their end. Pause does nothing if the server is down.
 func (n *Node) Pause() {
 	r := n.present()
 	if r == nil {

@@ -19,7 +19,7 @@ type SimulateOptions struct {
 	// simultaneous events, so runs with one seed are similar but not identical.
 	Seed uint64
 
-	Nodes    int           // voters at the start; 5 if 0
+	Nodes    int           // the number of voters that the cluster starts with; 5 if 0
 	Duration time.Duration // how long faults are injected, in virtual time; 2 minutes if 0
 	Clients  int           // the number of clients; 5 if 0
 	Pace     time.Duration // the average time between a client's calls; 100 ms if 0
@@ -77,15 +77,16 @@ type Stores struct {
 // are called from many goroutines, must not call the cluster, and may block only on their own locks. Any hook
 // may be nil.
 type SimulateHooks struct {
-	// Request is called for each request that a server sends.
+	// Request lets the test check each request that a server sends; an error fails the simulation.
 	Request func(Message) error
 
-	// Started is called after each start of a server. Looked is called for each running server, several times
-	// a second.
+	// Started lets the test check a server after each of its starts, and Looked each running server several times
+	// a second. An error fails the simulation.
 	Started func(id raft.ServerID, r *raft.Raft) error
 	Looked  func(id raft.ServerID, r *raft.Raft) error
 
-	// Wrote is called after a write by ApplyLog has succeeded on r.
+	// Wrote lets the test check the server r after a client's write by ApplyLog has succeeded there; an error
+	// fails the simulation.
 	Wrote func(op *Operation, r *raft.Raft) error
 }
 

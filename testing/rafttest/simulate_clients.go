@@ -17,8 +17,9 @@ const maxPending = 8
 // enqueueTimeout is how long a call waits to be taken up by a busy leader.
 const enqueueTimeout = time.Second
 
-// simClient calls servers, mostly the leader. Its calls are asynchronous, so a call that hangs on one server
-// does not keep the client from calling the next leader.
+// simClient is a simulated client, which sends random reads and writes to the servers, mostly to the leader.
+// Its calls are asynchronous, so a call that hangs on one server does not keep the client from calling the next
+// leader.
 type simClient struct {
 	*simulation
 	number  int
@@ -31,7 +32,8 @@ func (s *simulation) newClient(number int) *simClient {
 	return &simClient{simulation: s, number: number, rng: s.source(uint64(number) + 1)}
 }
 
-// work makes calls, occasionally in bursts, until the faults end.
+// work is a simulated client's loop: it starts random reads and writes, occasionally in bursts, until fault
+// injection ends.
 func (c *simClient) work() {
 	for {
 		time.Sleep(around(c.rng, c.opts.Pace))
@@ -101,7 +103,7 @@ func unmarkCommand(e *raft.Log) {
 	}
 }
 
-// start runs a call on a goroutine of its own.
+// start runs a client's call on a new goroutine, and counts it as outstanding until it returns.
 func (c *simClient) start(call func()) {
 	c.pending.Add(1)
 	c.calls.Add(1)

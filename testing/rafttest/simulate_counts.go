@@ -12,7 +12,7 @@ import (
 type SimulateCounts struct {
 	Faults map[Fault]int // faults that took effect, by kind
 
-	Starts          int // server starts
+	Starts          int // how many times a server was started
 	Stops           int // servers that shut themselves down after a disk error
 	Elections       int // elections won
 	Changes         int // membership changes
@@ -124,7 +124,7 @@ type eventCounts struct {
 	n  SimulateCounts
 }
 
-// add increments field, which points into c.n.
+// add increments one of the simulation's counters under the lock. field points into c.n.
 func (c *eventCounts) add(field *int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

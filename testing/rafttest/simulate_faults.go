@@ -141,7 +141,7 @@ func init() {
 	}
 }
 
-// trouble is a fault that is in force until undo is called.
+// trouble is an injected fault that is still in force, with the function that ends it.
 type trouble struct{ undo func() }
 
 // disturb injects one random fault, and schedules the next.
@@ -177,7 +177,8 @@ func (s *simulation) drawKind() faultKind {
 	panic("unreachable")
 }
 
-// undoLater undoes a fault after a while, or when everything is healed.
+// undoLater schedules the end of an injected fault: after a random time, or when the simulation ends all
+// faults.
 func (s *simulation) undoLater(undo func()) {
 	t := &trouble{undo}
 	s.troubles = append(s.troubles, t)
@@ -193,7 +194,7 @@ func (s *simulation) end(t *trouble) {
 	t.undo()
 }
 
-// target picks a random server, with a bias toward the leader.
+// target picks a random server to inject a fault into, with a bias toward the leader.
 func (s *simulation) target() *simServer {
 	if s.rng.IntN(3) == 0 {
 		if leader := s.leader(); leader != nil {
@@ -298,7 +299,7 @@ func (s *simulation) sever(what string, cut func(from, to *simServer) bool) (fun
 	}, len(links) > 0
 }
 
-// recut makes the network's cut links match s.cuts.
+// recut restores all network links except those that an active fault still cuts.
 func (s *simulation) recut() {
 	s.net.Heal()
 	for l, n := range s.cuts {
@@ -476,7 +477,8 @@ func pause(s *simulation, on *simServer) (func(), bool) {
 
 // FSM faults.
 
-// troubleFSM applies begin to the fault settings of a server's FSM, and returns a function that applies end.
+// troubleFSM injects a fault into a running server's FSM by applying begin to its fault settings. The returned
+// function ends the fault by applying end.
 func (s *simulation) troubleFSM(on *simServer, what string, begin, end func(*fsmTrouble)) (func(), bool) {
 	life := on.life.Load()
 	if life == nil {

@@ -235,7 +235,8 @@ func (f *simFSM) Snapshot() (raft.FSMSnapshot, error) {
 
 var errTrouble = errors.New("rafttest: the simulation makes it fail")
 
-// Restore reads the header that simSnapshot wrote, and passes the rest to the user's FSM.
+// Restore loads a snapshot into the user's FSM, subject to injected delays and failures. It first reads the
+// applied index and the entry count that simSnapshot put before the data.
 func (f *simFSM) Restore(r io.ReadCloser) error {
 	defer f.panicked("Restore")
 	at, err := readPosition(r)

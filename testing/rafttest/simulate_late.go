@@ -12,13 +12,14 @@ import (
 // This file delivers a leader's snapshot a second time, when the follower may have moved past it. The Network
 // duplicates the other kinds of requests.
 
-// ghost is the address from which repeated snapshots are sent.
+// ghost is the made-up sender address of the late duplicates of snapshots that a simulation injects.
 const ghost raft.ServerAddress = "ghost"
 
 // maxSent is how many sent snapshots are kept for a second delivery.
 const maxSent = 4
 
-// sentSnapshots are the latest snapshots that were sent. It is safe for any goroutine.
+// sentSnapshots keeps copies of the latest snapshots that leaders sent, so that a simulation can deliver them
+// again. It is safe for any goroutine.
 type sentSnapshots struct {
 	mu  sync.Mutex
 	all []sentSnapshot
@@ -30,7 +31,7 @@ type sentSnapshot struct {
 	state   []byte
 }
 
-// keep copies a snapshot that is about to be sent, if the sender's disk still has it.
+// keep saves a copy of an outgoing snapshot for a later duplicate delivery, if the sender's disk still has it.
 func (k *sentSnapshots) keep(from *Disk, to raft.ServerAddress, request *raft.InstallSnapshotRequest) {
 	state, err := readSnapshot(from.SnapshotStore(), request)
 	if err != nil {

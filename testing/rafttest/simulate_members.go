@@ -148,7 +148,8 @@ func remove(s *simulation, on *simServer) (func(), bool) {
 	})
 }
 
-// remove removes a server, and calls done when that is committed.
+// remove asks the leader to take a server out of the configuration, without waiting. done is called if the
+// change succeeds.
 func (s *simulation) remove(fault Fault, on *simServer, done func()) bool {
 	return s.change(fault, on, func(r *raft.Raft) raft.IndexFuture {
 		return r.RemoveServer(on.ID(), 0, changeTimeout)
@@ -207,7 +208,8 @@ func replace(s *simulation, on *simServer) (func(), bool) {
 	return nil, true
 }
 
-// lostMember returns a member without a disk; there is one at most.
+// lostMember returns the server that has permanently lost its disk but is still in the configuration, or nil.
+// There is at most one.
 func (s *simulation) lostMember() *simServer {
 	members := s.configuration()
 	for _, sv := range s.servers() {

@@ -67,7 +67,7 @@ type simulation struct {
 type simServer struct {
 	*Node
 	life      atomic.Pointer[life] // nil while the node is down
-	last      *simFSM              // the FSM of the latest run
+	last      *simFSM              // the FSM of the server's latest start
 	paused    bool
 	reloading bool   // a ReloadConfig is pending; a second one would block
 	lost      bool   // the server has lost its disk and never returns
@@ -75,7 +75,7 @@ type simServer struct {
 	removed   uint64 // the index of the entry that removed the server
 }
 
-// life is the Raft instance and the FSM of one run of a server.
+// life is the Raft instance and the FSM of a server from one start until it stops or crashes.
 type life struct {
 	raft *raft.Raft
 	fsm  *simFSM
@@ -88,7 +88,7 @@ type simPlan struct {
 	election  time.Duration
 	latency   time.Duration
 	sync      time.Duration // the longest latency of a healthy disk
-	preVote   int           // 0: off, 1: on some servers, else on
+	preVote   int           // which servers use pre-vote: 0 none, 1 some, otherwise all
 	leases    bool          // most servers set LeaseReads
 	avoid     int           // the chance, in eighths, that a server sets AvoidLeadership
 	trailing  uint64
@@ -111,7 +111,7 @@ func newSimulation(t *testing.T, opts SimulateOptions) *simulation {
 	return s
 }
 
-// source returns the n-th independent random stream of the seed.
+// source returns the n-th independent random number generator derived from the simulation's seed.
 func (s *simulation) source(n uint64) *rand.Rand { return rand.New(rand.NewPCG(s.opts.Seed, n)) }
 
 func (s *simulation) drawPlan() {
@@ -137,7 +137,8 @@ func (s *simulation) drawPlan() {
 // pick returns one of the values at random.
 func pick[T any](rng *rand.Rand, values ...T) T { return values[rng.IntN(len(values))] }
 
-// configure applies the plan to a server's configuration, and draws the settings that vary between servers.
+// configure fills a server's raft.Config with the simulation's random settings, some common to all servers and
+// some drawn for this one.
 func (s *simulation) configure(c *raft.Config) {
 	p := &s.plan
 	c.Logger = s.opts.Logger.Named(string(c.LocalID))
@@ -199,7 +200,7 @@ func (s *simulation) fail(err error) {
 	}
 }
 
-// hooked records the error of a hook, if any, as a Violation.
+// hooked fails the simulation with a Violation if err, typically from one of the user's hooks, is not nil.
 func (s *simulation) hooked(what string, err error) {
 	var v *Violation
 	if err != nil && !errors.As(err, &v) {
@@ -210,7 +211,7 @@ func (s *simulation) hooked(what string, err error) {
 	}
 }
 
-// check records an error of a call that must succeed.
+// check fails the simulation if err is not nil.
 func (s *simulation) check(err error) { s.hooked("call", err) }
 
 func (s *simulation) failed() bool {
@@ -234,8 +235,8 @@ func (s *simulation) tracef(format string, args ...any) {
 	}
 }
 
-// request is the network's Intercept hook: it keeps sent snapshots and calls Hooks.Request. Any goroutine may
-// call it.
+// request sees every request on the network: it saves snapshots for a duplicate delivery, and calls
+// Hooks.Request. Any goroutine may call it.
 func (s *simulation) request(m Message) error {
 	if m.From == ghost {
 		return nil
@@ -348,7 +349,8 @@ func (s *simulation) settle() {
 	}
 }
 
-// serves returns nil once the leader has committed a write of client c. It starts a write if none is pending.
+// serves is polled to test that the cluster accepts writes again. It returns nil once a write of client c has
+// succeeded. It starts a write if none is pending.
 func (s *simulation) serves(c *simClient) error {
 	if c.pending.Load() > 0 {
 		return errors.New("a write is pending")
@@ -434,8 +436,8 @@ func (s *simulation) stopAll() {
 	})
 }
 
-// compare checks the history, and compares each member's final FSM with a replay of the log. The replay runs
-// much later in virtual time, to expose an FSM that reads the clock, however coarsely.
+// compare checks that the clients' history is linearizable, and that each member's final FSM equals a replay of
+// the log. The replay runs much later in virtual time, to expose an FSM that reads the clock, however coarsely.
 func (s *simulation) compare() {
 	time.Sleep(muchLater)
 	committed := s.journal.commands()
@@ -461,7 +463,7 @@ func (s *simulation) compare() {
 	}
 }
 
-// model returns the Model for the user's FSM and callbacks.
+// model returns the reference for the linearizability check, built from the user's FSM and callbacks.
 func (s *simulation) model() Model {
 	return Model{NewFSM: s.newReplay, Read: s.opts.Read, Equal: s.opts.Equal, unmarked: true}
 }
@@ -482,8 +484,8 @@ func (s *simulation) replay(log []raft.Log) raft.FSM {
 	return fsm
 }
 
-// origin explains why FSMs have diverged. It replays the log twice, a long time apart, and if the replays
-// differ, finds the first command after which they do.
+// origin returns a hint at why FSMs have diverged. It replays the log twice, a long time apart, and if the
+// replays differ, finds the first command after which they do.
 func (s *simulation) origin(log []raft.Log) string {
 	differs := func(entries int) bool {
 		early := s.replay(log[:entries])

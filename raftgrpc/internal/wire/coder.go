@@ -12,21 +12,21 @@ import (
 // decodes the one that matches the current input field, or finds the header.
 type coder struct {
 	mode  coding
-	size  int             // total so far, when sizing
-	out   []byte          // output so far, when writing
+	size  int             // the encoded size of the fields visited so far, when sizing
+	out   []byte          // the bytes encoded so far, when writing
 	found *raft.RPCHeader // the message's header, once a search has found it
 
 	// For reading.
 	in     []byte // unread rest of the message
 	err    error
-	budget int // how much may still be allocated
+	budget int // how many more bytes of memory decoding may allocate
 	room   entryRoom
 
 	// The current input field.
 	number protowire.Number
 	kind   protowire.Type
-	varint uint64 // its value, if that is a number
-	value  []byte // its value, if that is bytes
+	varint uint64 // the value of the field being decoded, if it is a number
+	value  []byte // the value of the field being decoded, if it is bytes
 }
 
 type coding int
@@ -255,7 +255,8 @@ func (c *coder) readUint64s(number protowire.Number, list *[]uint64) {
 	}
 }
 
-// header visits the header, which is sent even if it is empty: other implementations may rely on it.
+// header sizes, encodes, decodes or finds a message's RPCHeader. The header is sent even if it is empty: other
+// implementations may rely on it.
 func (c *coder) header(number protowire.Number, h *raft.RPCHeader) {
 	switch c.mode {
 	case reading:

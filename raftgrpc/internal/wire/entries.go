@@ -13,7 +13,7 @@ import (
 
 // This file encodes and decodes log entries, which make up nearly all traffic.
 
-// The fields of an entry.
+// The protobuf field numbers of a log entry.
 const (
 	entryIndex protowire.Number = iota + 1
 	entryTerm
@@ -23,7 +23,7 @@ const (
 	entryAppendedAt
 )
 
-// The fields of a time.
+// The protobuf field numbers of a timestamp.
 const (
 	timeSeconds protowire.Number = iota + 1
 	timeNanos
@@ -59,8 +59,8 @@ func sizeEntry(e *raft.Log) int {
 		protowire.SizeTag(entryAppendedAt) + protowire.SizeBytes(sizeTime(e.AppendedAt))
 }
 
-// appendEntry appends an entry. Its time is sent even if it is zero: other implementations take a missing
-// one for 1970.
+// appendEntry appends the protobuf encoding of a log entry to b. Its time is sent even if it is zero: other
+// implementations take a missing one for 1970.
 func appendEntry(b []byte, e *raft.Log) []byte {
 	b = appendUint(b, entryIndex, e.Index)
 	b = appendUint(b, entryTerm, e.Term)
@@ -129,7 +129,7 @@ func (c *coder) newEntry() *raft.Log {
 	return e
 }
 
-// readEntry decodes the current field into e.
+// readEntry decodes the current protobuf field as a log entry into e.
 func (c *coder) readEntry(e *raft.Log) {
 	var seconds, nanos uint64
 	timed := false // a missing timestamp gives the zero time, not 1970
@@ -162,7 +162,7 @@ func (c *coder) readEntry(e *raft.Log) {
 	}
 }
 
-// shortBytes returns a copy of b, which shares its memory with others if it is short.
+// shortBytes copies a decoded payload. Short copies are cut from a shared block, to save allocations.
 func (c *coder) shortBytes(b []byte) []byte {
 	n := len(b)
 	if n > shortData {

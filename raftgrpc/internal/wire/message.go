@@ -38,14 +38,14 @@ type Message[T any] struct {
 	reflection reflection
 }
 
-// Header returns the header of the body, nil if it has none.
+// Header returns the RPCHeader of the wrapped Raft message, or nil if it has none.
 func (m *Message[T]) Header() *raft.RPCHeader {
 	c := m.visit(coder{mode: finding})
 	defer c.free()
 	return c.found
 }
 
-// Reset makes the body zero, as is done before decoding.
+// Reset clears the wrapped message; protobuf calls it before decoding.
 func (m *Message[T]) Reset() {
 	if r, ok := any(m.Body).(interface{ Reset() }); ok {
 		r.Reset()
@@ -59,7 +59,8 @@ func (m *Message[T]) Reset() {
 // may read the message but not change it.
 func (m *Message[T]) ProtoReflect() protoreflect.Message { return &m.reflection }
 
-// visit runs a pooled coder over the fields and returns it. The caller must free the coder.
+// visit passes each field of the message to a pooled copy of the given coder, and returns that copy, which
+// holds the result. The caller must free the coder.
 func (m *Message[T]) visit(as coder) *coder {
 	c := coders.Get().(*coder)
 	*c = as
