@@ -26,7 +26,7 @@ func measure(metric []string, start time.Time) { metrics.MeasureSince(metric, st
 
 func measureEntry(size int) { metrics.AddSample(metricLogSize, float32(size)) }
 
-// measureBatch reports a StoreLogs of n entries and size bytes.
+// measureBatch emits the size, duration and throughput metrics for one stored batch of n log entries.
 func measureBatch(n, size int, start time.Time) {
 	metrics.AddSample(metricLogsPerBatch, float32(n))
 	metrics.AddSample(metricLogBatchSize, float32(size))

@@ -195,7 +195,8 @@ type node struct {
 	length int64
 }
 
-// bytes returns a part of the node.
+// bytes returns size bytes at an offset of a B+tree page, reading its overflow pages from the file if
+// necessary.
 func (n node) bytes(from, size int64) ([]byte, error) {
 	if from+size > n.length {
 		return nil, errors.New("an element reaches beyond it")
@@ -283,7 +284,7 @@ func (p *pages) checkPage(n node, depth int, low, high []byte) error {
 
 var errMisplacedKey = errors.New("a key is not in its place")
 
-// checkBucket checks a bucket, which is a tree of its own.
+// checkBucket checks the pages of a bbolt bucket, which is a tree of its own, for damage.
 func (p *pages) checkBucket(n node, e element, depth int) error {
 	head, err := n.bytes(e.value, e.size)
 	if err != nil {

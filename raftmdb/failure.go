@@ -82,7 +82,7 @@ func (s *MDBStore) transact(f func(txn) error) error {
 	return s.unusable
 }
 
-// commit calls [env.write] and classifies a system error as a full disk or a broken one.
+// commit runs f in a durable write transaction, and classifies a system error as a full disk or a broken one.
 func (s *MDBStore) commit(f func(txn) error) error {
 	err := s.env.write(f)
 	if err == nil && runtime.GOOS == "darwin" && s.env.flushes() {

@@ -119,7 +119,7 @@ func roundUp(size uint64) uint64 {
 	return (size + page - 1) / page * page
 }
 
-// prepare locks out other programs, opens the databases and checks the seal.
+// prepare locks out other programs, opens the databases and verifies the checksum that the last Close wrote.
 func (s *MDBStore) prepare() error {
 	if err := s.dir.lockOthers(); err != nil {
 		return err

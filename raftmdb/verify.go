@@ -177,7 +177,7 @@ func verifyPages(f *os.File) error {
 	return nil
 }
 
-// tree is a database that is being checked.
+// tree is the state of the check for damage of one LMDB database, a B+tree.
 type tree struct {
 	dbRecord
 	name  string
@@ -207,7 +207,8 @@ func (p *pages) checkDatabase(name string, db dbRecord, flags uint16, value func
 	return nil
 }
 
-// checkNamed checks a named database.
+// checkNamed checks a record in LMDB's list of databases, and all pages of the database that it describes, for
+// damage.
 func (p *pages) checkNamed(key []byte, flags uint16, read func() ([]byte, error)) error {
 	b, err := read()
 	if err != nil {
@@ -270,7 +271,8 @@ func (p *pages) checkFree(key []byte, _ uint16, read func() ([]byte, error)) err
 	return nil
 }
 
-// use marks pages as seen. A page may be referenced only once, by a tree or by the free list.
+// use marks count pages from id on as referenced, and fails if one is out of range or marked already. A page
+// may be referenced only once, by a tree or by the free list.
 func (p *pages) use(id, count uint64) error {
 	if id > p.last || count > p.last-id+1 {
 		return fmt.Errorf("page %d is beyond the last one, %d", id, p.last)
@@ -284,7 +286,7 @@ func (p *pages) use(id, count uint64) error {
 	return nil
 }
 
-// page is a page of a tree.
+// page holds the raw bytes of a branch or leaf of an LMDB B+tree.
 type page []byte
 
 // node is a key in a page, with its value or its child page.

@@ -25,10 +25,12 @@ const (
 	sumsName  = "SHA256SUMS"
 )
 
-// maxMeta limits the files that are read into memory. It allows for a configuration with very many servers.
+// maxMeta limits the size in bytes of a backup's metadata and checksum files, which are read into memory. It
+// allows for a configuration with very many servers.
 const maxMeta = 64 << 20
 
-// Write writes an archive to w. state must yield exactly size bytes.
+// Write writes a backup archive to w: a snapshot's metadata, its state, and the checksums of both. state must
+// yield exactly size bytes.
 func Write(w io.Writer, meta []byte, state io.Reader, size int64) error {
 	z, err := newGzipWriter(w)
 	if err != nil {
@@ -130,7 +132,8 @@ func NewReader(archive io.Reader) (*Reader, error) {
 	return r, nil
 }
 
-// Read reads the state. It returns io.EOF only after it has read the whole archive and found it intact.
+// Read reads the next bytes of the snapshot's state from the backup archive. It returns io.EOF only after it
+// has read the whole archive and found it intact.
 func (r *Reader) Read(p []byte) (int, error) {
 	if r.err != nil {
 		return 0, r.err
@@ -198,7 +201,8 @@ func mismatch(name string) error {
 	return fmt.Errorf("the archive is damaged: %s is not what %s says", name, sumsName)
 }
 
-// unreadable explains an error from gzip, tar or the underlying reader. The result never matches io.EOF.
+// unreadable wraps an error from reading a backup archive in a message that says whether the archive is
+// truncated or damaged. The result never matches io.EOF.
 func unreadable(err error) error {
 	var corrupt flate.CorruptInputError
 	switch {

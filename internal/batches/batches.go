@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// Usable reports whether a store's SetAll is equivalent to its Set. A store can decide that through SetsAllOf,
-// by returning itself or nil. If that method is missing or inherited, the store's type is inspected. S is the
-// StableStore interface.
+// Usable reports whether a stable store's batch write, SetAll, may replace calls of Set without bypassing a
+// wrapper. A store can decide that through SetsAllOf, by returning itself or nil. If that method is missing or
+// inherited, the store's type is inspected. S is the StableStore interface.
 func Usable[S any](store S) bool {
 	if says, ok := any(store).(interface{ SetsAllOf() S }); ok {
 		of := any(says.SetsAllOf())

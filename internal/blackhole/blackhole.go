@@ -10,8 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stream is a raft.StreamLayer that can be cut. While it is, dialing times out, and a connection that is used dies in
-// silence for good: it drops what is written or arrives, and the other end does not see it close.
+// Stream is a raft.StreamLayer on which a test can simulate a network outage. During the outage dialing times
+// out, and any connection that is used fails silently and permanently: it drops all data, and the other end
+// does not see it close.
 type Stream struct {
 	raft.StreamLayer
 	isCut atomic.Bool

@@ -42,7 +42,8 @@ func NewAuthority(name string) (*Authority, error) {
 	return &Authority{cert, key}, err
 }
 
-// Issue returns a certificate for servers and clients with these names; those with "://" are URIs.
+// Issue creates and signs a TLS certificate for both server and client use. Names that contain "://" become its
+// URIs, the others its DNS names.
 func (a *Authority) Issue(names ...string) (tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

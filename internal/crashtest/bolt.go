@@ -59,7 +59,8 @@ func UnflushedCrashes(before, after Image, limit int, seed uint64) (crashes []Cr
 
 func isMeta(n int64) bool { return n < 2 }
 
-// unflushed returns states in which a subset of the given pages has been written, whole or torn.
+// unflushed returns the file contents that a crash may leave while the given pages are not yet synced: any
+// subset of them written, whole or torn.
 func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Crash {
 	subsets, _ := States(limit, seed, func(choose Choose) Image {
 		return choosePages(before, after, pages, choose)
@@ -82,7 +83,8 @@ func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Cra
 // that page alone is written, missing or torn.
 const maxSingled = 16
 
-// singled returns states in which pages[i] is the only page written, the only one missing, or torn.
+// singled returns simulated crash states of a file in which pages[i] is the only page written, the only one
+// missing, or torn.
 func singled(before, after Image, pages []int64, i, limit int) []Crash {
 	n := pages[i]
 	others := slices.Delete(slices.Clone(pages), i, i+1)
@@ -99,8 +101,8 @@ func singled(before, after Image, pages []int64, i, limit int) []Crash {
 	return crashes
 }
 
-// tornMeta returns states in which a meta page is partly written. The metadata fits in one sector, but bbolt
-// protects it with a checksum against disks that tear sectors.
+// tornMeta returns simulated crash states of a bbolt file in which meta page n is partly written. The metadata
+// fits in one sector, but bbolt protects it with a checksum against disks that tear sectors.
 func tornMeta(before, after Image, n int64) (crashes []Crash) {
 	const word = 8
 	old, new := before.page(n), after.page(n)

@@ -7,8 +7,9 @@ import (
 
 // This file simulates the page cache of a [Disk] during and after a failed sync.
 
-// reach applies a write to b, the durable content of a file, and returns the result. Data written to an
-// unwritten page is lost. The write must lie within one page or be a truncation.
+// reach simulates the arrival of a write at the disk: it returns b, the durable content of a file, with the
+// write applied. The data is lost if an earlier failed sync left its page marked as unwritten. The write must
+// lie within one page or be a truncation.
 func (n *diskNode) reach(b []byte, w diskWrite) []byte {
 	if !w.cut && n.left[int(w.at)/cachePage].unwritten {
 		w.data = make([]byte, len(w.data))
@@ -61,7 +62,8 @@ func (n *diskNode) failFlush(reached Choose) {
 	n.writes = nil
 }
 
-// evict drops the chosen clean pages of failed syncs, so that reads return the content of the disk.
+// evict drops from the simulated page cache a chosen subset of the pages that failed syncs did not store, so
+// that reads return the content of the disk.
 func (n *diskNode) evict(choose Choose) {
 	for _, page := range slices.Sorted(maps.Keys(n.left)) {
 		from := page * cachePage

@@ -10,10 +10,11 @@ import (
 	"testing"
 )
 
-// childDir is the environment variable that passes the directory to a child process.
+// childDir is the environment variable that tells a test that it runs as a child process, and which directory
+// to use.
 const childDir = "RAFT_CRASHTEST_CHILD_DIR"
 
-// skipped is the exit code of a child whose part was skipped.
+// skipped is the exit code by which a child process tells the parent test that it has called t.Skip.
 const skipped = 77
 
 // InChild runs part of a test in a child process with an empty directory, and returns the directory once the

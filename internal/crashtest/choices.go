@@ -28,9 +28,9 @@ func Limit(few int) int {
 // has.
 type Choose func(n int) int
 
-// States calls build, which must be deterministic, with different sequences of choices. It returns all possible
-// states if there are at most limit. Otherwise it returns those of Nothing and Everything, and a sample
-// determined by the seed.
+// States enumerates the possible results of a crash by calling build, which must be deterministic, with
+// different sequences of choices. It returns all possible states if there are at most limit. Otherwise it
+// returns those of Nothing and Everything, and a sample determined by the seed.
 func States[S any](limit int, seed uint64, build func(Choose) S) (states []S, all bool) {
 	t := tape{}
 	for len(states) < limit {
@@ -46,14 +46,15 @@ func States[S any](limit int, seed uint64, build func(Choose) S) (states []S, al
 	return states, false
 }
 
-// Nothing is the Choose that loses every unsynced write.
+// Nothing picks the outcome of a simulated crash in which every unsynced write is lost.
 func Nothing(int) int { return 0 }
 
-// Everything is the Choose that keeps every unsynced write.
+// Everything picks the outcome of a simulated crash in which every unsynced write survives.
 func Everything(n int) int { return n - 1 }
 
-// Some returns the i-th random Choose of a seed. Some of them keep nearly nothing and others nearly everything,
-// because a missing sync shows when a single write is lost or survives alone.
+// Some returns the i-th of a seed's pseudo-random functions that decide which unsynced writes survive a
+// simulated crash. Some of them keep nearly nothing and others nearly everything, because a missing sync shows
+// when a single write is lost or survives alone.
 func Some(seed, i uint64) Choose {
 	r := rand.New(rand.NewPCG(seed, i))
 	keep := []float64{0.1, 0.5, 0.9}[i%3]
@@ -69,7 +70,7 @@ func Some(seed, i uint64) Choose {
 	}
 }
 
-// tape enumerates all sequences of choices, like an odometer.
+// tape enumerates every combination of outcomes for the unsynced writes of a simulated crash, like an odometer.
 type tape struct {
 	made, of []int
 	at       int

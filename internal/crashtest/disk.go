@@ -28,9 +28,10 @@ import (
 //
 // As on Windows, nothing is renamed or removed while it is open.
 type Disk struct {
-	// Before is called before each operation with its name and path, and again as "written" after a write. It
-	// may call Crash or Damage, but must not use the disk otherwise. If it returns an error the operation fails
-	// without effect, except that Close still closes; for Sync see [ErrCrashed].
+	// Before is a test's hook for injecting faults. It is called ahead of each operation with its name and
+	// path, and again as "written" after a write. It may call Crash or Damage, but must not use the disk
+	// otherwise. If it returns an error the operation fails without effect, except that Close still closes; for
+	// Sync see [ErrCrashed].
 	Before func(op, path string) error
 
 	// Room is the free space in bytes; 0 means unlimited. Files never take the last byte.
@@ -51,7 +52,7 @@ var (
 	// see [Disk].
 	ErrCrashed = errors.New("the machine has crashed")
 
-	// ErrPretend makes the operation do nothing and report success.
+	// ErrPretend, returned by a test's hook, makes the simulated disk skip the operation and report success.
 	ErrPretend = errors.New("pretend that it is done")
 )
 
@@ -95,7 +96,8 @@ func newDiskDir(names map[string]*diskNode) *diskNode {
 // Restart returns the file system that the next process finds if this one was killed.
 func (d *Disk) Restart() *Disk { return newDisk(d.root) }
 
-// Crash returns the file system that the next process finds if the machine has stopped.
+// Crash returns a copy of the file system as it would be after a power cut now. choose decides which unsynced
+// changes survive.
 func (d *Disk) Crash(choose Choose) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -108,7 +110,7 @@ func (d *Disk) Crashes(limit int, seed uint64) []*Disk {
 	return states
 }
 
-// Damage changes the byte in the middle of a file.
+// Damage simulates corruption by flipping one bit in the middle of a file.
 func (d *Disk) Damage(path string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -170,7 +172,7 @@ func (n *diskNode) crash(choose Choose, left map[*diskNode]*diskNode) *diskNode 
 	return left[n]
 }
 
-// chooseChanges chooses a subset of the pending changes, and their order.
+// chooseChanges picks which unsynced changes of a directory survive a simulated crash, and in which order.
 func chooseChanges(pending []func(map[string]*diskNode), choose Choose) (changes []func(map[string]*diskNode)) {
 	var kept []func(map[string]*diskNode)
 	for _, change := range pending {
@@ -206,7 +208,7 @@ func (n *diskNode) crashData(choose Choose) []byte {
 	return b
 }
 
-// sectors splits a write into its atomic parts.
+// sectors splits a write at every 512-byte boundary, into the parts that a disk stores atomically.
 func (w diskWrite) sectors() (parts []diskWrite) {
 	if w.cut {
 		return []diskWrite{w}

@@ -11,7 +11,7 @@ import (
 
 // Frame is one encoded message.
 type Frame struct {
-	// Urgent frames overtake the others in a Queue.
+	// Urgent makes the frame overtake ordinary frames that are queued for the connection.
 	Urgent bool
 
 	// Owner can cancel the frame just before it is written, and is notified afterwards. It may be nil.
@@ -21,12 +21,14 @@ type Frame struct {
 	next *Frame
 }
 
-// Owner follows the progress of a frame. The Queue calls its methods on the goroutine that writes.
+// Owner lets the sender of a queued message cancel it just before it is written, and learn when the write has
+// ended. The Queue calls its methods on the goroutine that writes.
 type Owner interface {
-	// Begin reports whether the frame is still to be written.
+	// Begin is called just before a queued frame is written. If it returns false the frame is dropped.
 	Begin() bool
 
-	// Written is called when the whole frame is in the writer.
+	// Written tells the sender that the frame has been passed to the connection's buffered writer, even if that
+	// write failed.
 	Written()
 }
 
@@ -91,7 +93,8 @@ type Queue struct {
 // NewQueue returns an empty queue.
 func NewQueue() *Queue { return &Queue{filled: make(chan struct{}, 1)} }
 
-// Put adds a frame, which the queue owns from then on. Frames of equal urgency keep their order.
+// Put queues an encoded message for writing to the connection, and takes ownership of it. Frames of equal
+// urgency keep their order.
 func (q *Queue) Put(f *Frame) {
 	q.mu.Lock()
 	if f.Urgent {

@@ -13,11 +13,12 @@ import (
 // MaxName is the length of the longest name of a group, in bytes. Escaped, it still fits into a file name.
 const MaxName = 80
 
-// Log returns the directory of the shared log.
+// Log returns the path, within a host's directory, of the write-ahead log that all its Raft groups share.
 func Log(dir string) string { return filepath.Join(dir, "shared") }
 
-// Group returns the directory of a group. Bytes of the name other than a-z, 0-9, '-' and '_' are written as %xx, so
-// names can't leave dir, and differ also on a file system that ignores case.
+// Group returns the path, within a host's directory, under which one Raft group keeps its snapshots. Bytes of
+// the name other than a-z, 0-9, '-' and '_' are written as %xx, so names can't leave dir, and differ also on a
+// file system that ignores case.
 func Group(dir, name string) string {
 	var escaped strings.Builder
 	for _, c := range []byte(name) {

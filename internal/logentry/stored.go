@@ -69,8 +69,8 @@ func (e *Entry[Type]) decodeAny(d *msgpack.Bytes) error {
 	}
 }
 
-// decodeWritten is the fast path for the exact form that AppendStored writes. It reports false, and leaves e
-// undefined, for any other form and for malformed input.
+// decodeWritten decodes a log entry quickly, provided that it has the exact form that this package writes. It
+// reports false, and leaves e undefined, for any other form and for malformed input.
 func (e *Entry[Type]) decodeWritten(d *msgpack.Bytes) bool {
 	if !d.Cut("\x86\xaaAppendedAt") {
 		return false
@@ -107,7 +107,8 @@ func (e *Entry[Type]) decodeMap(d *msgpack.Bytes) error {
 	return err
 }
 
-// declared lists the fields in the order of the array form.
+// declared lists the field names of a log entry in the order in which they appear when it is encoded as a
+// msgpack array.
 var declared = [...]string{"Index", "Term", "Type", "Data", "Extensions", "AppendedAt"}
 
 func (e *Entry[Type]) decodeArray(d *msgpack.Bytes) error {

@@ -56,8 +56,8 @@ func newLibrary[L ~struct {
 	return l
 }
 
-// installed returns the instance that the service has installed, or nil. Skipping the default instance matters:
-// some metrics are emitted per entry, and even discarding one takes a global lock.
+// installed returns the global metrics instance if the service has configured one, or else nil. Skipping the
+// default instance matters: some metrics are emitted per entry, and even discarding one takes a global lock.
 func (l *library[L, S]) installed() (none S) {
 	if m := l.global(); m != l.unset {
 		return m

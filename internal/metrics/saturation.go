@@ -15,7 +15,7 @@ type Saturation struct {
 	waiting time.Time // when the current wait began; zero if no sink is installed
 }
 
-// Wait records that the goroutine begins to wait.
+// Wait marks the start of an idle period of the goroutine whose load is measured.
 func (s *Saturation) Wait() {
 	if !Installed() {
 		s.begin, s.waiting = time.Time{}, time.Time{}
@@ -24,7 +24,8 @@ func (s *Saturation) Wait() {
 	s.waiting = time.Now()
 }
 
-// Waited records that the goroutine has waited until end.
+// Waited marks the end of the goroutine's idle period, and emits the fraction of time that it was busy if a
+// second has passed since the last sample.
 func (s *Saturation) Waited(end time.Time) {
 	if s.waiting.IsZero() {
 		return

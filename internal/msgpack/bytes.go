@@ -46,12 +46,12 @@ func (d *Bytes) ReadNil() bool {
 	return true
 }
 
-// ReadMapHeader returns the number of pairs that follow. It fails if the input
-// is too short for so many.
+// ReadMapHeader reads the header of a msgpack map and returns its number of key-value pairs. It fails if the
+// input is too short for so many.
 func (d *Bytes) ReadMapHeader() (int, error) { return d.readContainer(KindMap, 2) }
 
-// ReadArrayHeader returns the number of values that follow. It fails if the
-// input is too short for so many.
+// ReadArrayHeader reads the header of a msgpack array and returns its number of elements. It fails if the input
+// is too short for so many.
 func (d *Bytes) ReadArrayHeader() (int, error) { return d.readContainer(KindArray, 1) }
 
 // readContainer reads the header of a container of the given kind, whose
@@ -139,7 +139,7 @@ func (d *Bytes) ReadUint8() (uint8, error) {
 	return uint8(v), err
 }
 
-// ReadInt reads a number of any width. One that is too large is an error.
+// ReadInt reads an integer of any width, and fails if it does not fit an int64.
 func (d *Bytes) ReadInt() (int64, error) {
 	v, negative, err := d.readInteger()
 	if err == nil && !negative && v > math.MaxInt64 {
@@ -150,7 +150,7 @@ func (d *Bytes) ReadInt() (int64, error) {
 
 func errOverflow(v uint64) error { return fmt.Errorf("msgpack: number %d is too large", v) }
 
-// readInteger returns a number as 64 bits in two's complement.
+// readInteger decodes the next msgpack integer, and returns it as 64 bits in two's complement.
 func (d *Bytes) readInteger() (v uint64, negative bool, err error) {
 	if d.ReadNil() {
 		return 0, false, nil
@@ -295,7 +295,7 @@ func (d *Bytes) readLength() (uint64, error) {
 	return d.bigEndian(widths[c])
 }
 
-// bigEndian reads a number of the given width in bytes.
+// bigEndian reads width bytes as an unsigned integer, most significant byte first.
 func (d *Bytes) bigEndian(width uint8) (uint64, error) {
 	b, err := d.take(uint64(width))
 	var v uint64
@@ -305,7 +305,7 @@ func (d *Bytes) bigEndian(width uint8) (uint64, error) {
 	return v, err
 }
 
-// take reads n bytes.
+// take consumes the next n bytes of the input and returns them without copying.
 func (d *Bytes) take(n uint64) ([]byte, error) {
 	if n > uint64(len(d.rest)) {
 		return nil, io.ErrUnexpectedEOF

@@ -46,7 +46,8 @@ type Fields struct {
 	name  []byte // the map key of the pending field; points into the stream's buffer
 }
 
-// More reports whether another pass is needed. It returns false after an error.
+// More reports whether the encoded struct has fields left to read. It first skips a field that the caller did
+// not recognize. It returns false after an error.
 func (f *Fields) More() bool {
 	if f.pending && !f.matched {
 		f.d.Skip()

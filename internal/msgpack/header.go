@@ -66,11 +66,12 @@ var widths = [256]uint8{
 	uint64Byte: 8, int64Byte: 8,
 }
 
-// integerIn returns the integer contained in the first byte c, as 64 bits in two's complement.
+// integerIn decodes a msgpack fixint, a small integer that is stored in the single byte c, as 64 bits in two's
+// complement.
 func integerIn(c byte) (v uint64, negative bool) { return uint64(int8(c)), int8(c) < 0 }
 
-// integerBehind interprets the bytes v that follow the first byte c, and sign-extends them if c is a signed
-// form.
+// integerBehind decodes a multi-byte msgpack integer from its format byte c and its payload v, which it
+// sign-extends if the format is signed.
 func integerBehind(c byte, v uint64) (_ uint64, negative bool) {
 	if c <= uint64Byte {
 		return v, false

@@ -40,8 +40,8 @@ func AppendTimestamp(b []byte, t time.Time) []byte {
 	}
 }
 
-// parseTime reads the payload of a raw string in either format. The older one was
-// only ever written as a short string.
+// parseTime decodes a time from the bytes of a msgpack string: Go's binary time format (older) or a msgpack
+// timestamp (newer). The older one was only ever written as a short string.
 func parseTime(p []byte, short bool) (time.Time, error) {
 	var t time.Time
 	if short && t.UnmarshalBinary(p) == nil {

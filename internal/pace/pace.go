@@ -48,7 +48,7 @@ const (
 	maxGather = 50 * time.Millisecond
 )
 
-// Never is a queue length that is never reached.
+// Never is an unreachable threshold of queued proposals: it tells the leader not to start a batch yet.
 const Never = math.MaxInt
 
 // Enough returns how many proposals must be queued for the leader to start a batch. uncommitted is the number
@@ -86,7 +86,8 @@ func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 // diskBound reports whether fsync dominates the commit latency.
 func (p *Pace) diskBound() bool { return slowFlushes*p.flush >= p.span }
 
-// Written records how long the local disk took to store a batch.
+// Written records how long the local disk took to store a batch, and derives how long the next batch may wait
+// for that one to commit.
 func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting int) {
 	p.flush, p.hold = took, time.Time{}
 	if uncommitted > 1 || waiting > 0 {
@@ -94,7 +95,8 @@ func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting i
 	}
 }
 
-// Committed records that n proposals were committed. took is the commit latency of the last one.
+// Committed records that n proposals were committed, and decides whether the next batch waits for their clients
+// to propose again. took is the commit latency of the last one.
 func (p *Pace) Committed(now time.Time, took time.Duration, n, uncommitted, waiting int) {
 	p.span = took
 	switch {

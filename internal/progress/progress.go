@@ -65,7 +65,7 @@ func (p *Progress) String() string {
 }
 
 const (
-	// windowBytes bounds the entries in unanswered requests to one follower.
+	// windowBytes limits the total size in bytes of the entries in unanswered requests to one follower.
 	windowBytes = 16 << 20
 
 	// searchSlack ends the search for the last common entry early: within this many entries, resending them is
@@ -73,7 +73,8 @@ const (
 	searchSlack = 64
 )
 
-// New returns a Progress that first probes whether the follower has the entry at last.
+// New returns the leader's initial replication state for a follower, which first probes whether the follower
+// has the entry at last.
 func New(last uint64, window int) Progress {
 	return Progress{Next: last + 1, ceiling: last, Window: window}
 }
@@ -179,7 +180,8 @@ func (p *Progress) bisect() {
 
 func (p *Progress) probeAt(prev uint64) { p.Next = prev + 1 }
 
-// Failed forgets all requests in flight; their answers are not coming.
+// Failed forgets all requests in flight to the follower, whose responses will never arrive, and falls back from
+// streaming to probing.
 func (p *Progress) Failed() {
 	p.Inflight, p.bytes, p.Fetching = 0, 0, false
 	p.Epoch++
@@ -212,7 +214,8 @@ func (p *Progress) Installed(index uint64) {
 	p.Restart(p.Match)
 }
 
-// Restart returns to probing, with prev as the previous index of the first probe.
+// Restart makes the leader probe the follower's log anew, one request at a time, beginning with whether it has
+// the entry at prev.
 func (p *Progress) Restart(prev uint64) {
 	p.State = Probing
 	p.Epoch++

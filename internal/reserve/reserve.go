@@ -19,8 +19,8 @@ type File struct {
 	left int64 // the present size of the file
 }
 
-// New returns the reserve with the given file name. It creates nothing, but adopts a file left by an earlier
-// process.
+// New returns a handle for a filler file that reserves size bytes of disk space. It creates nothing, but adopts
+// a file left by an earlier process.
 func New(fsys vfs.FS, name string, size int64) *File {
 	r := &File{fs: fsys, name: name, size: size}
 	if f, err := fsys.Open(name); err == nil {
@@ -32,7 +32,7 @@ func New(fsys vfs.FS, name string, size int64) *File {
 	return r
 }
 
-// Keep creates the file, or grows it back to its full size.
+// Keep reserves the disk space by creating the filler file, or growing it back to its full size.
 func (r *File) Keep() error {
 	if r.left == r.size {
 		return nil
@@ -69,8 +69,8 @@ func (r *File) Give() bool {
 	return was && r.fs.Remove(r.name) == nil
 }
 
-// GiveSome releases n bytes. It is for callers that write piece by piece: if all space were released at once,
-// other writers would take it.
+// GiveSome releases n bytes of the reserved disk space, and reports whether it freed any. It is for callers
+// that write piece by piece: if all space were released at once, other writers would take it.
 func (r *File) GiveSome(n int64) bool {
 	if n >= r.left {
 		return r.Give()

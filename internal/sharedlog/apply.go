@@ -10,7 +10,7 @@ import (
 
 // This file applies durable records to the index, after a flush and when the log is opened.
 
-// replay applies a record that Open has read.
+// replay updates the in-memory index with one record that was read from disk while the log is opened.
 func (l *Log) replay(file *wal.Segment, h wal.Head, body []byte) error {
 	l.needed = h.First
 	switch h.Kind {
@@ -40,7 +40,8 @@ func (l *Log) checkComplete() error {
 	return nil
 }
 
-// apply applies the operations of the next record of the last segment. The caller holds l.mu.
+// apply updates the in-memory index with the operations of a durable record, the next one of the last segment.
+// The caller holds l.mu.
 func (l *Log) apply(h wal.Head, body []byte) error {
 	end := l.active().size + wal.HeadSize + int64(len(body))
 	l.active().size += h.Size()
@@ -63,7 +64,8 @@ func (l *Log) apply(h wal.Head, body []byte) error {
 	return nil
 }
 
-// applyOperation applies an operation whose payload is at an offset of the last segment.
+// applyOperation updates a group's in-memory bounds, entry positions or stable values with one stored
+// operation, whose payload is at the given offset of the last segment.
 func (l *Log) applyOperation(g *group, op operation, at int64) error {
 	g.drop(0, op.first)
 	g.drop(op.next, math.MaxUint64)
@@ -87,7 +89,8 @@ func (l *Log) applyOperation(g *group, op operation, at int64) error {
 	return nil
 }
 
-// applyEntries records the positions of entries. Their own checksums are verified when they are read.
+// applyEntries adds the file positions of an operation's log entries to the group's in-memory index. Their own
+// checksums are verified when they are read.
 func (l *Log) applyEntries(g *group, op operation, at int64) error {
 	l.frames = l.frames[:0]
 	for b := op.payload; len(b) > 0; {

@@ -17,12 +17,14 @@ const (
 	graceSegments = 2  // by how much the log may grow while groups take the snapshots that they were asked for
 	largeShare    = 64 // a group that holds more than 1/largeShare of a segment is asked for a snapshot
 
-	// readCost is what a separate read counts against the budget of a step, in bytes. Scattered entries would otherwise
-	// hold up all groups for tens of thousands of reads.
+	// readCost is the number of bytes that each separate disk read is charged against the budget for one step
+	// of copying live data out of an old segment. Scattered entries would otherwise hold up all groups for tens
+	// of thousands of reads.
 	readCost = 1 << 10
 )
 
-// cleaning is the progress of emptying a segment.
+// cleaning tracks the progress of copying the live data out of the oldest segment, so that its file can be
+// removed.
 type cleaning struct {
 	of     *segment
 	groups []*group // the groups that may still have live data in the segment
@@ -40,7 +42,7 @@ func (l *Log) oldestNeeded() uint64 {
 	return l.active().Number
 }
 
-// removeOld removes the segments that the last record says are not needed.
+// removeOld removes the oldest segment files, as far as the last durable record declares them obsolete.
 func (l *Log) removeOld() {
 	for l.segments[0].Number < l.needed {
 		l.mu.Lock()
@@ -114,8 +116,8 @@ func (l *Log) planCleaning() {
 	}
 }
 
-// cleanStep writes one record with live data of the segment that planCleaning chose, about budget bytes but no less than
-// a minimum. If none is left the record is empty, and removes the segment.
+// cleanStep copies live data from the oldest segment into one new record at the end of the log, about budget
+// bytes but no less than a minimum. If none is left the record is empty, and removes the segment.
 func (l *Log) cleanStep(budget int64) error {
 	m := mover{from: l.cleaning.of, record: l.newRecord(), budget: max(budget, min(maxShare, l.options.SegmentSize/2))}
 	groups := l.cleaning.groups
@@ -150,7 +152,8 @@ type mover struct {
 	budget int64 // bytes that may still be added
 }
 
-// move appends the live data that a group has in the segment, until the budget is used up.
+// move copies a group's live entries and stable values from the old segment into the new record, until the
+// budget of bytes is used up.
 func (m *mover) move(f io.ReaderAt, g *group) error {
 	if g.home == m.from {
 		m.record = operation{kind: opValues, bounds: g.bounds, payload: g.values}.append(m.record, g.name)
@@ -172,7 +175,8 @@ func (m *mover) move(f io.ReaderAt, g *group) error {
 	return nil
 }
 
-// copyFrames appends as many frames as the budget allows, at least one, as the payload of the last operation.
+// copyFrames copies encoded entries from the old segment into the new record, as the payload of its last
+// operation: as many as the budget allows, at least one.
 //
 // Frames keep their checksums, so an entry that was damaged on the disk remains an error for its own group and does not
 // stop the cleaning. Their lengths come from the index, because a damaged one would make the whole record malformed.

@@ -20,7 +20,8 @@ const (
 	maxFlush = 4 << 20 // bytes of all groups in a flush; vital requests may double it
 )
 
-// request is an operation that waits for a flush. A group has at most one at a time.
+// request is one group's encoded write, queued for the next fsync of the shared log. A group has at most one at
+// a time.
 type request struct {
 	encoded []byte
 	vital   bool // the request may overtake others, and use reserved space on a full disk
@@ -37,7 +38,8 @@ func newRequest(vital bool) *request {
 	return r
 }
 
-// submit returns when r is durable and applied, or has failed. It takes ownership of r.
+// submit queues a write and waits until it is durable and visible to readers, or has failed. It takes ownership
+// of r.
 func (l *Log) submit(r *request) error {
 	if cap(r.encoded) <= 2*maxShare {
 		defer requests.Put(r)
@@ -72,8 +74,9 @@ func (l *Log) becomeFlusher() bool {
 	return true
 }
 
-// keepFlushing reports whether work remains, and gives up the role of the flusher if not. After a failure only requests
-// count, so that the flusher does not spin on a disk that refuses its own work.
+// keepFlushing reports whether the goroutine that writes to the log has more work. If not, it gives up that
+// role for the next caller. After a failure only requests count, so that the flusher does not spin on a disk
+// that refuses its own work.
 func (l *Log) keepFlushing(succeeded bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -95,7 +98,8 @@ func (l *Log) waitIdle() {
 	}
 }
 
-// runFlusher alternates between the requests of groups and cleaning until neither has work.
+// runFlusher is the background loop that writes to the log. It alternates between queued writes and emptying
+// old segments until neither has work.
 func (l *Log) runFlusher() {
 	for {
 		var err error
@@ -129,8 +133,8 @@ func (l *Log) flushQueue() int64 {
 	return size
 }
 
-// takeBatch removes the requests for one flush from the queue: the oldest that fit, at least one, and vital ones behind
-// them, so that an election does not wait for a backlog of entries.
+// takeBatch dequeues the writes that will share one fsync: the oldest that fit, at least one, and urgent ones
+// such as votes from further back, so that an election does not wait for a backlog of entries.
 func (l *Log) takeBatch() (batch []*request, size int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -186,10 +190,12 @@ func (l *Log) writeRequests(batch []*request) error {
 	return err
 }
 
-// newRecord returns a buffer for writeRecord, to which the caller appends operations.
+// newRecord returns the reusable buffer for a log record, empty but for space for the header. The caller
+// appends operations to it.
 func (l *Log) newRecord() []byte { return slices.Grow(l.buf[:0], wal.HeadSize)[:wal.HeadSize] }
 
-// writeRecord makes a record durable, applies it, and removes the segments that were not needed even before it.
+// writeRecord appends a record to the log durably, updates the in-memory index, and removes the segments that
+// were already obsolete before this record.
 func (l *Log) writeRecord(record []byte) error {
 	if err := l.dir.Err(); err != nil {
 		return err

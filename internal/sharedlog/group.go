@@ -59,7 +59,8 @@ func newGroup(name string) *group {
 // isEmpty reports whether the log holds nothing live of the group.
 func (g *group) isEmpty() bool { return g.next == 0 && g.home == nil }
 
-// overhead returns the most that an operation of the group takes besides its payload.
+// overhead returns the maximum size in bytes of the header of one of the group's operations in the log,
+// including the group's name.
 func (g *group) overhead() int64 { return int64(maxOpHead + len(g.name)) }
 
 // find returns the position in g.runs of the first run of consecutive entries that ends after index.
@@ -67,7 +68,8 @@ func (g *group) find(index uint64) int {
 	return sort.Search(len(g.runs), func(i int) bool { return g.runs[i].next() > index })
 }
 
-// split returns the position of the first run that begins at or after index, dividing a run if necessary.
+// split divides the group's runs of consecutive entries at index if necessary, and returns the position of the
+// first run that begins at or after index.
 func (g *group) split(index uint64) int {
 	i := g.find(index)
 	if i == len(g.runs) || g.runs[i].index >= index {
@@ -81,7 +83,8 @@ func (g *group) split(index uint64) int {
 	return i + 1
 }
 
-// drop forgets the entries [from, to) and returns the position in runs where they were.
+// drop removes the entries [from, to) from the group's in-memory index, and returns the position in g.runs
+// where they were.
 func (g *group) drop(from, to uint64) int {
 	i := g.split(from)
 	j := g.split(to)
@@ -104,7 +107,8 @@ func (g *group) put(r run) {
 	g.runs = slices.Insert(g.runs, i, run{r.in, r.index, slices.Clone(r.frames)})
 }
 
-// setValues replaces the values by a copy of those that a segment holds.
+// setValues replaces the group's encoded stable values in memory, and counts their bytes as live in the segment
+// that now holds them.
 func (g *group) setValues(in *segment, values []byte) {
 	if g.home != nil {
 		g.home.live -= g.overhead() + int64(len(g.values))
@@ -116,7 +120,8 @@ func (g *group) setValues(in *segment, values []byte) {
 	}
 }
 
-// firstMissing returns the first index of the log that is in no run, or g.next if none is missing.
+// firstMissing returns the index of the group's first log entry that no segment holds, or g.next if all are
+// present.
 func (g *group) firstMissing() uint64 {
 	next := g.first
 	for _, r := range g.runs {

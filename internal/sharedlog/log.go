@@ -30,9 +30,9 @@ type Options struct {
 	// SegmentSize is the size in bytes at which a new file is started: 4 KiB to 1 GiB, or 0 for 64 MiB.
 	SegmentSize int64
 
-	// NeedsSnapshot, if not nil, is called for an open group that has many entries in the segment to be emptied next. If
-	// the group does not delete them soon they are copied. No group can write until the function returns, so it must not
-	// wait for the snapshot.
+	// NeedsSnapshot, if not nil, asks an open group to take a snapshot and compact its log, because it has many
+	// entries in the segment to be removed next. If the group does not delete them soon they are copied. No
+	// group can write until the function returns, so it must not wait for the snapshot.
 	NeedsSnapshot func(group string)
 }
 
@@ -186,7 +186,7 @@ func (l *Log) Remove(name string) error {
 	return s.write(operation{kind: opValues})
 }
 
-// Stats describe a Log at one moment.
+// Stats describe the disk usage, fsync times and health of a shared log at one moment.
 type Stats struct {
 	DiskBytes  int64 // the size of all segments, without reserves and preallocated space
 	LiveBytes  int64 // the part of DiskBytes that groups still need, slightly overestimated
@@ -209,7 +209,8 @@ func (l *Log) Stats() Stats {
 	return stats
 }
 
-// usage sums the counters of the segments. The caller is the flusher or holds l.mu.
+// usage returns the total size of the log's segments, and how many of those bytes are still needed. The caller
+// is the flusher or holds l.mu.
 func (l *Log) usage() (size, live int64) {
 	for _, s := range l.segments {
 		size, live = size+s.size, live+s.live
@@ -217,7 +218,7 @@ func (l *Log) usage() (size, live int64) {
 	return size, live
 }
 
-// active returns the last segment.
+// active returns the newest segment, to which records are appended.
 func (l *Log) active() *segment { return l.segments[len(l.segments)-1] }
 
 // Close completes the queued writes, closes the files and unlocks the directory. Stores that are still open return

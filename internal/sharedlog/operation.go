@@ -17,7 +17,8 @@ const (
 	opValues
 )
 
-// maxOpHead is the most that an operation takes besides the name of its group and its payload.
+// maxOpHead is the maximum size in bytes of an encoded operation, without the name of its group and its
+// payload.
 const maxOpHead = 1 + 2 + 4*binary.MaxVarintLen64 + 4
 
 // bounds are the extent of a group's log, [first, next), and its commit index. They are zero for an empty log.
@@ -27,7 +28,7 @@ func (b bounds) isValid() bool {
 	return b == bounds{} || 0 < b.first && b.first < b.next && b.commit < b.next
 }
 
-// operation is a change to one group.
+// operation is one change to a Raft group as the shared log stores it: entries, a deletion, or stable values.
 type operation struct {
 	kind opKind
 	bounds
@@ -47,7 +48,8 @@ func (op operation) append(b []byte, group string) []byte {
 	return append(b, op.payload...)
 }
 
-// sealPayload makes b[start:] the payload of the operation before it, which was appended without one.
+// sealPayload fills in the length field of an encoded operation whose payload, b[start:], was appended
+// afterwards.
 func sealPayload(b []byte, start int) {
 	binary.LittleEndian.PutUint32(b[start-4:], uint32(len(b)-start))
 }

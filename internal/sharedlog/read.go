@@ -43,7 +43,7 @@ func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 // [raft.RangeLogStore].
 func (s *Store) ReadsLogsOf() raft.LogStore { return s }
 
-// piece holds consecutive entries of one segment.
+// piece is a read buffer with consecutive encoded log entries from one segment file.
 type piece struct {
 	in     *segment
 	frames []wal.Place
@@ -74,7 +74,8 @@ func (s *Store) readPiece(index, last uint64, p *piece) error {
 	}
 }
 
-// locate sets the segment and the positions of the piece that begins at index.
+// locate looks up the segment and the file positions of the entries from index on, up to last or the size limit
+// of one read, and stores them in p.
 func (s *Store) locate(index, last uint64, p *piece) error {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()

@@ -45,7 +45,7 @@ func (s *Store) Close() error {
 // isClosed reports whether the store or its log is closed. The caller holds log.mu.
 func (s *Store) isClosed() bool { return s.closed || s.log.closed }
 
-// state returns the bounds and the encoded values of the group.
+// state returns the group's range of log indexes, its commit index and its encoded stable values, or ErrClosed.
 func (s *Store) state() (bounds, []byte, error) {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
@@ -63,7 +63,7 @@ func (s *Store) write(op operation) error {
 	return s.log.submit(r)
 }
 
-// refusal returns the error for a call with invalid arguments.
+// refusal adds the group's name to an error that rejects a call's arguments.
 func (s *Store) refusal(err error) error {
 	return fmt.Errorf("shared log: group %q: %w", s.group.name, err)
 }

@@ -34,7 +34,7 @@ func must(t testing.TB, errs ...error) {
 	}
 }
 
-// Entries returns entries first..last of a term, of different sizes.
+// Entries generates test log entries with the indexes first to last, the given term, and data of varying sizes.
 func Entries(first, last, term uint64) []*raft.Log {
 	var logs []*raft.Log
 	for i := first; i <= last; i++ {

@@ -12,8 +12,9 @@ import (
 // This file distinguishes a broken disk, whose content is unknown, from a full disk, which is a temporary and
 // harmless condition.
 
-// Broken wraps err together with syscall.EIO, which makes a node stop. Use it for every failed fsync, whatever
-// the errno: ENOSPC there means that the device lost data that it had accepted.
+// Broken marks err as a disk failure by wrapping it together with syscall.EIO, which makes a node stop. Use it
+// for every failed fsync, whatever the errno: ENOSPC there means that the device lost data that it had
+// accepted.
 func Broken(err error) error {
 	if err == nil || errors.Is(err, syscall.EIO) {
 		return err

@@ -38,7 +38,8 @@ func Reload(name string) error {
 	return storeDirect(f, cached)
 }
 
-// storeDirect calls storeCached if the file system supports O_DIRECT. Otherwise fsync is all that can be done.
+// storeDirect rewrites, with O_DIRECT, the cached pages of a file that differ from the disk. It does nothing if
+// the file system does not support O_DIRECT.
 func storeDirect(f *os.File, cached []bool) error {
 	disk, err := os.OpenFile(f.Name(), os.O_RDWR|unix.O_DIRECT, 0)
 	if err == nil {
@@ -98,7 +99,8 @@ type piece struct {
 	written             bool // whether any piece has been written
 }
 
-// store writes the piece at an offset to the disk, if necessary.
+// store compares the part of the file at an offset, as the page cache has it, with the disk, and rewrites it if
+// necessary.
 func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	size := min(int64(len(p.read)), p.fileSize-at)
 	pages := roundUp(size) / pageSize
@@ -130,9 +132,9 @@ func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	return nil
 }
 
-// storeRun stores the pages [from, to) of a piece, all of which have been read. If the disk differs or is
-// unreadable, it writes the whole run at once. Otherwise it writes only the cached pages with a block of zeros,
-// whose extent ext4 may still regard as unwritten.
+// storeRun makes the disk match the pages [from, to) of the buffer, all of which have been read through the
+// page cache. If the disk differs or is unreadable, it writes the whole run at once. Otherwise it writes only
+// the cached pages with a block of zeros, whose extent ext4 may still regard as unwritten.
 func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) error {
 	if from >= to {
 		return nil

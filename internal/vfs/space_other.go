@@ -2,5 +2,6 @@
 
 package vfs
 
-// SpaceOf reports the space as unknown on this operating system.
+// SpaceOf returns zero for the total and the free disk space, which means unknown: this operating system is not
+// queried.
 func SpaceOf(string) Space { return Space{} }

@@ -37,10 +37,11 @@ func IsVital(logs []*raft.Log) bool {
 	return true
 }
 
-// FrameSize returns an upper bound for the size of an entry's frame.
+// FrameSize returns an upper bound for the bytes that a log entry takes in a segment file.
 func FrameSize(e *raft.Log) int { return FrameHead + 40 + len(e.Extensions) + len(e.Data) }
 
-// Fitting returns how many of the first entries fit into limit bytes, at least one, and the sum of their FrameSize.
+// Fitting returns how many of the first entries fit into limit bytes when encoded, at least one, and an upper
+// bound for their encoded size.
 func Fitting(logs []*raft.Log, limit int) (n, size int) {
 	for n < len(logs) && (n == 0 || size+FrameSize(logs[n]) <= limit) {
 		size += FrameSize(logs[n])
@@ -79,7 +80,7 @@ func FrameSum(content []byte, index, salt uint64) uint32 {
 	return crc32.Update(seed(salt, index), table, content)
 }
 
-// maxFrame bounds an entry, so that offsets and lengths fit into 32 bits.
+// maxFrame is the maximum size in bytes of an encoded log entry. It keeps offsets and lengths within 32 bits.
 const maxFrame = 2 << 30
 
 // CutFrame verifies the frame at the start of b, and returns the encoded entry and the bytes after the frame.
@@ -101,7 +102,7 @@ func CutFrame(b []byte, index, salt uint64) (content, rest []byte, err error) {
 // ErrBadEntry reports an entry that cannot be decoded.
 var ErrBadEntry = errors.New("the entry is malformed although its checksum is right")
 
-// ParseEntry decodes b into e, whose Data and Extensions then alias b.
+// ParseEntry decodes the stored form of a log entry into e, whose Data and Extensions then alias b.
 func ParseEntry(b []byte, index uint64, e *raft.Log) error {
 	if len(b) < 9 {
 		return ErrBadEntry

@@ -55,7 +55,7 @@ func seed(salt, place uint64) uint32 {
 	return uint32(x ^ x>>31)
 }
 
-// Seal sets Length and Sum for the body that follows the first HeadSize bytes of record.
+// Seal sets the header's length and checksum from the record's body, which follows its first HeadSize bytes.
 func (h *Head) Seal(record []byte) {
 	h.Length = uint32(len(record) - HeadSize)
 	h.Sum = crc32.Checksum(record[HeadSize:], table)

@@ -9,8 +9,9 @@ import (
 	"slices"
 )
 
-// Apply receives the record at g.End while a directory is opened. body is valid until it returns. It returns ErrTorn if
-// a frame does not verify; any other error means that the log is damaged.
+// Apply is a callback that rebuilds the caller's state from each stored record, the one at g.End, while a log
+// is opened. body is valid until it returns. It returns ErrTorn if a frame does not verify; any other error
+// means that the log is damaged.
 type Apply func(g *Segment, h Head, body []byte) error
 
 // ErrMisplaced reports a record that verifies but contradicts itself or the records before it.
@@ -45,7 +46,8 @@ type scanner struct {
 
 const readSize = 1 << 20
 
-// replay applies the records up to end or, if end is negative, up to the first torn one.
+// replay passes the records of one segment to apply, up to the offset end or, if end is negative, up to the
+// first torn one.
 func (r *scanner) replay(end int64, apply Apply) error {
 	g, d := r.g, r.g.dir
 	initial := 1       // records that were durable when the file got its name
@@ -118,7 +120,8 @@ func tornAtEOF(err error) error {
 	return err
 }
 
-// checkTorn returns an error if a record follows the invalid one at g.End, which was therefore acknowledged.
+// checkTorn verifies that the invalid record at g.End can be a write torn by a crash. If a valid record
+// follows, the invalid one had been acknowledged, and the error reports corruption.
 func (r *scanner) checkTorn() error {
 	g := r.g
 	at := g.End + Alignment

@@ -30,7 +30,8 @@ type Segment struct {
 	retired bool
 }
 
-// Place is the position of a frame in its segment. MaxSegmentSize and maxFrame keep it within 32 bits.
+// Place is the offset and size of an encoded log entry in its segment file. MaxSegmentSize and maxFrame keep it
+// within 32 bits.
 type Place struct{ At, Size uint32 }
 
 // End returns the offset after the frame.
@@ -73,7 +74,7 @@ func SegmentName(dir string, number uint64) string {
 // ErrRetired is returned by Read after the segment was removed or its directory closed.
 var ErrRetired = errors.New("the segment is no longer in use")
 
-// Read calls read with the file, which is neither removed nor reused until read returns.
+// Read calls read with the segment's open file, which is neither removed nor reused until read returns.
 func (g *Segment) Read(read func(io.ReaderAt) error) error {
 	g.mu.RLock()
 	if g.f != nil {

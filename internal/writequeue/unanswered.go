@@ -16,10 +16,11 @@ type Unanswered struct {
 	shrunk          chan struct{} // signals a Remove; capacity 1
 }
 
-// NewUnanswered returns a counter at zero.
+// NewUnanswered returns a counter of a connection's requests that await a response, starting at zero.
 func NewUnanswered() *Unanswered { return &Unanswered{shrunk: make(chan struct{}, 1)} }
 
-// Wait blocks until the counts are below their limits. It returns false if dead is closed first.
+// Wait blocks until the number and total size of a connection's unanswered requests are below their limits. It
+// returns false if dead is closed first.
 func (u *Unanswered) Wait(dead <-chan struct{}) bool {
 	for u.requests.Load() >= MaxUnanswered || u.bytes.Load() >= MaxUnansweredBytes {
 		select {
@@ -31,7 +32,7 @@ func (u *Unanswered) Wait(dead <-chan struct{}) bool {
 	return true
 }
 
-// Add counts a request of the given size.
+// Add counts a request of the given size as read and awaiting its response.
 func (u *Unanswered) Add(bytes int64) {
 	u.requests.Add(1)
 	u.bytes.Add(bytes)
@@ -47,5 +48,5 @@ func (u *Unanswered) Remove(bytes int64) {
 	}
 }
 
-// IsEmpty reports whether everything has been answered.
+// IsEmpty reports whether every request read from the connection has been answered.
 func (u *Unanswered) IsEmpty() bool { return u.requests.Load() == 0 }

@@ -48,8 +48,8 @@ func (q *Queue[T]) Next() *T {
 	return x
 }
 
-// Rest is called by a write loop that wants to exit. done means that the queue is empty and the loop must
-// return; last means that End has also been called.
+// Rest marks the connection's write loop as stopped, unless items are still queued. done means that the queue
+// is empty and the loop must return; last means that End has also been called.
 func (q *Queue[T]) Rest() (done, last bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
