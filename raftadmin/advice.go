@@ -115,12 +115,12 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 	for _, a := range answers {
 		why := cause(a.err)
 		if a.isAlive() {
-			why = "runs, but is of an older version or of hashicorp/raft, or needs `-tls`"
+			why = "runs, but is of an older version or of hashicorp/raft"
 		}
 		advice = append(advice, fmt.Sprintf("%s: %s", a.address, why))
 	}
 	return append(advice, "Is this the Raft address of a member, not the one for clients? Then ask another member.",
-		"A host of many groups answers only with `-group NAME`, and only for a group that it runs.")
+		"Servers with TLS need `-tls`. A host of many groups answers only with `-group NAME`, and only for a group that it runs.")
 }
 
 // adviseNonmembers returns advice on servers that have a log but are not members. Such a server was removed, or

@@ -34,6 +34,12 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 		{"behind a firewall", func(time.Duration) cluster { return of(3).silent(1, errRefused) }, "All is well.", refreshInterval},
 		{"just killed", followerFails(errRefused), withoutN1, 3 * refreshInterval},
 		{"just paused", followerFails(context.DeadlineExceeded), withoutN1, statusTimeout},
+		{"election", func(elapsed time.Duration) cluster {
+			if elapsed < noticed {
+				return of(3).dead(1).leaderless()
+			}
+			return of(3).dead(1)
+		}, withoutN1, 3 * refreshInterval},
 		{"leader just killed", func(elapsed time.Duration) cluster {
 			c := of(3).dead(1)
 			for i := 2; i <= 3 && elapsed < noticed; i++ {

@@ -112,11 +112,11 @@ func (v *view) hasLeader() bool {
 	})
 }
 
-// isSettled reports whether the answers agree on which servers are alive. They disagree for a moment after a
-// server has died: it does not answer, but its leader or its followers have not noticed yet.
+// isSettled reports whether the answers agree on a leader and on which servers are alive. They don't during an
+// election, nor just after a server has died: it does not answer, but the others have not noticed yet.
 func (v *view) isSettled() bool {
 	if v.leader == nil {
-		return v.latest == nil || v.latest.Leader.ID == "" || v.hasLeader()
+		return v.latest == nil || len(v.latest.Members) == 0 || v.hasLeader()
 	}
 	return !slices.ContainsFunc(v.leader.Members, func(m raft.Member) bool {
 		return v.isInDoubt(m.Replication, v.asked(m.ID, m.Address))
