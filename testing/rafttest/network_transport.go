@@ -175,12 +175,8 @@ func isHeartbeat(req any) bool {
 
 // pump moves requests from the backlog to the Consumer channel until the backlog is empty.
 func (e *endpoint) pump() {
-	for {
+	for more := true; more; {
 		f := e.net.lock()
-		if len(e.backlog) == 0 {
-			f.mu.Unlock()
-			return
-		}
 		rpc := e.backlog[0]
 		f.mu.Unlock()
 		select {
@@ -190,6 +186,7 @@ func (e *endpoint) pump() {
 		}
 		f = e.net.lock()
 		e.backlog = slices.Delete(e.backlog, 0, 1)
+		more = len(e.backlog) > 0 // once the backlog is empty, put starts another pump
 		f.mu.Unlock()
 	}
 }

@@ -22,7 +22,6 @@ const (
 	notConverged = "servers do not converge"
 	differentFSM = "FSMs differ"
 	noAnswer     = "calls without an answer"
-	noStart      = "node does not start"
 	hookFailed   = "hook" // a hook returned an error that is not a Violation
 )
 
