@@ -54,7 +54,7 @@ type Configuration struct {
 	Servers []Server
 }
 
-// Clone returns a copy that shares nothing with c.
+// Clone returns a deep copy of the cluster configuration.
 func (c *Configuration) Clone() (copy Configuration) {
 	copy.Servers = append(copy.Servers, c.Servers...)
 	return copy
@@ -294,8 +294,9 @@ func newConfigurations(base configEntry) configurations {
 
 func (c *configurations) latest() configEntry { return c.list[len(c.list)-1] }
 
-// isRemoved reports whether a server was a member and the latest configuration, which omits it, is committed.
-// Former membership is required because a new server first receives configurations from before it was added.
+// isRemoved reports whether a server's removal from the cluster is final: it was a member, and the latest
+// configuration, which omits it, is committed. Former membership is required because a new server first
+// receives configurations from before it was added.
 func (c *configurations) isRemoved(id ServerID, commit uint64) bool {
 	has := func(e configEntry) bool { _, ok := e.config.find(id); return ok }
 	latest := c.latest()

@@ -41,7 +41,7 @@ type Coordinator struct {
 }
 
 const (
-	// ticksPerTimeout is the number of batches of heartbeats within Coordinator.timeout.
+	// ticksPerTimeout is how many times a Coordinator sends its batched heartbeats within its timeout.
 	ticksPerTimeout = 4
 
 	// maxSnapshotSends is the number of snapshots that the nodes of a Coordinator send at a time.
@@ -81,8 +81,9 @@ func (c *Coordinator) Close() {
 	c.pauses.close()
 }
 
-// SetDiskStalled says whether the disk that the nodes share stalls. While it does, each of them transfers its
-// leadership to a server whose disk does not, and leaves elections to the others (R25).
+// SetDiskStalled tells the Coordinator whether writes to the disk that its nodes share are stalling. While it
+// does, each of them transfers its leadership to a server whose disk does not, and leaves elections to the
+// others (R25).
 func (c *Coordinator) SetDiskStalled(stalled bool) { c.diskStalled.Store(stalled) }
 
 // diskDrawback returns DiskStalls while the shared disk stalls, and 0 otherwise or without a Coordinator.
@@ -148,8 +149,8 @@ func (c *Coordinator) checkConfig(conf *Config) error {
 	return nil
 }
 
-// groupMember ties a node to its Coordinator. A node without one has a nil groupMember, on which the methods that the
-// node calls change nothing.
+// groupMember links the local node of one Raft group to the Coordinator that all groups of the process share. A
+// node without one has a nil groupMember, on which the methods that the node calls change nothing.
 type groupMember struct {
 	coordinator *Coordinator
 	name        string
@@ -216,8 +217,9 @@ func (c *Coordinator) limitSnapshot(over <-chan struct{}, send func()) {
 	}
 }
 
-// paused returns how long the process has not run since a time. A node adds that to its election timeout and to its
-// check of the quorum: the messages that it has missed may be waiting in the socket. Leases use real time (R20).
+// paused returns for how long the process was suspended or starved of processor time since the given time. A
+// node adds that to its election timeout and to its check of the quorum: the messages that it has missed may be
+// waiting in the socket. Leases use real time (R20).
 func (m *groupMember) paused(since time.Time) time.Duration {
 	if m == nil {
 		return 0
@@ -225,7 +227,8 @@ func (m *groupMember) paused(since time.Time) time.Duration {
 	return m.coordinator.pauses.between(since, m.node.now)
 }
 
-// pauseLog records when the process did not run, as shown by ticks that came more than an interval late.
+// pauseLog records the periods in which the process was suspended, as shown by timer ticks that came more than
+// an interval late.
 type pauseLog struct {
 	interval time.Duration
 

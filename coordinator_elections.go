@@ -96,7 +96,8 @@ func (m *groupMember) takeTurn() bool {
 	return m.turn == hasTurn
 }
 
-// mayProbe reports whether the node may now probe a server whose connection has ended.
+// mayProbe reports whether the node may now check if a disconnected server is alive. If that server is the
+// leader and too many groups are electing, it records the check for later.
 func (m *groupMember) mayProbe(from ServerID) bool {
 	if m == nil || from != m.node.leader.id || m.takeTurn() {
 		return true

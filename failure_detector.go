@@ -43,8 +43,8 @@ type failureDetector struct {
 	// leader advertises another address than the configured one, because it has moved or one is a host name.
 	addresses []ServerAddress
 
-	// poll is the pre-vote that is sent first to the leader, as a probe, and then to the other voters. It is
-	// repeated with exponential backoff.
+	// poll tallies the responses to the pre-vote request that is sent first to the leader, as a probe, and then
+	// to the other voters. The request is repeated with exponential backoff.
 	poll  *campaign
 	askAt time.Time
 	wait  time.Duration
@@ -165,8 +165,9 @@ func (s *failureDetector) ask() {
 	}
 }
 
-// hear handles the response to a probe or pre-vote request, or its failure. Only an explicit grant counts,
-// since a closed connection may come from a proxy in front of a dead server.
+// hear processes the result of a request by the failure detector: it decides whether the leader is gone, or
+// counts a voter's pre-vote. Only an explicit grant counts, since a closed connection may come from a proxy in
+// front of a dead server.
 func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 	if s == nil || e.campaign != s.poll {
 		return
@@ -212,7 +213,8 @@ func (s *failureDetector) precedes(a, b ServerID) bool {
 	return compareServers(s.conf().Group, a, b) < 0
 }
 
-// turn returns how long this node delays its pre-vote for the voters that precede it.
+// turn returns how long this node waits, after its leader has died, before it requests pre-votes. Voters go in
+// a fixed order to avoid a split vote.
 func (s *failureDetector) turn() time.Duration {
 	var wait time.Duration
 	for _, o := range s.otherVoters() {

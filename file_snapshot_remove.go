@@ -36,7 +36,7 @@ func (s *FileSnapshotStore) reap(keep string) error {
 	return errors.Join(append(errs, s.removeLeftovers(nil))...)
 }
 
-// remove removes a snapshot.
+// remove deletes the snapshot with the given ID from the disk.
 func (s *FileSnapshotStore) remove(id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -62,8 +62,8 @@ func (s *FileSnapshotStore) hide(id string) error {
 	return nil
 }
 
-// isHalfRemoved reports whether a directory with a final snapshot name is the remainder of an interrupted
-// removeAll.
+// isHalfRemoved reports whether a directory that is named like a snapshot is only what an interrupted deletion
+// left behind.
 func (s *FileSnapshotStore) isHalfRemoved(name string) bool {
 	inside, err := s.fs.ReadDir(filepath.Join(s.dir, name))
 	has := func(name string) bool {
@@ -72,8 +72,8 @@ func (s *FileSnapshotStore) isHalfRemoved(name string) bool {
 	return err == nil && (len(inside) == 0 || has(metaName+tmpSuffix) && !has(metaName))
 }
 
-// removeAll deletes a hidden snapshot. If the directory still has its final name, the meta.json.tmp that marks
-// it as hidden is deleted last.
+// removeAll deletes the directory of a snapshot that is no longer listed. If the directory still has its final
+// name, the meta.json.tmp that marks it for deletion goes last.
 func (s *FileSnapshotStore) removeAll(path string) error {
 	if !strings.HasSuffix(path, tmpSuffix) {
 		if err := s.fs.SyncDir(path); err != nil {
@@ -111,8 +111,8 @@ func (s *FileSnapshotStore) rename(from, to string) error {
 	return s.fs.Rename(from, to)
 }
 
-// removeLeftovers deletes the queued leftovers, except those still being written and those whose final name is
-// in names. Leftovers that cannot be deleted stay queued. The caller holds s.mu.
+// removeLeftovers deletes the directories of unfinished and retired snapshots, except those still being written
+// and those whose final name is in names. Leftovers that cannot be deleted stay queued. The caller holds s.mu.
 func (s *FileSnapshotStore) removeLeftovers(names map[string]bool) error {
 	if len(s.leftovers) == 0 {
 		return nil

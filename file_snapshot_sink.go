@@ -21,7 +21,7 @@ type FileSnapshotSink struct {
 	w     *stateWriter // buffers and checksums the writes to the state file
 	end   sinkEnd
 
-	encodePeers func() error // set by reconfigure to update meta.Peers; otherwise nil
+	encodePeers func() error // recomputes meta.Peers when the sink closes; nil unless the configuration was replaced
 }
 
 func (s *FileSnapshotSink) setLive(live bool) {
@@ -37,8 +37,8 @@ func (s *FileSnapshotSink) setLive(live bool) {
 // ID returns the snapshot's name.
 func (s *FileSnapshotSink) ID() string { return s.meta.ID }
 
-// endWith makes writes fail with ErrRaftShutdown once stopping is closed. The snapshot cannot be completed
-// then.
+// endWith lets a shutdown interrupt the writing of a snapshot: writes fail with ErrRaftShutdown once stopping
+// is closed. The snapshot cannot be completed then.
 func (s *FileSnapshotSink) endWith(stopping <-chan struct{}) { s.w.stopping = stopping }
 
 // Write appends bytes to the snapshot's state file. After an error the snapshot can't be finished.
@@ -61,7 +61,8 @@ func copyState(sink SnapshotSink, r io.Reader) (int64, error) {
 	return io.Copy(sink, r)
 }
 
-// readFrom appends the contents of r up to EOF. After a write error the snapshot cannot be completed.
+// readFrom appends the contents of r, up to EOF, to the snapshot. After a write error the snapshot cannot be
+// completed.
 func (s *FileSnapshotSink) readFrom(r io.Reader) (int64, error) {
 	if s.end.done {
 		return 0, errSinkEnded
@@ -101,8 +102,8 @@ func (s *FileSnapshotSink) closeOnTrial() error {
 	})
 }
 
-// endTrial removes the snapshots beyond the retention count if this snapshot is good, and otherwise removes
-// this snapshot.
+// endTrial cleans up once it is known whether a finished snapshot is usable. If so, it removes the snapshots
+// beyond the retention count; otherwise it removes this one.
 func (s *FileSnapshotSink) endTrial(good bool) error {
 	defer s.store.refillReserve()
 	if !good {
@@ -122,7 +123,7 @@ func (s *FileSnapshotSink) reconfigure(config configEntry, trans Transport) {
 
 func (s *FileSnapshotSink) triesSnapshotOf() SnapshotSink { return s }
 
-// Cancel removes what was written, unless the sink was closed.
+// Cancel abandons the snapshot and deletes its files, unless the sink was closed.
 func (s *FileSnapshotSink) Cancel() error {
 	return s.end.cancel(func() error {
 		s.store.failing.failed(s.store.logger.Info, "snapshot was cancelled", "id", s.meta.ID)
@@ -159,7 +160,7 @@ func (s *FileSnapshotSink) finish() error {
 	return nil
 }
 
-// finishState makes the state's bytes durable and closes the file.
+// finishState flushes, syncs and closes the snapshot's state file, and records its checksum.
 func (s *FileSnapshotSink) finishState() (err error) {
 	if s.meta.CRC, err = s.w.finish(); err != nil {
 		return err

@@ -17,8 +17,8 @@ func (s *FileSnapshotStore) standOn(id string) {
 	s.base = id
 }
 
-// freeSpace tries to free n bytes, from the reserve or else by deleting the oldest snapshot if that is older
-// than the log's base. It reports whether it freed anything. The caller holds s.mu.
+// freeSpace tries to free n bytes of disk space, by shrinking the reserve file or else by deleting the oldest
+// snapshot if that is older than the log's base. It reports whether it freed anything. The caller holds s.mu.
 func (s *FileSnapshotStore) freeSpace(n int) bool {
 	if s.reserve != nil && s.reserve.GiveSome(int64(max(n, minFreed))) {
 		return true

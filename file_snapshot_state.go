@@ -20,11 +20,12 @@ const (
 	// stateBuffer is the size in bytes of each buffer through which a snapshot's state file is written.
 	stateBuffer = 128 << 10
 
-	// stateBuffers is the number of buffers: one being filled, one being written, and spares that absorb delays
-	// on either side.
+	// stateBuffers is the number of buffers through which a snapshot is written: one being filled, one being
+	// written, and spares that absorb delays on either side.
 	stateBuffers = 4
 
-	// stateFlush is the number of bytes between background syncs, which keep the final sync short.
+	// stateFlush is how many bytes of a snapshot are written between background syncs, which keep the final
+	// sync short.
 	stateFlush = 32 << 20
 )
 
@@ -53,7 +54,8 @@ func newStateWriter(f vfs.File, buffer int, flush int64) *stateWriter {
 	return &stateWriter{f: f, buffer: buffer, flush: flush}
 }
 
-// Write buffers p. It may return the error of an earlier background write.
+// Write copies p into buffers that are written to the file in the background. It may return the error of an
+// earlier background write.
 func (w *stateWriter) Write(p []byte) (int, error) {
 	n := 0
 	for n < len(p) {
@@ -174,7 +176,7 @@ func (w *stateWriter) err() error {
 	return nil
 }
 
-// finish writes the rest, makes everything durable and returns its checksum.
+// finish writes the remaining buffered bytes, syncs the file and returns the checksum of its contents.
 func (w *stateWriter) finish() ([]byte, error) {
 	w.end()
 	if err := w.err(); err != nil {
@@ -205,7 +207,8 @@ func (w *stateWriter) end() {
 // Open reads a state twice, first to verify it. To send a snapshot to a follower, or to restore one that was
 // just received, the library instead reads it once and verifies it while streaming.
 
-// streamHold is the minimum number of final bytes that a stream withholds until the checksum is verified.
+// streamHold is the minimum number of bytes at the end of a snapshot that are withheld from its reader until
+// the checksum is verified.
 const streamHold = 64 << 10
 
 // openStream opens a snapshot for the library to read immediately. A FileSnapshotStore's snapshot is verified
@@ -226,7 +229,8 @@ func openStream(snaps SnapshotStore, id string) (*SnapshotMeta, io.ReadCloser, e
 	return &meta.SnapshotMeta, stream, nil
 }
 
-// verifyStream verifies a snapshot opened by openStream whose reader stopped before the end.
+// verifyStream returns an error if a snapshot from openStream is damaged. It rereads the snapshot if its reader
+// stopped before the end, where the checksum is checked.
 func verifyStream(snaps SnapshotStore, id string, stream io.Reader) error {
 	s, ok := stream.(*stateStream)
 	if !ok || s.whole {
@@ -242,22 +246,23 @@ func verifyStream(snaps SnapshotStore, id string, stream io.Reader) error {
 	return rc.Close()
 }
 
-// foundDamaged reports whether a stream from openStream turned out to be unreadable. This happens at most once
-// for a snapshot, which is verified up front from then on.
+// foundDamaged reports whether a snapshot from openStream proved corrupt or unreadable while it was read. This
+// happens at most once for a snapshot, which is verified up front from then on.
 func foundDamaged(stream io.Reader) bool {
 	s, ok := stream.(*stateStream)
 	return ok && s.store.isSuspect(s.meta.ID)
 }
 
-// endWith makes a stream from openStream fail with ErrRaftShutdown once stopping is closed.
+// endWith lets a shutdown interrupt the reading of a snapshot from openStream: reads fail with ErrRaftShutdown
+// once stopping is closed.
 func endWith(stream io.Reader, stopping <-chan struct{}) {
 	if s, ok := stream.(*stateStream); ok {
 		s.stopping = stopping
 	}
 }
 
-// wasEnded reports whether shutdown interrupted the stream. Its reader may have mistaken the error for the end
-// of the state.
+// wasEnded reports whether a shutdown interrupted the reading of a snapshot. Its reader may have mistaken the
+// error for the end of the state.
 func wasEnded(stream io.Reader) bool {
 	s, ok := stream.(*stateStream)
 	return ok && s.err == ErrRaftShutdown
@@ -334,7 +339,8 @@ func (s *stateStream) take(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// stateMark is an offset in a state, with the checksum of all preceding bytes.
+// stateMark is a point to which the reading of a snapshot can rewind: a byte offset, with the checksum of all
+// preceding bytes.
 type stateMark struct {
 	at  int64
 	crc crc64.Digest

@@ -71,7 +71,7 @@ func newFuture() *future {
 
 func (f *future) init() { f.pending.Add(1) }
 
-// respond completes the future.
+// respond completes the future with err and wakes its waiters, unless it is already complete.
 func (f *future) respond(err error) {
 	if f.set.CompareAndSwap(false, true) {
 		f.err = err
@@ -111,7 +111,7 @@ func (f *logFuture) Response() interface{} {
 	return f.response
 }
 
-// respond completes the future without a response.
+// respond completes the future with err, which may be nil, and no result from the FSM.
 func (f *logFuture) respond(err error) { f.applied(nil, err) }
 
 // applied completes the future with the FSM's response.

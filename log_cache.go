@@ -20,8 +20,7 @@ type LogCache struct {
 	store     LogStore
 	monotonic bool
 
-	// writing is held while both the store and the cache are updated, so that they see writes in the same
-	// order.
+	// writing is the lock that serializes writes, so that the store and the cache see them in the same order.
 	writing sync.Mutex
 
 	mu     sync.RWMutex
@@ -187,7 +186,7 @@ func (c *trackingLogCache) StageCommitIndex(index uint64) error {
 
 func (c *trackingLogCache) GetCommitIndex() (uint64, error) { return c.tracker.GetCommitIndex() }
 
-// entryRing holds a run of consecutive entries, the newest of the log.
+// entryRing is a ring buffer that caches the newest consecutive log entries.
 type entryRing struct {
 	slots    []*Log // the entry of index i is at i % len(slots)
 	first, n uint64 // the ring holds n entries, starting at index first

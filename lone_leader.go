@@ -20,7 +20,8 @@ import (
 // Of two servers that were each bootstrapped alone, one follows the other only if every entry that it has
 // beyond the first two is in the other's log at the same index.
 
-// loneLeader groups the checks for a node that may have been bootstrapped as a cluster of one.
+// loneLeader holds the checks by which servers that were each bootstrapped as a cluster of one can merge into
+// one cluster.
 type loneLeader struct{ *node }
 
 const (
@@ -64,15 +65,15 @@ func (n loneLeader) mayJoin(from serverRef) bool {
 	}
 }
 
-// asksForMore reports whether another lone leader's request lacks the entries right after the bootstrap, which
-// this node needs in order to compare the two logs.
+// asksForMore reports whether this newly bootstrapped leader must ask a rival leader for the entries right
+// after the bootstrap, which it needs in order to compare the two logs.
 func (n loneLeader) asksForMore(req *AppendEntriesRequest, from serverRef) bool {
 	return req.Term == n.hard.term && n.mayJoin(from) &&
 		(req.PrevLogEntry > bootstrapEntries || req.PrevLogEntry == bootstrapEntries && len(req.Entries) == 0)
 }
 
-// joins reports whether a request starts right after the bootstrap entries and includes all of this server's
-// later entries, so that following the sender loses nothing.
+// joins reports whether this newly bootstrapped leader can follow a rival leader without losing anything: the
+// request starts right after the bootstrap entries and includes all of this server's later ones.
 func (n loneLeader) joins(req *AppendEntriesRequest) bool {
 	if checkAppend(req) != nil {
 		return false

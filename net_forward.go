@@ -142,8 +142,8 @@ func (n *NetworkTransport) startForward(p *peerConn) (*forwardConn, error) {
 	return c, nil
 }
 
-// keepForward pools c, or closes it if isUseless is set or the pool is full. It also closes dead idle
-// connections.
+// keepForward keeps a forwarding connection for reuse, or closes it if isUseless is set or the pool is full. It
+// also closes dead idle connections.
 func (n *NetworkTransport) keepForward(c *forwardConn, isUseless bool) {
 	if isUseless || !n.forwards.put(c) {
 		n.pool.discard(c.peerConn)
@@ -153,7 +153,8 @@ func (n *NetworkTransport) keepForward(c *forwardConn, isUseless bool) {
 	}
 }
 
-// readLoop reads answers until the connection ends.
+// readLoop reads the responses to forwarded requests and passes them to the waiting caller, until the
+// connection ends.
 func (c *forwardConn) readLoop() {
 	for {
 		a := forwardAnswer{resp: new(ForwardResponse)}

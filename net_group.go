@@ -292,7 +292,8 @@ func (p *groupPipeline) linkFor(args *AppendEntriesRequest) *groupLink {
 	return p.group.net.linkTo(p.to.ID, p.to.Address, isBulk(args))
 }
 
-// complete completes the futures in the order sent, and returns when none is left.
+// complete waits for the responses to a pipeline's requests, in the order sent, and passes their futures to
+// Consumer. It returns when none is left.
 func (p *groupPipeline) complete() {
 	for done := false; !done; done, _ = p.sent.Rest() {
 		for c := p.sent.Next(); c != nil; c = p.sent.Next() {
@@ -307,7 +308,8 @@ func (p *groupPipeline) complete() {
 	}
 }
 
-// await completes one future. A request without an answer breaks the pipeline; a refusal does not.
+// await waits for the response to one pipelined request and completes its future. A request without an answer
+// breaks the pipeline; a refusal does not.
 func (p *groupPipeline) await(c *pipedCall) {
 	select {
 	case <-c.call.done:

@@ -32,7 +32,8 @@ type groupLink struct {
 	numbers atomic.Uint64 // the sequence number of the latest call
 	ticks   atomic.Int64  // the clock for timeouts: counts the watchdog's periodic checks, from 1
 
-	// unansweredSince is the tick at which the first request was written after the last answer, 0 if none was.
+	// unansweredSince detects a dead connection: it is the watchdog tick at which the first request was written
+	// after the last answer, 0 if none was.
 	unansweredSince atomic.Int64
 
 	mu       sync.Mutex
@@ -62,7 +63,8 @@ const (
 
 func isBulk(req wireMessage) bool { return requestCost(req) > bulkRequest && !isUrgent(req) }
 
-// isUrgent reports whether a request overtakes queued entries and commands.
+// isUrgent reports whether a request, such as a heartbeat or a vote, is sent ahead of queued entries and
+// commands.
 func isUrgent(req wireMessage) bool {
 	switch r := req.(type) {
 	case *AppendEntriesRequest:
@@ -143,7 +145,8 @@ func (n *NetworkTransport) dialGroups(id ServerID, addr ServerAddress) (*peerCon
 	return nil, n.cause(err)
 }
 
-// run dials, starts the write and read loops, and is the link's watchdog until it fails.
+// run dials the connection that groups share, starts its write and read loops, and checks it for timeouts until
+// it fails.
 func (l *groupLink) run() {
 	n := l.net
 	c, err := n.dialGroups(l.id, l.addr)
@@ -177,8 +180,9 @@ var (
 	errLinkUnused  = errors.New("the connection was closed because no group used it")
 )
 
-// watch fails the calls that have timed out, and the link if it is silent or unused. A link that has been silent for
-// a tick is pinged: a slow node must not be taken for a dead connection.
+// watch fails the RPCs on a shared connection that have timed out, and closes the connection if it is silent or
+// unused. A link that has been silent for a tick is pinged: a slow node must not be taken for a dead
+// connection.
 func (l *groupLink) watch() {
 	now := l.ticks.Add(1)
 	l.mu.Lock()
@@ -282,7 +286,7 @@ func (c *groupCall) end(isAnswered bool, err error) {
 	}
 }
 
-// finish completes a call that is not done. The caller holds link.mu.
+// finish records the result of a pending RPC and wakes its caller. The caller holds link.mu.
 func (c *groupCall) finish(err error) {
 	if err != nil && !c.isBegun {
 		err = withoutEffect(err)

@@ -31,7 +31,8 @@ const rpcGroups = rpcContinueSnapshot + 1
 // pingNumber is the call number reserved for pings, which test whether a shared connection is alive.
 const pingNumber = 0
 
-// callOutcome says whether a request has reached its group.
+// callOutcome says whether a request was answered by its Raft group, or refused because the group is absent or
+// busy.
 type callOutcome uint8
 
 const (
@@ -51,8 +52,8 @@ const (
 	// limits on unanswered requests.
 	goroutineCost = 8 << 10
 
-	// maxUnwritten is the number of requests of one connection whose answers are not written yet. At this number the
-	// read loop waits: the dialer does not read.
+	// maxUnwritten limits how many requests of one connection may have answers that are not written yet. At
+	// this number the read loop waits: the dialer does not read.
 	maxUnwritten = 2 * maxGroupsUnanswered / goroutineCost
 )
 
@@ -81,7 +82,8 @@ func (s *serverConn) serveGroups() error {
 	return err
 }
 
-// readCall reads one request and starts its goroutine.
+// readCall reads one request from a connection that groups share, and starts a goroutine that passes it to its
+// group and queues the answer.
 func (c *groupConn) readCall() error {
 	select {
 	case c.unwritten <- struct{}{}:

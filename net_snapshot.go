@@ -45,8 +45,8 @@ func fillChunk(r io.Reader, buf []byte) (n int, err error) {
 	return n, err
 }
 
-// snapshotReader is the RPC.Reader of an InstallSnapshot. It is revoked once the RPC is answered, so that a
-// late Read cannot consume the next request on the connection.
+// snapshotReader gives access to the snapshot data of an InstallSnapshot RPC. It is revoked once the RPC is
+// answered, so that a late Read cannot consume the next request on the connection.
 type snapshotReader struct {
 	// turn is a lock for the other fields. It is a channel rather than a mutex because its holder may block
 	// on the network.

@@ -54,7 +54,8 @@ type ResumedHeartbeatObservation struct {
 // later observations for the same observer wait.
 type FilterFn func(o *Observation) bool
 
-// Observer gets observations through a channel, see [Raft.RegisterObserver].
+// Observer is a subscription to a node's events, which it receives through a channel; see
+// [Raft.RegisterObserver].
 type Observer struct {
 	channel  chan Observation
 	blocking bool
@@ -239,7 +240,8 @@ type outbox[T any] struct {
 	silent  bool       // no further value may be sent to the channel
 }
 
-// put sends v at once if possible, and otherwise queues it for the delivery goroutine. Order is preserved.
+// put sends v to the listener's channel at once if possible, and otherwise queues it for the delivery
+// goroutine. Order is preserved.
 func (o *outbox[T]) put(v T) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -383,8 +385,8 @@ type leaderWatch struct {
 	ended     bool
 }
 
-// receive returns a new receiver's channel, which is closed when ctx is done. A long-lived context would keep
-// the node in memory through its callback, so end unregisters the callback.
+// receive subscribes to changes of leader, and returns a channel that is closed when ctx is done. A long-lived
+// context would keep the node in memory through its callback, so end unregisters the callback.
 func (w *leaderWatch) receive(ctx context.Context) <-chan LeaderInfo {
 	c := make(chan LeaderInfo, 1)
 	if !w.add(c) {
@@ -403,7 +405,7 @@ func (w *leaderWatch) receive(ctx context.Context) <-chan LeaderInfo {
 	return c
 }
 
-// tell sends info to all receivers, replacing any value that they have not read.
+// tell sends the new leader's description to all subscribers, replacing any value that they have not read.
 func (w *leaderWatch) tell(info LeaderInfo) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -417,7 +419,8 @@ func (w *leaderWatch) tell(info LeaderInfo) {
 	}
 }
 
-// add sends the current value to c and registers c. If the node has stopped it closes c and returns false.
+// add subscribes the channel c to changes of leader, and sends it the current leader. If the node has stopped
+// it closes c and returns false.
 func (w *leaderWatch) add(c chan LeaderInfo) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -69,7 +69,8 @@ func (n *node) noteUnrestored(old, id string) {
 	n.writer.setUnrestored(unrestored{n.base, n.unrestored})
 }
 
-// snapshotClosedEvent reports the result of closing a sink, which makes its snapshot visible.
+// snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which makes it
+// visible in the store.
 type snapshotClosedEvent struct {
 	snapshot string
 	id       entryID
@@ -114,7 +115,7 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 	})
 }
 
-// isListed reports whether the store has a snapshot.
+// isListed reports whether the snapshot store lists the snapshot with this ID.
 func (s *shared) isListed(id string) bool {
 	list, err := listSnapshots(s.snaps)
 	return err == nil && slices.ContainsFunc(list, func(meta *SnapshotMeta) bool { return meta.ID == id })
@@ -150,20 +151,22 @@ type trialSink interface {
 	// closeOnTrial finishes the snapshot, but keeps all older snapshots in case the FSM rejects this one.
 	closeOnTrial() error
 
-	// endTrial removes the snapshots beyond the store's retention if good is set, and otherwise this snapshot.
-	// It returns an error only if this snapshot may have survived its removal.
+	// endTrial cleans up after the FSM has tried this snapshot. If good is set it removes the snapshots beyond
+	// the store's retention, and otherwise this one. It returns an error only if this snapshot may have
+	// survived its removal.
 	endTrial(good bool) error
 
 	// reconfigure replaces the configuration of a snapshot that is not closed yet. It does not block: trans is
 	// called only when the sink is closed.
 	reconfigure(config configEntry, trans Transport)
 
-	// triesSnapshotOf returns the receiver. This exposes a wrapper that inherits these methods by embedding,
-	// and whose own Write and Close must not be bypassed.
+	// triesSnapshotOf returns the sink itself, so that a caller can detect a wrapper that inherits these
+	// methods by embedding. Such a wrapper's own Write and Close must not be bypassed.
 	triesSnapshotOf() SnapshotSink
 }
 
-// trialOf returns sink as a trialSink, if it implements that interface itself and not by embedding.
+// trialOf returns sink as a trialSink, one that can keep older snapshots until the FSM accepts the new one, if
+// it implements that interface itself and not by embedding.
 func trialOf(sink SnapshotSink) (trial trialSink, ok bool) {
 	trial, ok = sink.(trialSink)
 	if !ok || trial.triesSnapshotOf() != sink {
@@ -180,8 +183,9 @@ func closeOnTrial(sink SnapshotSink) error {
 	return sink.Close()
 }
 
-// endTrial passes the result of restoring a snapshot to its store. After a shutdown the result is unknown, so
-// all snapshots stay and the next start decides, as after a crash.
+// endTrial tells the snapshot store, on a worker, to delete older snapshots if the FSM has restored the new
+// one, and otherwise to delete the new one. After a shutdown the result is unknown, so all snapshots stay and
+// the next start decides, as after a crash.
 func (e *environment) endTrial(sink SnapshotSink, err error) {
 	if s, ok := trialOf(sink); ok && err != ErrRaftShutdown {
 		e.spawn(func() { _ = s.endTrial(err == nil) })

@@ -40,7 +40,7 @@ import (
 type autoTransfer struct {
 	*leadership
 
-	asked    time.Time  // when the followers were last tested
+	asked    time.Time  // when the leader last tested whether the followers' disks are faster than its own
 	question uint64     // index of the no-op entry of the running test, 0 if there is none
 	tried    []ServerID // transfer targets already tried during the current write
 }
@@ -59,7 +59,8 @@ const (
 	stallMemory    = time.Minute
 	maxStallMemory = time.Hour
 
-	// cautionLasts is how long after the last fault a server resets its backoff.
+	// cautionLasts is how long after its last disk stall a server forgets the earlier stalls and resets its
+	// backoff.
 	cautionLasts = 24 * time.Hour
 
 	// firstYieldPause is the minimum time between two transfers by a server with AvoidLeadership that is
@@ -102,7 +103,7 @@ func (o *autoTransfer) checkDisk() {
 	}
 }
 
-// others returns the other voters for which a condition holds.
+// others returns the voters, other than the leader, for which a condition holds.
 func (o *autoTransfer) others(is func(*peer) bool) (found []*peer) {
 	for _, p := range o.peers {
 		if p.server.Suffrage == Voter && !p.removed() && is(p) {
@@ -123,13 +124,14 @@ func (o *autoTransfer) advance() {
 	}
 }
 
-// wantsToYield reports whether this leader has a lasting reason to look for a successor.
+// wantsToYield reports whether this leader should transfer leadership if it can: it has AvoidLeadership set,
+// its shared disk stalls, or it is low on disk space.
 func (o *autoTransfer) wantsToYield() bool {
 	return o.conf().AvoidLeadership || o.conf().Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0
 }
 
-// leaveDisk transfers leadership to a follower that has stored the test entry, once a majority has. If the
-// target does not campaign, the next call picks another.
+// leaveDisk starts a leadership transfer away from a leader whose disk has stalled, once a majority of the
+// voters has stored a test entry quickly. If the target does not campaign, the next call picks another.
 func (o *autoTransfer) leaveDisk() {
 	age, took := o.asked.Sub(o.writer.since), o.now.Sub(o.asked)
 	if o.writer.inFlightBatch == nil || age <= 0 || took > age/2 {
@@ -199,7 +201,7 @@ type writeTimes struct {
 	refusals  again.Caution // grows with each write that fails soon after the previous failure
 }
 
-// add records a completed write.
+// add records how long a disk write took, and updates the usual write time and the history of stalls.
 func (t *writeTimes) add(c *Config, now time.Time, took time.Duration) {
 	isFirst, isLong := now.Sub(t.stalled) >= cautionLasts, took >= worthMoving(c)
 	if isFirst {
@@ -225,8 +227,8 @@ func (t *writeTimes) limit(c *Config) time.Duration {
 	return min(max(leastStall(c), stallFactor*t.usual), minHung)
 }
 
-// leastStall returns the minimum duration of a stall. It is shorter than the time that followers need to detect
-// a silent leader.
+// leastStall returns the minimum time after which a disk write counts as stalled. It is shorter than the time
+// that followers need to detect a silent leader.
 func leastStall(c *Config) time.Duration {
 	return min(max(3*c.HeartbeatTimeout/10, minStall), maxStall)
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft/internal/msgpack"
 )
 
-// A wireCodec encodes or decodes the fields that a message shows it; see wire_fields.go.
+// A wireCodec encodes or decodes one RPC message in MessagePack, field by field; see wire_fields.go.
 type wireCodec struct {
 	// For encoding.
 	out         []byte
@@ -41,8 +41,9 @@ func appendMessage(b []byte, m wireMessage) []byte {
 	return c.out
 }
 
-// encode sets c.out to b plus m. It fills in the map header last, when the number of fields is known. The one byte
-// reserved for the header suffices for 15 fields.
+// encode appends the MessagePack encoding of the message m to b, and leaves the result in c.out. It fills in
+// the map header last, when the number of fields is known. The one byte reserved for the header suffices for 15
+// fields.
 func (c *wireCodec) encode(b []byte, m wireMessage) {
 	c.out = append(b, 0)
 	m.fields(c)
