@@ -127,7 +127,7 @@ func (l *inspection) writeLog(w io.Writer) error {
 		return err
 	}
 	defer store.Close()
-	for i := l.first; i <= l.last && i > 0; i++ {
+	for i := l.first; i <= l.checked && i > 0; i++ {
 		var e raft.Log
 		if err := store.GetLog(i, &e); err != nil {
 			fmt.Fprintf(w, "%d\t%v\n", i, err)

@@ -359,3 +359,12 @@ func TestInspectBoltInUse(t *testing.T) {
 		t.Errorf("exit status %d: %s", exit, text)
 	}
 }
+
+// A program without raftmdb says how to read LMDB. The tests of raftmdb cover programs that link it.
+func TestInspectLMDBNotLinked(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, lmdbName), nil, 0o600))
+	if exit, text := inspectUnchanged(t, dir); exit != 2 || !strings.Contains(text, "raftadmin.Main") {
+		t.Errorf("exit status %d: %s", exit, text)
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/lmdbhook"
 	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
@@ -219,6 +220,9 @@ func (r *recovery) run() error {
 func (s *stored) openLog() (logStore, error) {
 	if s.group != "" {
 		return s.openGroup(sharedlog.Options{})
+	}
+	if s.isLMDB {
+		return lmdbhook.Open(s.log, false)
 	}
 	if s.isBolt {
 		return raftboltdb.New(raftboltdb.Options{Path: s.log})

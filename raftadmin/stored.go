@@ -16,6 +16,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/lmdbhook"
 	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftboltdb"
@@ -26,8 +27,9 @@ import (
 
 // stored holds the paths of a server's log and snapshots.
 type stored struct {
-	log       string // directory of a raftwal.Store, or a BoltDB file; empty if there is no log
+	log       string // directory of a raftwal.Store or of LMDB, or a BoltDB file; empty if there is no log
 	isBolt    bool
+	isLMDB    bool
 	group     string // the Raft group to read if log is the shared log of a raftgroups.Host; otherwise empty
 	snapshots string // parent of the directory "snapshots"; empty if there is none
 	isPart    bool   // the user has named only the log, so the snapshots may be elsewhere
@@ -44,6 +46,8 @@ const (
 	snapshotsName = "snapshots"
 	boltName      = "raft.db"
 	boltSuffix    = ".db"
+	lmdbName      = "data.mdb"
+	lmdbDirName   = "mdb"
 )
 
 // findStored locates the files of a server. path is the server's directory, or its log.
@@ -59,16 +63,10 @@ func findStored(path, group string) (s stored, err error) {
 	if !info.IsDir() {
 		dir = filepath.Dir(path)
 	}
-	for _, lmdb := range []string{"data.mdb", filepath.Join("mdb", "data.mdb")} {
-		if exists(filepath.Join(dir, lmdb)) {
-			return s, fmt.Errorf("%s has its log in LMDB, which this program can't open: mdb_stat and mdb_dump can (package lmdb-utils), "+
-				"and package raftmdb in the service", dir)
-		}
-	}
 	if exists(filepath.Join(dir, snapshotsName)) {
 		s.snapshots = dir
 	}
-	if !info.IsDir() {
+	if !info.IsDir() && info.Name() != lmdbName {
 		s.log, s.isBolt, s.isPart = path, true, s.snapshots == ""
 		if filepath.Ext(path) != boltSuffix && !hasBoltMark(path) {
 			return s, fmt.Errorf("%s is neither a log nor a backup: name the directory of the server", path)
@@ -83,8 +81,12 @@ func findStored(path, group string) (s stored, err error) {
 		return s, fmt.Errorf("%s is the shared log of a host: name the directory above it", dir)
 	case len(logs) == 1:
 		s.log, s.isBolt = logs[0], strings.HasSuffix(logs[0], boltSuffix)
+		if s.isLMDB = exists(filepath.Join(s.log, lmdbName)); s.isLMDB && lmdbhook.Open == nil {
+			return s, fmt.Errorf("%s has its log in LMDB, which this program can't open: use a program that imports "+
+				"github.com/hashicorp/raft/raftmdb and calls raftadmin.Main, built with cgo", dir)
+		}
 		if s.log == dir && s.snapshots == "" {
-			if parent := filepath.Dir(filepath.Clean(dir)); exists(filepath.Join(parent, snapshotsName)) {
+			if parent := filepath.Join(dir, ".."); exists(filepath.Join(parent, snapshotsName)) {
 				s.snapshots = parent
 			}
 			s.isPart = s.snapshots == ""
@@ -96,12 +98,13 @@ func findStored(path, group string) (s stored, err error) {
 	return s, nil
 }
 
-// logsIn returns the paths of all logs in dir, including dir itself if it is a raftwal directory.
+// logsIn returns the paths of all logs in dir, including dir itself if it is a directory of raftwal or LMDB.
 func logsIn(dir string) (logs []string) {
 	below, _ := filepath.Glob(filepath.Join(escapeGlob(dir), "*"))
 	for _, d := range append([]string{dir}, below...) {
 		segments, _ := filepath.Glob(filepath.Join(escapeGlob(d), "*.wal"))
-		if len(segments) > 0 || exists(filepath.Join(d, "closed")) {
+		isLMDB := (d == dir || filepath.Base(d) == lmdbDirName) && exists(filepath.Join(d, lmdbName))
+		if isLMDB || len(segments) > 0 || exists(filepath.Join(d, "closed")) {
 			logs = append(logs, d)
 		}
 	}
@@ -138,6 +141,10 @@ func hasBoltMark(path string) bool {
 // errInUse means that a running server holds an exclusive lock on the log.
 var errInUse = errors.New("is in use by a server that runs")
 
+func (s *stored) inUse() error {
+	return fmt.Errorf("%s %w: ask that with raftctl status ADDR, or stop it first. A copy that is made meanwhile is of no use", s.log, errInUse)
+}
+
 // readLog opens the log read-only. A raftwal.Store may be in use by a running server.
 func (s *stored) readLog() (logStore, error) {
 	if s.log == "" {
@@ -145,6 +152,13 @@ func (s *stored) readLog() (logStore, error) {
 	}
 	if s.group != "" {
 		return s.openGroup(sharedlog.Options{ReadOnly: true})
+	}
+	if s.isLMDB {
+		store, err := lmdbhook.Open(s.log, true)
+		if errors.Is(err, lmdbhook.ErrLocked) {
+			return nil, s.inUse()
+		}
+		return store, err
 	}
 	if !s.isBolt {
 		store, err := vfs.OpenLog(vfs.ReadOnly{}, s.log)
@@ -158,7 +172,7 @@ func (s *stored) readLog() (logStore, error) {
 	}
 	store, err := raftboltdb.New(raftboltdb.Options{Path: s.log, BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: lockTimeout}})
 	if errors.Is(err, bolterrors.ErrTimeout) {
-		return nil, fmt.Errorf("%s %w: ask that with raftctl status ADDR, or stop it first. A copy that is made meanwhile is of no use", s.log, errInUse)
+		return nil, s.inUse()
 	}
 	if err != nil {
 		return nil, err

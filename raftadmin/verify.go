@@ -23,6 +23,7 @@ type inspection struct {
 	plan     raft.RecoveryPlan
 	first    uint64               // first index of the log
 	last     uint64               // last index of the log, 0 if the log is empty
+	checked  uint64               // last index that was read; less than last if too many entries are missing
 	terms    [2]uint64            // terms of the first and the last entry
 	written  time.Time            // when the leader appended the last entry
 	whole    []*raft.SnapshotMeta // intact snapshots, newest first
@@ -157,6 +158,10 @@ func (l *inspection) checkValues(store raft.StableStore) {
 	}
 }
 
+// maxMissing is the number of missing entries after which checkLog gives up. One flipped bit in a database's last
+// key can make the log seem to have 2^63 entries.
+const maxMissing = 10_000
+
 // checkLog reads every entry and checks that none is missing and that terms never decrease.
 func (l *inspection) checkLog(store raft.LogStore) {
 	first, err1 := store.FirstIndex()
@@ -172,6 +177,11 @@ func (l *inspection) checkLog(store raft.LogStore) {
 	var missing, damaged gaps
 	var before raft.Log
 	for i := first; i <= last; i++ {
+		if missing.count == maxMissing {
+			l.notes = append(l.notes, fmt.Sprintf("the entries from %d on were not checked, because too many are missing", i))
+			break
+		}
+		l.checked = i
 		var e raft.Log
 		switch err := store.GetLog(i, &e); {
 		case errors.Is(err, raft.ErrLogNotFound):

@@ -53,12 +53,9 @@ func openDirectory(path string, sync bool) (*directory, error) {
 	if err := makeDir(path, sync); err != nil {
 		return nil, fmt.Errorf("raftmdb: %w", err)
 	}
-	dir, err := os.Open(path)
+	dir, err := lockDir(path, syscall.LOCK_EX)
 	if err != nil {
-		return nil, fmt.Errorf("raftmdb: %w", err)
-	}
-	if err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return nil, errors.Join(lockError(path, err), dir.Close())
+		return nil, err
 	}
 	lock, err := os.OpenFile(filepath.Join(path, lockFile), os.O_RDWR|os.O_CREATE, fileMode)
 	if err != nil {
@@ -69,6 +66,18 @@ func openDirectory(path string, sync bool) (*directory, error) {
 		return nil, errors.Join(err, d.close())
 	}
 	return d, nil
+}
+
+// lockDir opens a directory and takes a flock of the given kind on it, without waiting.
+func lockDir(path string, kind int) (*os.File, error) {
+	dir, err := os.Open(path)
+	if err != nil {
+		return nil, fmt.Errorf("raftmdb: %w", err)
+	}
+	if err := syscall.Flock(int(dir.Fd()), kind|syscall.LOCK_NB); err != nil {
+		return nil, errors.Join(lockError(path, err), dir.Close())
+	}
+	return dir, nil
 }
 
 // prepare creates the environment if it is missing, and makes the disk match its cached pages.

@@ -97,16 +97,25 @@ const freeList database = 0
 
 // openEnv opens an environment. Its files are made if they do not exist.
 func openEnv(dir string, mapSize uint64, sync bool) (env, error) {
+	if sync {
+		return openEnvWith(dir, mapSize, 0)
+	}
+	return openEnvWith(dir, mapSize, C.MDB_NOSYNC)
+}
+
+// openEnvReadOnly opens an existing environment without using lock.mdb. The caller must keep writers away.
+func openEnvReadOnly(dir string) (env, error) {
+	return openEnvWith(dir, 1<<20, C.MDB_RDONLY|C.MDB_NOLOCK) // LMDB enlarges the map to cover all used pages
+}
+
+func openEnvWith(dir string, mapSize uint64, flags C.uint) (env, error) {
 	var e env
 	if err := errorOf(C.mdb_env_create(&e.c)); err != nil {
 		return e, err
 	}
 	path := C.CString(dir)
 	defer C.free(unsafe.Pointer(path))
-	flags := C.uint(C.MDB_NOTLS) // goroutines move between threads, and threads outnumber reader slots
-	if !sync {
-		flags |= C.MDB_NOSYNC
-	}
+	flags |= C.MDB_NOTLS // goroutines move between threads, and threads outnumber reader slots
 	// These fail only for an environment that is open.
 	C.mdb_env_set_maxdbs(e.c, C.MDB_dbi(len(databaseNames)))
 	C.mdb_env_set_maxreaders(e.c, maxReaders)
@@ -155,8 +164,16 @@ func (e env) read(f func(txn) error) error {
 func (e env) write(f func(txn) error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
+	return e.commit(0, f)
+}
+
+// readAndKeepDatabases calls f in a read transaction. If it returns nil, the databases that f has opened stay open.
+func (e env) readAndKeepDatabases(f func(txn) error) error { return e.commit(C.MDB_RDONLY, f) }
+
+// commit calls f in a transaction, which it commits if f returns nil and aborts otherwise.
+func (e env) commit(flags C.uint, f func(txn) error) error {
 	var tx txn
-	if err := errorOf(C.mdb_txn_begin(e.c, nil, 0, &tx.c)); err != nil {
+	if err := errorOf(C.mdb_txn_begin(e.c, nil, flags, &tx.c)); err != nil {
 		return err
 	}
 	ended := false

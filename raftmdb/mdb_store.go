@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/lmdbhook"
 	"github.com/hashicorp/raft/internal/reserve"
 )
 
@@ -24,7 +25,7 @@ var (
 	ErrClosed = errors.New("raftmdb: the store is closed")
 
 	// ErrLocked is returned when the directory to open is in use.
-	ErrLocked = errors.New("raftmdb: the directory is in use by another process or another store of this one: stop that, or use another directory")
+	ErrLocked = lmdbhook.ErrLocked
 )
 
 // defaultMapSize is the initial size of the memory map, as in raft-mdb.
@@ -86,7 +87,12 @@ func open(base string, mapSize uint64, sync bool) (*MDBStore, error) {
 	if mapSize == 0 {
 		mapSize = defaultMapSize
 	}
-	dir, err := openDirectory(filepath.Join(base, "mdb"), sync)
+	return openAt(filepath.Join(base, "mdb"), mapSize, sync)
+}
+
+// openAt opens the store whose files are directly in the directory path.
+func openAt(path string, mapSize uint64, sync bool) (*MDBStore, error) {
+	dir, err := openDirectory(path, sync)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +144,7 @@ func (s *MDBStore) openDatabases(tx txn) error {
 	isFirst := tx.id() == 1
 	for _, name := range databaseNames[:2] {
 		if _, err := tx.open(name, false); err != nil && !isFirst {
-			return damaged(s.dir.data(), fmt.Errorf("it has lost its database %q", name))
+			return damaged(s.dir.data(), lostDatabase(name))
 		}
 	}
 	for i, db := range []*database{&s.logs, &s.conf, &s.meta} {
@@ -149,6 +155,8 @@ func (s *MDBStore) openDatabases(tx txn) error {
 	}
 	return nil
 }
+
+func lostDatabase(name string) error { return fmt.Errorf("it has lost its database %q", name) }
 
 // Close waits for all calls and closes the files. It writes a checksum with which the next open detects damage
 // that is undetectable after a crash; see the package documentation.
