@@ -96,7 +96,7 @@ func TestSimFSM(t *testing.T) {
 		{"an entry without one before it", func() { b.Apply(letter(5, "e")); b.Apply(letter(6, "f")); a.Apply(letter(6, "f")) }, entriesMissing},
 		{"an older snapshot", func() { must(t, b.Restore(old)) }, appliedAgain},
 		{"an entry after a failed restore", func() {
-			b.is(func(t *fsmTrouble) { t.restores = 1 })
+			b.changeTroubles(func(t *fsmTrouble) { t.restores = 1 })
 			if b.Restore(again) == nil {
 				t.Error("the restore did not fail")
 			}
