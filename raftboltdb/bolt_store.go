@@ -186,7 +186,7 @@ func (s *BoltStore) Set(k, v []byte) error {
 	})
 }
 
-// SetUint64 stores a number under a key. It stores 8 bytes, big-endian.
+// SetUint64 stores an unsigned integer under a key. It stores 8 bytes, big-endian.
 func (s *BoltStore) SetUint64(key []byte, val uint64) error {
 	return s.Set(key, uint64Bytes(val))
 }
@@ -227,7 +227,7 @@ func (s *BoltStore) Get(k []byte) ([]byte, error) {
 	return val, err
 }
 
-// GetUint64 returns the number stored under a key. For a missing key it returns [ErrKeyNotFound]. A value of
+// GetUint64 returns the integer stored under a key. For a missing key it returns [ErrKeyNotFound]. A value of
 // less than 8 bytes is an error.
 func (s *BoltStore) GetUint64(key []byte) (uint64, error) {
 	val, err := s.Get(key)

@@ -48,7 +48,7 @@ func checkSeal(tx *bbolt.Tx) error {
 	return errors.New("term, vote or log are not what they were when it was closed")
 }
 
-// sumOf computes the checksum that Close stores so that the next open can detect damage.
+// sumOf returns a CRC-32C of the stable values, the indexes of all log entries and the commit index.
 func sumOf(tx *bbolt.Tx) (sum uint32) {
 	add := func(b []byte) {
 		var size [4]byte

@@ -150,7 +150,8 @@ func newestMeta(f io.ReaderAt, size int64) (newest meta, err error) {
 	return newest, nil
 }
 
-// read returns a page without its overflow pages, and its length with them. It marks all of them as seen.
+// read reads database page id into the buffer for the given tree depth. It returns the page without its overflow
+// pages, and its length in bytes with them. It marks all of them as seen, and fails if one was seen before.
 func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
 	for len(p.bufs) <= depth {
 		p.bufs = append(p.bufs, make([]byte, p.size))

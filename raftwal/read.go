@@ -88,7 +88,7 @@ func (s *Store) readPiece(index, last uint64, old piece) (piece, error) {
 	return p, nil
 }
 
-// entry decodes the i-th entry of the piece into log, which then aliases the piece.
+// entry verifies and decodes the i-th log entry of the read buffer into log, which then aliases the buffer.
 func (p *piece) entry(i int, log *raft.Log) error {
 	index, at := p.index+uint64(i), p.frames[i]
 	return p.g.Decode(p.buf[at.At-p.frames[0].At:], at, index, p.g.Salt, log)

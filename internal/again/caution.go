@@ -11,13 +11,13 @@ type Caution struct {
 	inVain int // the number of consecutive attempts that did not help
 }
 
-// InVain records that a corrective action did not help, which doubles the wait before the next attempt.
+// InVain counts a corrective action that did not help, which doubles the wait before the next attempt.
 func (c *Caution) InVain() { c.inVain = min(c.inVain+1, enough) }
 
 // enough caps the count of failed attempts. This many doublings take any wait to its maximum.
 const enough = 32
 
-// Helped records that a corrective action helped, which resets the backoff.
+// Helped resets the backoff to its shortest wait, after a corrective action has succeeded.
 func (c *Caution) Helped() { c.inVain = 0 }
 
 // Needs returns how long to wait before the next attempt: the duration least, doubled for each consecutive

@@ -169,8 +169,8 @@ func (r *Reader) verify() error {
 	}
 }
 
-// nextState advances to the next state file and returns its header, or nil at the end of the archive. It keeps
-// the metadata and the checksums that it passes.
+// nextState advances to the next state.bin in a backup archive and returns its tar header, or nil at the end. It
+// reads the metadata and checksum files that it passes into memory.
 func (r *Reader) nextState() (*tar.Header, error) {
 	for {
 		head, err := r.files.Next()

@@ -23,7 +23,7 @@ func CertifiedServers[ID ~string](cert *x509.Certificate) []ID {
 // Peer holds the server IDs in the certificate of a connection's remote end. It is immutable.
 type Peer[ID ~string] struct{ Servers []ID }
 
-// Includes reports whether id is one of the servers that the peer may speak for.
+// Includes reports whether id is one of the server IDs in the peer's TLS certificate.
 func (p *Peer[ID]) Includes(id []byte) bool {
 	for _, s := range p.Servers {
 		if string(s) == string(id) {

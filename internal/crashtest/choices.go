@@ -29,8 +29,8 @@ func Limit(few int) int {
 type Choose func(n int) int
 
 // States enumerates the possible results of a crash by calling build, which must be deterministic, with
-// different sequences of choices. It returns all possible states if there are at most limit. Otherwise it
-// returns those of Nothing and Everything, and a sample determined by the seed.
+// different sequences of choices. If there are at most limit states it returns them all, and true. Otherwise it
+// returns those in which no write and every write survives, a sample determined by the seed, and false.
 func States[S any](limit int, seed uint64, build func(Choose) S) (states []S, all bool) {
 	t := tape{}
 	for len(states) < limit {

@@ -240,7 +240,7 @@ func (n *diskNode) write(w diskWrite) {
 	}
 }
 
-// rename applies a change to a directory's cached entries, and records it as not yet synced.
+// rename changes the entries of a simulated directory, and adds the change to those that a crash may lose.
 func (n *diskNode) rename(change func(names map[string]*diskNode)) {
 	change(n.names)
 	n.renames = append(n.renames, change)
@@ -297,7 +297,8 @@ func (d *Disk) isBusy(n *diskNode) bool {
 	return false
 }
 
-// grow allocates up to by bytes of free space and returns the amount allocated. A negative number frees space.
+// grow subtracts up to by bytes from the simulated disk's free space and returns the amount subtracted. A
+// negative amount adds free space.
 func (d *Disk) grow(by int) int {
 	if d.Room > 0 {
 		by = min(by, d.Room-1)
@@ -538,7 +539,7 @@ func (f *diskFile) Sync() error {
 	return flushError(err)
 }
 
-// flushError wraps the error of a sync as [vfs.OS] does.
+// flushError marks the error of a simulated fsync as a disk failure, unless it is nil or a simulated crash.
 func flushError(err error) error {
 	if err == ErrCrashed {
 		return err

@@ -37,7 +37,7 @@ var (
 	encoders = sync.Pool{New: func() any { return bufio.NewWriter(nil) }}
 )
 
-// maxReused is the capacity of the largest frame whose memory is used again.
+// maxReused is the capacity in bytes of the largest message buffer that is returned to the pool for reuse.
 const maxReused = 2 << 20
 
 // Encode calls write and returns its output as a frame, ready to be queued.

@@ -34,7 +34,7 @@ func (e *Entry[Type]) AppendStored(b []byte, newTime bool) []byte {
 // ErrWrongSum is returned for an entry that does not match its checksum.
 var ErrWrongSum = errors.New("its checksum is wrong")
 
-// checkSum verifies an entry against its checksum, if it has one.
+// checkSum returns ErrWrongSum unless sum is empty or is the stored checksum of the encoded log entry.
 func checkSum(entry, sum []byte) error {
 	if len(sum) == 0 || len(sum) == SumSize && sum[0] == sumMark && binary.BigEndian.Uint32(sum[1:]) == crc32.Checksum(entry, sumTable) {
 		return nil
@@ -43,7 +43,7 @@ func checkSum(entry, sum []byte) error {
 }
 
 // DecodeStored decodes an entry, which may alias b, and verifies its checksum. It accepts every form that
-// go-msgpack does: fields in any order, missing (left zero) or unknown (skipped), numbers of any width, and an
+// go-msgpack does: fields in any order, missing (left zero) or unknown (skipped), integers of any width, and an
 // array instead of the map. After an error e is undefined.
 func (e *Entry[Type]) DecodeStored(b []byte) error {
 	*e = Entry[Type]{}

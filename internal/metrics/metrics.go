@@ -32,11 +32,11 @@ func AddSample(name []string, value float32) {
 	second.addSample(name, value)
 }
 
-// MeasureSince records the time since start as a sample, in the unit that the service has configured.
+// MeasureSince emits the time since start as a timing metric, in the unit that the service has configured.
 func MeasureSince(name []string, start time.Time) { MeasureSinceWithLabels(name, start, nil) }
 
-// MeasureSinceWithLabels records the time since start as a labelled sample, in the unit that the service has
-// configured.
+// MeasureSinceWithLabels emits the time since start as a timing metric with labels, in the unit that the service
+// has configured.
 func MeasureSinceWithLabels(name []string, start time.Time, labels []Label) {
 	first.measureSince(name, start, labels)
 	second.measureSince(name, start, labels)

@@ -11,7 +11,7 @@ import (
 // Bytes decodes consecutive values from a byte slice. It never allocates more than the size of its input,
 // whatever lengths the input claims. After an error its position is undefined.
 //
-// Where a number, a boolean, a time or bytes are asked for, nil is read as zero.
+// Where an integer, a boolean, a time or bytes are asked for, nil is read as zero.
 type Bytes struct{ rest []byte }
 
 // NewBytes returns a decoder of b. Slices read from it may alias b.
@@ -54,8 +54,8 @@ func (d *Bytes) ReadMapHeader() (int, error) { return d.readContainer(KindMap, 2
 // is too short for so many.
 func (d *Bytes) ReadArrayHeader() (int, error) { return d.readContainer(KindArray, 1) }
 
-// readContainer reads the header of a container of the given kind, whose
-// elements are at least size bytes long.
+// readContainer reads the header of a msgpack map or array and returns its number of elements. It fails if the
+// input is too short for so many elements of size bytes each.
 func (d *Bytes) readContainer(kind Kind, size uint64) (int, error) {
 	if err := d.expect(kind); err != nil {
 		return 0, err
@@ -70,9 +70,8 @@ func (d *Bytes) readContainer(kind Kind, size uint64) (int, error) {
 	return int(n), nil
 }
 
-// ReadBytes returns the bytes of a string or of a container of numbers, nil for nil.
-// A map counts as an array of its keys and values in turn, as go-msgpack has it. The
-// slice may alias the input.
+// ReadBytes decodes the next value, a string or an array of integers, as a byte slice that may alias the input;
+// nil gives a nil slice. As in go-msgpack, a map counts as an array of alternating keys and values.
 func (d *Bytes) ReadBytes() ([]byte, error) {
 	switch d.Kind() {
 	case KindNil:
@@ -121,7 +120,7 @@ func (d *Bytes) readNumbers(n int, err error) ([]byte, error) {
 	return b, nil
 }
 
-// ReadUint reads a number of any width. A negative one is an error.
+// ReadUint decodes the next msgpack integer, of any width, as a uint64. A negative integer is an error.
 func (d *Bytes) ReadUint() (uint64, error) {
 	v, negative, err := d.readInteger()
 	if err == nil && negative {
@@ -150,7 +149,8 @@ func (d *Bytes) ReadInt() (int64, error) {
 
 func errOverflow(v uint64) error { return fmt.Errorf("msgpack: number %d is too large", v) }
 
-// readInteger decodes the next msgpack integer, and returns it as 64 bits in two's complement.
+// readInteger decodes the next msgpack integer, and returns it as 64 bits in two's complement and whether it is
+// negative.
 func (d *Bytes) readInteger() (v uint64, negative bool, err error) {
 	if d.ReadNil() {
 		return 0, false, nil
@@ -169,7 +169,7 @@ func (d *Bytes) readInteger() (v uint64, negative bool, err error) {
 	return v, negative, err
 }
 
-// ReadBool reads a boolean; the numbers 0 and 1 are booleans too.
+// ReadBool reads a boolean; the integers 0 and 1 are booleans too.
 func (d *Bytes) ReadBool() (bool, error) {
 	if len(d.rest) == 0 {
 		return false, io.ErrUnexpectedEOF

@@ -41,7 +41,7 @@ func AppendTimestamp(b []byte, t time.Time) []byte {
 }
 
 // parseTime decodes a time from the bytes of a msgpack string: Go's binary time format (older) or a msgpack
-// timestamp (newer). The older one was only ever written as a short string.
+// timestamp (newer). short says that the string had a one-byte header; only then is the older format tried.
 func parseTime(p []byte, short bool) (time.Time, error) {
 	var t time.Time
 	if short && t.UnmarshalBinary(p) == nil {

@@ -71,7 +71,7 @@ func (p *Pace) Enough(now time.Time, uncommitted int, writing bool) int {
 }
 
 // Deadline returns when the leader's current wait before starting a batch expires, or zero if no timed wait is
-// in force.
+// in force. uncommitted is the number of uncommitted entries.
 func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 	at := p.hold
 	if uncommitted == 0 {
@@ -86,8 +86,9 @@ func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 // diskBound reports whether fsync dominates the commit latency.
 func (p *Pace) diskBound() bool { return slowFlushes*p.flush >= p.span }
 
-// Written records how long the local disk took to store a batch, and derives how long the next batch may wait
-// for that one to commit.
+// Written sets how long the leader's next batch may wait for the previous one to commit. took is the time that
+// the local disk needed to store that one, uncommitted the number of uncommitted entries, and waiting the number
+// of queued proposals.
 func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting int) {
 	p.flush, p.hold = took, time.Time{}
 	if uncommitted > 1 || waiting > 0 {
@@ -95,8 +96,9 @@ func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting i
 	}
 }
 
-// Committed records that n proposals were committed, and decides whether the next batch waits for their clients
-// to propose again. took is the commit latency of the last one.
+// Committed decides, after n proposals have committed, whether the leader delays its next batch so that their
+// clients can propose again. took is the commit latency of the last proposal, uncommitted the number of entries
+// still uncommitted, and waiting the number of queued proposals.
 func (p *Pace) Committed(now time.Time, took time.Duration, n, uncommitted, waiting int) {
 	p.span = took
 	switch {
@@ -108,8 +110,8 @@ func (p *Pace) Committed(now time.Time, took time.Duration, n, uncommitted, wait
 	}
 }
 
-// Took records that the leader has started a batch of n proposals, which shows whether waiting for clients paid
-// off.
+// Took ends the leader's wait for more proposals, because it has started a batch of n. If n is below the number
+// that it waited for, later batches skip that wait exponentially more often.
 func (p *Pace) Took(n int) {
 	if p.gather.IsZero() {
 		return

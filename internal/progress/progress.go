@@ -73,8 +73,8 @@ const (
 	searchSlack = 64
 )
 
-// New returns the leader's initial replication state for a follower, which first probes whether the follower
-// has the entry at last.
+// New returns the leader's initial replication state for a follower, which first probes whether the follower has
+// the entry at index last. window limits the number of unanswered requests.
 func New(last uint64, window int) Progress {
 	return Progress{Next: last + 1, ceiling: last, Window: window}
 }
@@ -99,7 +99,8 @@ func (p *Progress) ProbesEmpty() bool { return p.State == Probing && p.Searching
 // Unanswered is how many bytes of entries are in requests that have not been answered.
 func (p *Progress) Unanswered() int { return p.bytes }
 
-// Sent records a new request in flight, with the number and total size of its entries and its commit index.
+// Sent counts an AppendEntries request as in flight, given the number and total size of its entries and its
+// commit index. While streaming it advances the next index to send.
 func (p *Progress) Sent(entries, bytes int, commit uint64) {
 	p.Inflight++
 	p.bytes += bytes
@@ -109,7 +110,9 @@ func (p *Progress) Sent(entries, bytes int, commit uint64) {
 	}
 }
 
-// Fetched records the number and size of a request's entries, once they have been read from the store.
+// Fetched ends the wait for a request's entries to be read from the log store, given their number and total size
+// and the request's commit index. It counts the bytes as in flight and, while streaming, advances the next index
+// to send.
 func (p *Progress) Fetched(entries, bytes int, commit uint64) {
 	p.Fetching = false
 	p.SentCommit = max(p.SentCommit, commit)
@@ -119,7 +122,9 @@ func (p *Progress) Fetched(entries, bytes int, commit uint64) {
 	}
 }
 
-// Acked records that the follower has the log through match.
+// Acked handles a successful AppendEntries response: it raises the follower's match index to match and, after a
+// probe, chooses the next probe or starts streaming. bytes is the size of the request's entries, and epoch the
+// value of p.Epoch when it was sent.
 func (p *Progress) Acked(match uint64, bytes, epoch int) {
 	p.Replied(bytes)
 	if match > p.Match {
@@ -136,8 +141,10 @@ func (p *Progress) Acked(match uint64, bytes, epoch int) {
 	p.State, p.Searching, p.step, p.Next = Streaming, false, 0, p.Match+1
 }
 
-// Rejected records that the follower lacks the entry at prev, and that its log ends at hint. floor and last
-// delimit the entries whose terms the leader knows. It reports whether the follower needs a snapshot.
+// Rejected handles a rejected AppendEntries: it chooses the next index to probe, or returns true if the follower
+// needs a snapshot. The follower lacks the entry at prev, and its log ends at hint. bytes is the size of the
+// request's entries, and epoch the value of p.Epoch when it was sent. floor and last delimit the entries whose
+// terms the leader knows.
 func (p *Progress) Rejected(prev, hint uint64, bytes, epoch int, floor, last uint64) (needsSnapshot bool) {
 	p.Replied(bytes)
 	if epoch != p.Epoch {
@@ -192,9 +199,9 @@ func (p *Progress) Failed() {
 	}
 }
 
-// Distrust discards the follower's acknowledgements and probes again at prev, since it may still have most
-// entries. The probes carry entries, which may themselves repair its log: hashicorp/raft keeps a deposed
-// leader's entries after a snapshot until they are overwritten.
+// Distrust resets the follower's match index to 0 and, unless a snapshot is being sent, probes again at index
+// prev, since the follower may still have most entries. The probes carry entries, which may themselves repair
+// its log: hashicorp/raft keeps a deposed leader's entries after a snapshot until they are overwritten.
 func (p *Progress) Distrust(prev uint64) {
 	p.Match = 0
 	if p.State != Installing {
@@ -202,13 +209,14 @@ func (p *Progress) Distrust(prev uint64) {
 	}
 }
 
-// Install records that a snapshot is sent instead of entries.
+// Install marks the follower as receiving a snapshot, which pauses the sending of entries.
 func (p *Progress) Install() {
 	p.State = Installing
 	p.Epoch++
 }
 
-// Installed records that the follower has a snapshot through index.
+// Installed raises the follower's match index to the index of the snapshot that it has installed, and resumes
+// probing from there.
 func (p *Progress) Installed(index uint64) {
 	p.Match = max(p.Match, index)
 	p.Restart(p.Match)

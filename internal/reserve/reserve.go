@@ -62,7 +62,7 @@ func (r *File) Keep() error {
 // IsKept reports whether any space is reserved.
 func (r *File) IsKept() bool { return r.left > 0 }
 
-// Give releases all reserved space and reports whether there was any.
+// Give frees all reserved disk space by removing the filler file, and reports whether it freed any.
 func (r *File) Give() bool {
 	was := r.left > 0
 	r.left = 0

@@ -27,7 +27,8 @@ func (l *Log) replay(file *wal.Segment, h wal.Head, body []byte) error {
 	}
 }
 
-// checkComplete returns an error if the replayed segments lack live data.
+// checkComplete returns ErrCorrupt, wrapped, if a needed segment file or a group's log entry is missing after
+// the log has been read from disk.
 func (l *Log) checkComplete() error {
 	if len(l.segments) > 0 && l.segments[0].Number > l.needed {
 		return fmt.Errorf("%w: %s is missing", ErrCorrupt, wal.SegmentName(l.path, l.segments[0].Number-1))

@@ -32,7 +32,8 @@ type cleaning struct {
 	failed bool     // a failure was logged
 }
 
-// oldestNeeded returns the number of the first segment with live data, or else of the last one.
+// oldestNeeded returns the sequence number of the oldest segment file with data that a group still needs, or
+// else of the newest file.
 func (l *Log) oldestNeeded() uint64 {
 	for _, s := range l.segments {
 		if s.live > 0 {
@@ -65,8 +66,8 @@ func (l *Log) needsCleaning() bool {
 	return size > limit || l.segments[0].live == 0
 }
 
-// clean copies some live data out of the oldest segment, if that segment is due to be removed. The step grows
-// with the bytes that the groups have just written, so that cleaning keeps up with them.
+// clean copies some live data from the oldest segment to the end of the log, if that segment is due to be
+// removed. The amount grows with written, the bytes that the groups have just stored, so that it keeps up.
 func (l *Log) clean(written int64) error {
 	if !l.needsCleaning() {
 		return nil

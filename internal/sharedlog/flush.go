@@ -64,8 +64,8 @@ func (l *Log) submit(r *request) error {
 	return r.err
 }
 
-// becomeFlusher makes the caller the flusher, the one goroutine that writes to the log, unless there is one
-// already. The caller holds l.mu.
+// becomeFlusher makes the caller the flusher, the one goroutine that writes to the log, and returns true. It
+// returns false if there is one already. The caller holds l.mu.
 func (l *Log) becomeFlusher() bool {
 	if l.flushing {
 		return false
@@ -74,9 +74,9 @@ func (l *Log) becomeFlusher() bool {
 	return true
 }
 
-// keepFlushing reports whether the goroutine that writes to the log has more work. If not, it gives up that
-// role for the next caller. After a failure only requests count, so that the flusher does not spin on a disk
-// that refuses its own work.
+// keepFlushing reports whether the goroutine that writes to the log has more work. If not, it gives up that role
+// for the next caller. succeeded is false if its last write failed; then only queued requests count as work, so
+// that it does not retry background writes in a busy loop.
 func (l *Log) keepFlushing(succeeded bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -117,7 +117,7 @@ func (l *Log) runFlusher() {
 	}
 }
 
-// flushQueue writes and answers the next batch of requests, and returns their size.
+// flushQueue stores the next batch of queued writes, wakes their callers, and returns the batch's size in bytes.
 func (l *Log) flushQueue() int64 {
 	batch, size := l.takeBatch()
 	if len(batch) == 0 {
@@ -133,8 +133,9 @@ func (l *Log) flushQueue() int64 {
 	return size
 }
 
-// takeBatch dequeues the writes that will share one fsync: the oldest that fit, at least one, and urgent ones
-// such as votes from further back, so that an election does not wait for a backlog of entries.
+// takeBatch dequeues the writes that will share one fsync, and returns them with their size in bytes. It takes
+// the oldest that fit, at least one, and urgent ones such as votes from further back, so that an election does
+// not wait for a backlog of entries.
 func (l *Log) takeBatch() (batch []*request, size int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -232,7 +233,7 @@ func (l *Log) writeRecord(record []byte) error {
 	return nil
 }
 
-// roll starts a new segment.
+// roll creates a new segment file, to which all further records are appended.
 func (l *Log) roll() error {
 	state := wal.Head{First: 1}
 	if len(l.segments) > 0 {

@@ -34,7 +34,7 @@ type group struct {
 	open   bool     // a Store exists
 }
 
-// run is a sequence of consecutive entries in one segment, in ascending positions.
+// run holds the file positions, in ascending order, of consecutive log entries in one segment.
 type run struct {
 	in     *segment
 	index  uint64 // the log index of the first entry
@@ -56,7 +56,7 @@ func newGroup(name string) *group {
 	return &group{name: name, salt: hash.Sum64()}
 }
 
-// isEmpty reports whether the log holds nothing live of the group.
+// isEmpty reports whether the group has neither log entries nor stable values.
 func (g *group) isEmpty() bool { return g.next == 0 && g.home == nil }
 
 // overhead returns the maximum size in bytes of the header of one of the group's operations in the log,
@@ -95,7 +95,8 @@ func (g *group) drop(from, to uint64) int {
 	return i
 }
 
-// put records the positions of entries in the last segment, replacing earlier positions. It copies r.frames.
+// put adds the file positions of consecutive log entries to the group's in-memory index, replacing earlier
+// positions of the same entries. They must be in the last segment. It copies r.frames.
 func (g *group) put(r run) {
 	i := g.drop(r.index, r.next())
 	r.in.live += totalSize(r.frames)

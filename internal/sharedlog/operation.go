@@ -56,7 +56,8 @@ func sealPayload(b []byte, start int) {
 
 var errMalformed = errors.New("an operation is malformed although its checksum is right")
 
-// cutOperation decodes the operation at the start of b, which is not empty. The results alias b.
+// cutOperation decodes the operation at the start of b, which is not empty, and returns it with the name of its
+// group and the remaining bytes. The results alias b.
 func cutOperation(b []byte) (op operation, group, rest []byte, err error) {
 	op.kind = opKind(b[0])
 	group, b, ok := wal.CutBytes(b[1:])
@@ -78,8 +79,8 @@ func cutOperation(b []byte) (op operation, group, rest []byte, err error) {
 	return op, group, b[size:], nil
 }
 
-// sizeOf returns the total size of the payload or frame at the start of b, and whether b holds all of it. Both have a
-// head that begins with the number of bytes after the head.
+// sizeOf returns the total size of the length-prefixed item at the start of b, and whether b holds all of it.
+// head is the size of the item's header, whose first 4 bytes give the length of the rest.
 func sizeOf(b []byte, head int) (size int, ok bool) {
 	if len(b) < head {
 		return 0, false

@@ -55,7 +55,8 @@ const (
 	pieceEntries = 1024      // bounds the reads for a piece, during which its segment cannot be closed
 )
 
-// readPiece reads the entry at index and some that follow, up to last, reusing the memory of p.
+// readPiece reads the encoded log entry at index, and some that follow up to last, from disk into p, whose
+// memory it reuses.
 func (s *Store) readPiece(index, last uint64, p *piece) error {
 	for {
 		if err := s.locate(index, last, p); err != nil {
@@ -96,10 +97,11 @@ func (s *Store) locate(index, last uint64, p *piece) error {
 	return nil
 }
 
-// isNear reports whether reading the bytes between two frames is cheaper than a second read.
+// isNear reports whether at most 4 KiB separate two entries in a file, so that one read is cheaper than two.
 func isNear(a, b wal.Place) bool { return b.At-a.End() <= 4<<10 }
 
-// appendFrames reads frames, whose positions ascend, and appends them to b without the bytes between them.
+// appendFrames reads the encoded log entries at the given ascending positions of f, and appends them to b
+// without the bytes between them.
 func appendFrames(b []byte, f io.ReaderAt, frames []wal.Place) ([]byte, error) {
 	for len(frames) > 0 {
 		n, start := 1, frames[0].At

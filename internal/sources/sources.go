@@ -29,8 +29,9 @@ func (s *Sources) Add(from string) {
 	s.numbers[from]++
 }
 
-// Remove records that a connection has ended. If it was the server's last and the peer closed it, Remove
-// calls the handler, which may block. An empty from means a connection that was never added, and is ignored.
+// Remove decrements the count of connections from a server. If none is left and byPeer says that the remote end
+// closed this one, it calls the handler for lost servers, which may block. An empty from is ignored: it means a
+// connection that was never counted.
 func (s *Sources) Remove(from string, byPeer bool) {
 	if from == "" {
 		return

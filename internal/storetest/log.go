@@ -144,7 +144,8 @@ func CheckGetLogAllocates(t *testing.T, open Open) {
 	kept.Data[0] = 'F'
 }
 
-// CheckCommitIndex checks which commit index a store has after some calls. reopen closes it and opens it again.
+// CheckCommitIndex tests that a log store persists the right commit index after various writes and deletions.
+// reopen must close the store and open it again.
 func CheckCommitIndex(t *testing.T, open Open, reopen func(testing.TB, Store) Store) {
 	for _, tt := range []struct {
 		name string

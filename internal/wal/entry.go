@@ -50,7 +50,8 @@ func Fitting(logs []*raft.Log, limit int) (n, size int) {
 	return n, size
 }
 
-// AppendFrame appends the frame of an entry: its length, its checksum and its fields, except for the index.
+// AppendFrame appends the stored form of a log entry, called a frame, to b: its length, a checksum seeded with
+// salt, and its fields except for the index.
 func AppendFrame(b []byte, e *raft.Log, salt uint64) ([]byte, error) {
 	at := len(b)
 	b = append(b, make([]byte, FrameHead)...)
@@ -75,7 +76,7 @@ func AppendFrame(b []byte, e *raft.Log, salt uint64) ([]byte, error) {
 	return b, nil
 }
 
-// FrameSum returns the checksum of an encoded entry.
+// FrameSum returns the CRC-32C of an encoded log entry, seeded with its index and salt.
 func FrameSum(content []byte, index, salt uint64) uint32 {
 	return crc32.Update(seed(salt, index), table, content)
 }
@@ -83,7 +84,8 @@ func FrameSum(content []byte, index, salt uint64) uint32 {
 // maxFrame is the maximum size in bytes of an encoded log entry. It keeps offsets and lengths within 32 bits.
 const maxFrame = 2 << 30
 
-// CutFrame verifies the frame at the start of b, and returns the encoded entry and the bytes after the frame.
+// CutFrame verifies the length and checksum of the stored log entry at the start of b, and returns its encoded
+// fields and the bytes after it, or ErrTorn. index and salt seed the checksum.
 func CutFrame(b []byte, index, salt uint64) (content, rest []byte, err error) {
 	if len(b) < FrameHead {
 		return nil, nil, ErrTorn

@@ -61,7 +61,8 @@ func (h *Head) Seal(record []byte) {
 	h.Sum = crc32.Checksum(record[HeadSize:], table)
 }
 
-// Finish encodes h into the first HeadSize bytes of record and returns the record with its padding.
+// Finish encodes the header h into the first HeadSize bytes of record, and returns the record padded to a
+// multiple of 8 bytes. The segment's salt and the record's file offset seed the header's checksum.
 func (h Head) Finish(record []byte, salt uint64, offset int64) []byte {
 	h.Length = uint32(len(record) - HeadSize)
 	h.Put(record, salt, offset)

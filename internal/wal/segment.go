@@ -34,7 +34,7 @@ type Segment struct {
 // within 32 bits.
 type Place struct{ At, Size uint32 }
 
-// End returns the offset after the frame.
+// End returns the file offset just past the encoded entry.
 func (p Place) End() uint32 { return p.At + p.Size }
 
 // Header identifies a segment and says where the previous one ends.
@@ -54,7 +54,8 @@ func (h Header) Append(b []byte, magic string) []byte {
 	return append(b, 0, 0, 0, 0)
 }
 
-// ParseHeader decodes and verifies the header at the start of b.
+// ParseHeader decodes the segment header at the start of b. ok is false if b is too short, or if the magic bytes
+// or the checksum are wrong.
 func ParseHeader(b []byte, magic string) (h Header, ok bool) {
 	if len(b) < HeaderSize || string(b[:8]) != magic || crc32.Checksum(b[:32], table) != binary.LittleEndian.Uint32(b[32:]) {
 		return Header{}, false
@@ -103,7 +104,8 @@ func (g *Segment) ReadNow(read func(io.ReaderAt) error) error {
 	return read(f)
 }
 
-// Decode verifies the frame at the start of b, which was read from p, and decodes it into e, which then aliases b.
+// Decode verifies the checksum of the stored log entry at the start of b, which was read from file position p,
+// and decodes it into e, which then aliases b. index and salt seed the checksum.
 func (g *Segment) Decode(b []byte, p Place, index, salt uint64, e *raft.Log) error {
 	content, _, err := CutFrame(b[:p.Size], index, salt)
 	if err != nil {
@@ -129,7 +131,8 @@ func (g *Segment) UnlessRecycled(err error) error {
 	return err
 }
 
-// close waits for readers and closes the file. Later readers open it themselves, unless the segment is retired.
+// close waits for readers and closes the segment's file. If retire is set later reads fail; otherwise each opens
+// the file itself.
 func (g *Segment) close(retire bool) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -175,7 +178,7 @@ func (g *Segment) grow(size int64) {
 	g.written += step
 }
 
-// cut removes everything after the last record: preallocated space and the remains of a failed write.
+// cut truncates the segment file after its last record, dropping preallocated space and any failed write.
 func (g *Segment) cut() error {
 	err := g.f.Truncate(g.End)
 	if err == nil {

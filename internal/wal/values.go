@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// SortedValues returns the values of a map in the order of their keys.
+// SortedValues converts a map into a list of key-value pairs, sorted by key.
 func SortedValues(values map[string][]byte) (sorted []raft.StableValue) {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		sorted = append(sorted, raft.StableValue{Key: []byte(key), Bytes: values[key]})
@@ -17,7 +17,8 @@ func SortedValues(values map[string][]byte) (sorted []raft.StableValue) {
 	return sorted
 }
 
-// AppendValues appends stable values: each key and each value after its length. A number takes 8 bytes, big-endian.
+// AppendValues appends key-value pairs to b, each key and each value preceded by its length. An integer value
+// takes 8 bytes, big-endian.
 func AppendValues(b []byte, values []raft.StableValue) []byte {
 	for _, v := range values {
 		val := v.Bytes
@@ -46,7 +47,8 @@ func ParseValues(b []byte, values map[string][]byte) error {
 	return nil
 }
 
-// CutBytes splits b after a string of bytes that is preceded by its length as a varint.
+// CutBytes returns the byte string at the start of b, which has a varint length prefix, and the remaining bytes.
+// ok is false if the prefix is invalid or b is too short.
 func CutBytes(b []byte) (val, rest []byte, ok bool) {
 	n, k := binary.Uvarint(b)
 	if k <= 0 || n > uint64(len(b)-k) {

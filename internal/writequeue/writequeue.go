@@ -21,8 +21,8 @@ func (q *Queue[T]) Add(x *T) (first bool) {
 	return first
 }
 
-// TakeTurn lets the caller write an item itself instead of queueing it. It returns false if a
-// write loop is running.
+// TakeTurn makes the caller the connection's only writer, so that it need not queue its item, and returns true.
+// It returns false if another goroutine is writing.
 func (q *Queue[T]) TakeTurn() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -33,7 +33,7 @@ func (q *Queue[T]) TakeTurn() bool {
 	return true
 }
 
-// Next removes the first item, nil if there is none.
+// Next removes and returns the oldest queued item, or nil if there is none.
 func (q *Queue[T]) Next() *T {
 	q.mu.Lock()
 	defer q.mu.Unlock()
