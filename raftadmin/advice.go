@@ -11,7 +11,7 @@ import (
 
 // This file words the advice in a Report.
 
-// advise returns the advice on the members, the most urgent first.
+// advise returns sentences that tell the operator what to do about the members, the most urgent first.
 func (v *view) advise(servers []Server, q quorum) (advice []string) {
 	if q.active+q.unknown < q.need {
 		return adviseWithoutMajority(servers, q)

@@ -24,7 +24,8 @@ func isArchive(path string) bool {
 	return err == nil && b[0] == 0x1f && b[1] == 0x8b
 }
 
-// inspectArchive verifies a backup and prints its metadata, or the damage found.
+// inspectArchive verifies a backup and prints its metadata, or the damage found. It reports whether the backup
+// is intact.
 func (c *command) inspectArchive(path string) (isWhole bool) {
 	meta, err := readArchive(path)
 	if err != nil {

@@ -62,7 +62,8 @@ type groupStore struct {
 
 func (g groupStore) Close() error { return errors.Join(g.Store.Close(), g.log.Close()) }
 
-// inspectHost verifies all groups of a host and prints a line for each.
+// inspectHost checks the stored files of all groups of a host for damage, and prints a line for each group.
+// isWhole says that it found none.
 func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 	var groups []*inspection
 	host, err := confirm(func() (host *inspection, err error) {

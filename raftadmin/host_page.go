@@ -49,8 +49,8 @@ func (p *hostPage) addList(title string, groups []string) {
 	p.Lists = append(p.Lists, l)
 }
 
-// judgeHost returns the verdict on a host and names its worst problem. A host sees failed followers only in the
-// groups that it leads, so the best verdict is weaker than that on a cluster.
+// judgeHost returns the health of a host of many groups, and a sentence on its worst problem. A host sees
+// failed followers only in the groups that it leads, so the best verdict is weaker than that on a cluster.
 func judgeHost(s *raftgroups.Status) (Health, string) {
 	var silent []string
 	for _, p := range s.Peers {

@@ -24,7 +24,8 @@ type answer struct {
 	askedAfter time.Duration
 }
 
-// view combines the answers of all servers.
+// view holds the statuses collected from a cluster's servers, and identifies the leader's and the most
+// up-to-date one.
 type view struct {
 	now     time.Time
 	answers []answer
@@ -132,7 +133,7 @@ func (v *view) isInDoubt(r *raft.Replication, a answer) bool {
 	return r.Match == 0 || r.LastContact.Duration >= v.asked(v.latest.ID, v.latest.Address).askedAfter
 }
 
-// asked returns the answer of a member, which may have been asked at an address other than its own.
+// asked looks up the collected status of a member by its ID, or else the error of the request to its address.
 func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 	found := answer{address: address, err: errNotAsked}
 	for _, a := range v.answers {
@@ -151,7 +152,7 @@ var errNotAsked = errors.New("was not asked")
 // isAlive reports whether the server has answered, even if only by rejecting the request.
 func (a answer) isAlive() bool { return a.status != nil || errors.Is(a.err, errors.ErrUnsupported) }
 
-// server describes one member.
+// server builds the report's entry for one member: its condition, and how far it is behind the leader.
 func (v *view) server(m raft.Member) Server {
 	a := v.asked(m.ID, m.Address)
 	s := Server{ID: m.ID, Address: m.Address, Voter: m.Voter, Staging: m.Staging, Status: a.status}
@@ -188,8 +189,8 @@ func (s *Server) lacksSpace() bool {
 
 func (s *Server) isFull() bool { return s.lacksSpace() && s.Status.Space.Full }
 
-// state returns the level of a member and describes its state in a few words. r is the leader's view of the
-// member, or nil if the leader's status is not available.
+// state rates a member as Good, Warning, Bad or Unknown, and describes its condition in a few words. r is the
+// leader's view of the member, or nil if the leader's status is not available.
 func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 	isReached := r != nil && r.Phase != phaseUnreachable
 	if a.status == nil {
@@ -255,7 +256,8 @@ func installing(r *raft.Replication) string {
 	return "catches up: restores a snapshot of " + megabytes(r.SnapshotSize)
 }
 
-// quorum counts the voters by state.
+// quorum holds the number of voters, the size of a majority, and how many voters are active or in an unknown
+// state.
 type quorum struct {
 	voters  int
 	need    int // size of a majority
@@ -306,7 +308,7 @@ func (v *view) describeLeader() string {
 	return string(l.ID) + " leads" + since + reason + "."
 }
 
-// summarize returns the verdict, and one or two sentences on whether writes work.
+// summarize returns the overall health of the cluster, and one or two sentences on whether writes work.
 func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	out, trouble := idsAt(servers, Bad), idsAt(servers, Warning)
 	var full []string
@@ -346,7 +348,7 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	}
 }
 
-// idsAt returns the IDs of the servers at the given level.
+// idsAt returns the IDs of the servers whose condition has the given severity.
 func idsAt(servers []Server, level Level) (names []string) {
 	for _, s := range servers {
 		if s.Level == level {

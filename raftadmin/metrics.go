@@ -181,7 +181,7 @@ func (g *gaugeWriter) write(name, help string, member raft.ServerID, value float
 	fmt.Fprintln(&g.text, name, strconv.FormatFloat(value, 'f', -1, 64))
 }
 
-// labelValue escapes a text for use as the value of a label.
+// labelValue escapes a text for use as the value of a Prometheus label.
 func labelValue(text string) string {
 	return strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`).Replace(strings.ToValidUTF8(text, "\uFFFD"))
 }

@@ -24,7 +24,7 @@ func list(names []string, last string) string {
 	return strings.Join(names, "")
 }
 
-// subject formats names followed by the matching form of a verb.
+// subject joins names with commas and "and", and appends the singular or plural verb, as in "a and b are".
 func subject(names []string, singular, plural string) string {
 	if len(names) == 1 {
 		return names[0] + " " + singular

@@ -84,7 +84,8 @@ func (h *Host) releaseStopped() {
 	}
 }
 
-// diskJudge decides whether the shared disk stalls.
+// diskJudge detects, from periodic checks, that an fsync of the host's shared log hangs. The disk then counts
+// as stalled until some time after the fsync has ended.
 type diskJudge struct {
 	isStalled atomic.Bool
 

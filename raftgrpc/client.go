@@ -80,8 +80,9 @@ func (t *Transport) call(id raft.ServerID, target raft.ServerAddress, answer *ra
 	return t.cause(t.use(c, answer, exchange))
 }
 
-// use performs one RPC over c, and then pools or closes c. answer is the header of the response. If the wrong
-// server has responded, c is closed: the host name may resolve to the right server at the next dial.
+// use performs one RPC over c by calling exchange, and then returns c to the pool or closes it. answer is the
+// header of the response. If the wrong server has responded, c is closed: the host name may resolve to the
+// right server at the next dial.
 func (t *Transport) use(c *conn, answer *raft.RPCHeader, exchange func(*conn) error) error {
 	err := exchange(c)
 	isFromOtherServer := len(answer.ID) > 0 && c.id != "" && string(answer.ID) != string(c.id)

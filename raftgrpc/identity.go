@@ -73,7 +73,8 @@ func (t *Transport) attest(ctx context.Context, caller *identity, h *raft.RPCHea
 	return t.forgery(ctx, err)
 }
 
-// forgery logs an authentication failure and converts it to a gRPC status. It returns nil if err is nil.
+// forgery logs err, a failure to authenticate a request's sender, and returns it as the gRPC status
+// Unauthenticated. It returns nil if err is nil.
 func (t *Transport) forgery(ctx context.Context, err error) error {
 	if err == nil {
 		return nil

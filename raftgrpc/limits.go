@@ -30,7 +30,8 @@ type messageLimits struct {
 	known map[raft.ServerAddress]int // only limits below maxMessage
 }
 
-// of returns a server's message size limit, as far as it is known.
+// of returns the size in bytes of the largest message that a server accepts, or gRPC's default if no lower
+// limit is known.
 func (l *messageLimits) of(server raft.ServerAddress) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -43,8 +44,8 @@ func (l *messageLimits) of(server raft.ServerAddress) int {
 // refusal matches gRPC's error for a message that is too large, before or after decompression.
 var refusal = regexp.MustCompile(`larger than max \(?(?:\d+ vs\. )?(\d+)`)
 
-// learn records the limit named in a "message too large" error. It returns true if the limit is lower than
-// previously known, so that resending in smaller messages can succeed.
+// learn remembers a server's message size limit if err is a "message too large" error that names it. It returns
+// true if the limit is lower than previously known, so that resending in smaller messages can succeed.
 func (l *messageLimits) learn(server raft.ServerAddress, err error) bool {
 	if status.Code(err) != codes.ResourceExhausted {
 		return false

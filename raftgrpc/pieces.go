@@ -218,7 +218,7 @@ func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 	return whole, err
 }
 
-// countPiece charges n received bytes to the memory used for reassembling requests, t.pieces. request is the
+// countPiece adds n received bytes to the total held for reassembling large requests, t.pieces. request is the
 // size of its request so far; countPiece fails if that or the total exceeds its limit.
 func (t *Transport) countPiece(n, request int) error {
 	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // the largest one goes on, or it would never get through

@@ -74,7 +74,8 @@ func (p *connPool) check() error {
 	return c.Close()
 }
 
-// take returns the idle connection to the server id that was used last, nil if there is none to addr.
+// take removes from the pool, and returns, the most recently used idle connection to the server id. It returns
+// nil if there is none to addr.
 func (p *connPool) take(id raft.ServerID, addr raft.ServerAddress) *conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -93,7 +94,8 @@ func (p *connPool) take(id raft.ServerID, addr raft.ServerAddress) *conn {
 	return c
 }
 
-// dial returns a new connection. gRPC connects lazily, at the first call.
+// dial returns a new connection to a server; piped says that it is for a pipeline. gRPC connects lazily, at the
+// first call.
 func (p *connPool) dial(id raft.ServerID, addr raft.ServerAddress, piped bool) (*conn, error) {
 	client, err := grpc.NewClient(targetOf(addr), p.options...)
 	if err != nil {

@@ -63,7 +63,8 @@ func method[Request, Response any](name string, requests *wire.Kind[Request], re
 	return grpc.MethodDesc{MethodName: name, Handler: handle}
 }
 
-// exchange authenticates an incoming request, dispatches it, and waits for the response.
+// exchange authenticates an incoming request, passes it to the local Raft node, and waits for the response.
+// snapshot is the data of an InstallSnapshot request, otherwise nil.
 func exchange[Request, Response any](ctx context.Context, t *Transport, req *wire.Message[Request], snapshot io.Reader, responses *wire.Kind[Response]) (*wire.Message[Response], error) {
 	caller, err := t.caller(ctx)
 	if err == nil {

@@ -22,7 +22,7 @@ type stream struct {
 	end context.CancelCauseFunc
 }
 
-// openStream calls one of the service's streaming methods. The stream must be ended.
+// openStream starts a streaming gRPC call over c and returns its stream, which the caller must end.
 func (t *Transport) openStream(c *conn, method *grpc.StreamDesc) (*stream, error) {
 	s := &stream{t: t, to: destination{t: t, id: c.id}}
 	s.ctx, s.end = context.WithCancelCause(c.open)
@@ -67,7 +67,8 @@ func (s *stream) send(m message, timeout time.Duration) (answered bool, err erro
 	return false, err
 }
 
-// receive receives a message within timeout and checks its sender.
+// receive reads the next response from the stream into m within timeout. With WithTLSServerIDs it checks the
+// sender's ID against the certificate.
 func (s *stream) receive(m message, timeout time.Duration) error {
 	if err := s.within(timeout, func() error { return s.RecvMsg(m) }); err != nil {
 		return err

@@ -95,8 +95,9 @@ func (s *MDBStore) commit(f func(txn) error) error {
 	return fmt.Errorf("raftmdb: writing to %s: %w", s.dir.data(), s.judge(err, number))
 }
 
-// judge returns an error that distinguishes a broken disk from a full one. LMDB does not say whether a write or
-// an fsync failed, but the kernel reports a failed writeback once to every open descriptor of the file.
+// judge classifies err, the failure of a write with the errno number, and returns it as the error of a broken
+// disk or of a full one. LMDB does not say whether a write or an fsync failed, but the kernel reports a failed
+// writeback once to every open descriptor of the file.
 func (s *MDBStore) judge(err error, number syscall.Errno) error {
 	if s.dir.file.Sync() != nil {
 		return vfs.Broken(err)

@@ -45,7 +45,8 @@ func (s *MDBStore) checkSeal(tx txn) error {
 	return nil
 }
 
-// sumOf computes the checksum that Close stores so that the next open can detect damage.
+// sumOf returns a CRC-32C of the stable store's keys and values, the log's indexes and the commit index. Close
+// stores it so that the next open can detect damage.
 func (s *MDBStore) sumOf(tx txn) (sum uint32, err error) {
 	add := func(b []byte) {
 		sum = crc32.Update(sum, sumTable, binary.BigEndian.AppendUint32(nil, uint32(len(b))))

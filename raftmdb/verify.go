@@ -82,7 +82,7 @@ func readDB(b []byte) dbRecord {
 	return dbRecord{flags: order.Uint16(b[4:]), depth: order.Uint16(b[6:]), entries: order.Uint64(b[32:]), root: order.Uint64(b[40:])}
 }
 
-// meta is the content of a meta page.
+// meta is the content of an LMDB meta page: page size, root databases, last page and transaction ID.
 type meta struct {
 	pageSize   int64
 	free, main dbRecord
@@ -133,7 +133,7 @@ func newestMeta(f io.ReaderAt) (meta, error) {
 	return first, nil
 }
 
-// pages is a data file that is being checked.
+// pages is an LMDB data file that is being checked for damage, with the set of pages referenced so far.
 type pages struct {
 	f    io.ReaderAt
 	size int64
@@ -414,7 +414,7 @@ func (t *tree) compare(a, b []byte) int {
 	return cmp.Compare(order.Uint64(a), order.Uint64(b))
 }
 
-// checkValue checks the value of a leaf's node.
+// checkValue returns an error if a key-value pair in a leaf page, or its overflow pages, are malformed.
 func (p *pages) checkValue(t *tree, n node) error {
 	if len(n.key) == 0 || t.flags == numberKeys && len(n.key) != 8 {
 		return errMisplacedKey
@@ -440,7 +440,8 @@ func (p *pages) checkValue(t *tree, n node) error {
 	return t.value(n.key, n.flags, read)
 }
 
-// checkOverflow checks the overflow pages of a large value.
+// checkOverflow returns an error unless the overflow pages that begin at page id can hold a value of size
+// bytes. It marks them as referenced.
 func (p *pages) checkOverflow(id uint64, size int64) error {
 	head := make([]byte, pageHead)
 	if id > p.last {

@@ -308,7 +308,7 @@ type fsmProbe struct {
 	openFSM func(dir string) (raft.DurableFSM, error)
 }
 
-// log returns size command entries determined by seed.
+// log generates size log entries with commands from the user's workload; equal seeds give equal entries.
 func (m *fsmProbe) log(seed uint64, size int) []*raft.Log {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	var log []*raft.Log

@@ -20,7 +20,7 @@ import (
 // field of a date and of a time of day.
 const muchLater = 400*24*time.Hour + 5*time.Hour + 7*time.Minute + 11*time.Second
 
-// effect is the outcome of applying a log to a fresh FSM.
+// effect holds the responses and the final state of a fresh FSM that has applied a log.
 type effect struct {
 	results []any // the FSM's response to each command
 	state   any

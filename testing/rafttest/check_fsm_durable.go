@@ -171,7 +171,8 @@ func (m *fsmProbe) needsDirectory() {
 	}
 }
 
-// reopen opens the FSM that a killed process left in dir, passes it to look, and closes it.
+// reopen opens the FSM that a killed process left in dir, calls look with the FSM and the index and term of its
+// last durable entry, and closes the FSM.
 func (m *fsmProbe) reopen(dir string, look func(fsm raft.DurableFSM, last entryPosition)) {
 	fsm, err := m.openFSM(dir)
 	m.must(err, "open the FSM after its process was killed")

@@ -21,7 +21,7 @@ type logProbe struct {
 	highest    uint64          // the highest index ever stored
 }
 
-// record notes an operation, so that failure messages can list the latest ones.
+// record appends the description of a store call to the list that failure messages show.
 func (l *logProbe) record(format string, args ...any) {
 	l.operations = append(l.operations, fmt.Sprintf(format, args...))
 }
@@ -48,7 +48,8 @@ func (l *logProbe) remember(e *raft.Log) {
 	l.touch(e.Index-1, e.Index, e.Index+1)
 }
 
-// put stores the entries first to last, of one term.
+// put generates entries of one term with the indexes first to last, writes them to the store under test, and
+// adds them to its expected content.
 func (l *logProbe) put(first, last, term uint64) { l.storeBatch(logEntries(first, last, term)) }
 
 func (l *logProbe) storeBatch(batch []*raft.Log) {
@@ -126,8 +127,8 @@ func (l *logProbe) ranges() raft.RangeLogStore {
 	return ranges
 }
 
-// readsRanges returns store as a RangeLogStore, unless it lacks ReadLogs or only inherits it from an embedded
-// store.
+// readsRanges returns store as a RangeLogStore. It returns false if the store lacks ReadLogs or only inherits
+// it from an embedded store.
 func readsRanges(store raft.LogStore) (raft.RangeLogStore, bool) {
 	ranges, ok := store.(raft.RangeLogStore)
 	if !ok || ranges.ReadsLogsOf() != store {

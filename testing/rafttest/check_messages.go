@@ -57,8 +57,9 @@ func fullRequestVote() *raft.RequestVoteRequest {
 	return fill(new(raft.RequestVoteRequest), 1<<40)
 }
 
-// fullInstall returns an InstallSnapshot exchange that resumes a transfer at the offset arrived. Only a
-// transport that implements [raft.WithForwarding] is sent a nonzero offset.
+// fullInstall returns a sample InstallSnapshot request with its data and response. arrived is the byte offset
+// at which the transfer resumes, or 0. Only a transport that implements [raft.WithForwarding] is sent a nonzero
+// offset.
 func fullInstall(data []byte, seed uint64, arrived int64) exchange {
 	req := fill(new(raft.InstallSnapshotRequest), seed)
 	req.Size, req.Offset = arrived+int64(len(data)), arrived
@@ -68,7 +69,7 @@ func fullInstall(data []byte, seed uint64, arrived int64) exchange {
 	return exchange{request: req, response: &raft.InstallSnapshotResponse{Term: 5, Success: true}, data: data}
 }
 
-// heartbeat returns an AppendEntries request that carries nothing about the log.
+// heartbeat returns a sample AppendEntries request without entries, log position or commit index.
 func heartbeat(term uint64) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("id"), Addr: []byte("addr")},

@@ -365,7 +365,8 @@ func (s *snapshotProbe) checkDamage() {
 	}
 }
 
-// fileWith returns the file that has exactly these bytes, and its content.
+// fileWith searches the store's directory for a file whose content equals data. It returns the file's path and
+// content, or "" if there is none.
 func (s *snapshotProbe) fileWith(data []byte) (path string, content []byte) {
 	err := filepath.WalkDir(s.dir, func(name string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {

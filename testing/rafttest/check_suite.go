@@ -136,8 +136,8 @@ func (v verdict) report(c check[*probe]) string {
 	return fmt.Sprintf("%s\ncontract:  %s\notherwise: %s", strings.Join(v.findings, "\n"), c.contract, c.otherwise)
 }
 
-// examine runs a check on its own goroutine, so that a panic or a hang of the implementation becomes a
-// finding. A hang leaks the goroutine.
+// examine runs one conformance check and returns its result. The check has its own goroutine, so that a panic,
+// or a hang for longer than limit, becomes a failure message. A hang leaks the goroutine.
 func examine(c check[*probe], dir string, limit time.Duration) verdict {
 	p := &probe{dir: dir, ended: make(chan struct{})}
 	done := p.spawn(func() {

@@ -399,13 +399,13 @@ func (c *Cluster) IndexOf(r *raft.Raft) int {
 	return slices.IndexFunc(c.Nodes(), func(n *Node) bool { return r != nil && n.Raft() == r })
 }
 
-// Failf marks the test as failed and goes on.
+// Failf logs a formatted message and marks the test as failed. The test continues.
 func (c *Cluster) Failf(format string, args ...interface{}) {
 	c.t.Helper()
 	c.t.Errorf(format, args...)
 }
 
-// FailNowf marks the test as failed and ends it.
+// FailNowf logs a formatted message, marks the test as failed and ends it at once.
 func (c *Cluster) FailNowf(format string, args ...interface{}) {
 	c.t.Helper()
 	c.t.Fatalf(format, args...)

@@ -9,7 +9,7 @@ import (
 
 // This file injects faults into the writes of a Disk: latency, hangs, errors and crashes.
 
-// boot is the state of a Disk from one crash to the next.
+// boot tracks the calls in progress on a Disk's stores from one crash to the next.
 type boot struct {
 	dead   chan struct{}  // closed when the crash begins, under the Disk's lock
 	over   chan struct{}  // closed when the crash has finished changing the stores
@@ -40,7 +40,7 @@ type write struct {
 	instant bool // the write is exempt from the disk's simulated latency
 
 	// prepare is called before do, and returns a function that undoes the write. If prepare is nil, the write
-	// flushes the cache of a lying disk.
+	// makes itself and all earlier ones durable, even with SetLying.
 	prepare func() (revert func())
 }
 
@@ -51,7 +51,7 @@ type fraction float64
 // 0 to n equally likely.
 func (f fraction) of(n int) int { return min(int(float64(f)*float64(n+1)), n) }
 
-// lie is a write that a lying disk has acknowledged but may undo in a crash.
+// lie is an acknowledged write that a crash may still undo, on a disk with SetLying.
 type lie struct {
 	acknowledged time.Time
 	revert       func()
@@ -92,7 +92,8 @@ func (d *Disk) write(b *boot, w *write, count *int) error {
 	return d.carryOut(w, how, err)
 }
 
-// begin registers a disk write as in progress and returns its random latency, or false if the disk has crashed.
+// begin registers a disk write as in progress, increments count, and returns the write's random latency. It
+// returns false if the disk has crashed.
 func (d *Disk) begin(b *boot, w *write, count *int) (time.Duration, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -107,8 +108,8 @@ func (d *Disk) begin(b *boot, w *write, count *int) (time.Duration, bool) {
 	return d.latency.draw(d.rng), true
 }
 
-// reach decides the fate of a write whose delay is over: the fraction that takes effect, and the error to
-// return. After a crash it returns ErrCrashed, because the crash itself applies the pending writes.
+// reach decides, for a write whose simulated delay is over, the fraction that takes effect and the error to
+// inject. After a crash it returns ErrCrashed, because the crash itself applies the pending writes.
 func (d *Disk) reach(b *boot, w *write) (fraction, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -155,7 +156,8 @@ func (d *Disk) remember(w *write) (revert func()) {
 	return w.prepare()
 }
 
-// cache records how a crash can undo an acknowledged write. A nil revert makes all earlier writes durable.
+// cache keeps revert, a function that undoes an acknowledged write, for a crash that comes within lieTime. A
+// nil revert makes all earlier writes durable.
 func (d *Disk) cache(revert func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -174,7 +176,7 @@ func (d *Disk) drawFraction() fraction {
 	return fraction(d.rng.Float64())
 }
 
-// count counts a write as torn if only some of its parts were done.
+// count increments the counter of torn writes if done, the number of parts written, is above 0 and below total.
 func (d *Disk) count(done, total int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -54,7 +54,8 @@ func (s *diskSnapshots) write(w *write) error {
 	return s.disk.write(s.boot, w, &s.disk.counts.SnapshotWrites)
 }
 
-// whole adapts do to an atomic write, which takes effect fully or not at all.
+// whole turns do into a disk write that cannot be torn: depending on the fraction that is to take effect, do is
+// either called or skipped.
 func whole(do func() error) func(fraction) (int, int, error) {
 	return func(f fraction) (int, int, error) {
 		if f.of(1) == 0 {

@@ -100,8 +100,8 @@ func (s *diskLogs) StoreLogs(logs []*raft.Log) error {
 	})
 }
 
-// store writes entries. It writes the staged commit index only with a complete batch, because the index may
-// lie beyond the end of a torn one.
+// store writes entries to the underlying log store. all says that the batch is complete; only then is the
+// staged commit index written too, because it may lie beyond the end of a torn batch.
 func (s *diskLogs) store(logs []*raft.Log, all bool) error {
 	commit := s.boot.staged.Swap(0)
 	if !all {

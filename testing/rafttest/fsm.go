@@ -50,7 +50,8 @@ func (m *MockFSM) Apply(log *raft.Log) interface{} {
 	return m.apply(log)
 }
 
-// apply records a command. The caller holds the lock.
+// apply appends a copy of a command to the FSM's list, and returns the new length of the list. The caller holds
+// the lock.
 func (m *MockFSM) apply(log *raft.Log) int {
 	m.add(bytes.Clone(log.Data))
 	return len(m.logs)
@@ -88,7 +89,7 @@ func (m *MockFSM) Restore(snapshot io.ReadCloser) error {
 	return nil
 }
 
-// storeConfiguration records a configuration. The caller holds the lock.
+// storeConfiguration appends a copy of a configuration to the FSM's in-memory list. The caller holds the lock.
 func (m *MockFSM) storeConfiguration(c raft.Configuration) {
 	m.configurations = append(m.configurations, c.Clone())
 }

@@ -123,7 +123,8 @@ func (c *logCheck) sort(ops []Operation) {
 	slices.SortFunc(c.reads, byCall)
 }
 
-// locate matches each committed log entry with the client operation that wrote it.
+// locate finds the log index of each client write. It reports a violation for a committed entry that no client
+// sent, that was refused, or that occurs twice.
 func (c *logCheck) locate() {
 	byID := make(map[uint64]*Operation, len(c.writes))
 	for _, op := range c.writes {
@@ -303,7 +304,8 @@ func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*re
 	return kept
 }
 
-// wrongRead reports a read as stale, as ahead of its time, or as matching no state at all.
+// wrongRead adds the violation for a read with a wrong result. It replays the log to tell whether the result
+// matches too early a state, too late a state, or none.
 func (c *logCheck) wrongRead(p *readPoint) {
 	fsm := c.NewFSM()
 	fits := func() bool { return c.Equal(c.Read(fsm, p.op.Query), p.op.Result) }

@@ -91,7 +91,7 @@ func NewNetwork(seed uint64) *Network {
 	return n
 }
 
-// lock returns the network's state, locked.
+// lock acquires the network's mutex and returns the state that it guards. The caller must unlock it.
 func (n *Network) lock() *fabric {
 	for {
 		f := n.fabric.Load()
@@ -282,14 +282,15 @@ func (c *NetworkCounts) add(d NetworkCounts) {
 
 // The methods of fabric below require the caller to hold its lock.
 
-// stream is one direction of a connection. It delivers packets in order.
+// stream is one direction of a simulated connection. It delivers packets in order.
 type stream struct {
 	net    *Network
 	under  []*packet // the packets in flight, oldest first
 	broken bool      // a packet was lost, so all later ones are dropped
 }
 
-// packet is a message under way. arrive is called with the lock held.
+// packet is a message in flight on the simulated network. arrive delivers it, and is called with the network's
+// lock held.
 type packet struct {
 	link
 	stream  *stream

@@ -99,7 +99,8 @@ func (e *endpoint) close() {
 	e.leave(f)
 }
 
-// leave closes the endpoint. The caller holds the network's lock.
+// leave closes a server's transport, and tells the peers that had AppendEntries from it that the connection is
+// lost. The caller holds the network's lock.
 func (e *endpoint) leave(f *fabric) {
 	e.closing.Do(func() {
 		close(e.closed)
@@ -345,7 +346,7 @@ func (x *roundTrip) sendHome(f *fabric, a raft.RPCResponse) {
 	f.send(&packet{link: link{x.to, x.from}, stream: x.home, arrive: func(*fabric) { x.back <- a }})
 }
 
-// repeat delivers the request of a round trip once more, later.
+// repeat schedules the delivery of a duplicate of a request after a random delay. Its response is discarded.
 func (f *fabric) repeat(x *roundTrip) {
 	f.counts.Duplicated++
 	request := copyRequest(x.request)

@@ -159,7 +159,7 @@ func (o *SimulateOptions) setDefaults() {
 	}
 }
 
-// orElse gives a value that is not set its default.
+// orElse sets *value to the default d if it is the zero value.
 func orElse[T comparable](value *T, d T) {
 	var zero T
 	if *value == zero {

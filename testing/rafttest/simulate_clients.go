@@ -72,7 +72,8 @@ func (c *simClient) call() {
 // proposeTimeout is the average timeout of a client's call of Propose.
 const proposeTimeout = 5 * time.Second
 
-// propose writes a command through a server that may not lead.
+// propose submits a command with Propose on a server that need not be the leader, and adds the outcome to the
+// history.
 func (c *simClient) propose(server *simServer, command []byte, timeout time.Duration) {
 	life := server.life.Load()
 	if life == nil {
@@ -162,7 +163,7 @@ var readMethods = []struct {
 	}},
 }
 
-// ReadMethods returns the ways in which a simulation makes reads linearizable.
+// ReadMethods returns the names of the ways in which a simulation makes reads linearizable.
 func ReadMethods() []string {
 	var names []string
 	for _, m := range readMethods {

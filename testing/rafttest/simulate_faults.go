@@ -209,8 +209,8 @@ func (s *simulation) any() *simServer {
 	return all[s.rng.IntN(len(all))]
 }
 
-// while draws how long a fault lasts: often about as long as an election takes, and
-// now and then much longer.
+// while returns a random duration for a fault: often about as long as an election takes, and now and then much
+// longer.
 func (s *simulation) while() time.Duration {
 	d := around(s.rng, 2*s.plan.heartbeat)
 	if s.rng.IntN(4) == 0 {
@@ -274,8 +274,8 @@ func partition(s *simulation, on *simServer) (func(), bool) {
 	return s.sever("partition", func(from, to *simServer) bool { return side[from] != side[to] })
 }
 
-// sever cuts the links for which cut returns true. The returned function restores those that no other fault
-// has cut.
+// sever cuts the network links for which cut returns true; what names the fault in the trace. It returns a
+// function that restores those that no other fault has cut, and whether it has cut any.
 func (s *simulation) sever(what string, cut func(from, to *simServer) bool) (func(), bool) {
 	var links []link
 	for _, a := range s.servers() {
@@ -477,8 +477,8 @@ func pause(s *simulation, on *simServer) (func(), bool) {
 
 // FSM faults.
 
-// troubleFSM injects a fault into a running server's FSM by applying begin to its fault settings. The returned
-// function ends the fault by applying end.
+// troubleFSM injects a fault into a server's FSM by applying begin to its fault settings. It returns a function
+// that ends the fault by applying end, or false if the server is down.
 func (s *simulation) troubleFSM(on *simServer, what string, begin, end func(*fsmTrouble)) (func(), bool) {
 	life := on.life.Load()
 	if life == nil {

@@ -21,7 +21,8 @@ const (
 	brokenFSMUsed    = "entry applied to an FSM that could not be restored"
 )
 
-// journal records every entry that any FSM of the cluster has applied.
+// journal keeps in memory every entry that any FSM of a simulation has applied, to check that the servers
+// agree.
 type journal struct {
 	violate func(*Violation)
 	seed    uint64 // the simulation's random seed
@@ -40,8 +41,8 @@ func newJournal(violate func(*Violation)) *journal {
 	return &journal{violate: violate, applied: map[uint64]journalEntry{}}
 }
 
-// note records that a server applies an entry. All servers must apply the same entry at an index, after the
-// same number of earlier entries.
+// note keeps a copy of an entry that a server applies. It reports a violation if another server has applied a
+// different entry at that index, or a different number of entries before it.
 func (j *journal) note(f *simFSM, e *raft.Log) {
 	j.mu.Lock()
 	known, isKnown := j.applied[e.Index]
@@ -85,7 +86,7 @@ func (j *journal) commands() []raft.Log {
 	return slices.DeleteFunc(j.entries(), func(e raft.Log) bool { return e.Type != raft.LogCommand })
 }
 
-// number returns how many entries have been applied.
+// number returns how many distinct entries the FSMs of the cluster have applied.
 func (j *journal) number() uint64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -172,7 +173,8 @@ func (f *simFSM) fails(left func(*fsmTrouble) *int) bool {
 	return true
 }
 
-// begin records that the server has started. Later restores count as snapshots installed by a leader.
+// begin gives the FSM wrapper the ID of its server, which has finished starting. Later restores count as
+// snapshots installed by a leader.
 func (f *simFSM) begin(server raft.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -205,8 +207,9 @@ func (f *simFSM) Apply(e *raft.Log) interface{} {
 	return f.FSM.Apply(e)
 }
 
-// take checks an entry and records it in the journal before the user's FSM applies it. It strips the
-// operation's ID, because a service may interpret Extensions, as go-raftchunking does.
+// take runs before the user's FSM applies an entry: it sleeps for any injected delay, and checks that the entry
+// comes in order and is the same as on other servers. It strips the operation's ID, because a service may
+// interpret Extensions, as go-raftchunking does.
 func (f *simFSM) take(given *raft.Log) {
 	unmarkCommand(given)
 	marked := *given

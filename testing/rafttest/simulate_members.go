@@ -13,8 +13,9 @@ import (
 // changeTimeout is how long a membership change waits for the leader to start it.
 const changeTimeout = time.Second
 
-// change requests a membership change from the leader, and calls done with the result. After an error the
-// outcome is unknown. It returns false if there is no leader or another change is pending.
+// change asks the leader for a membership change without waiting; done is called later with the entry's index
+// or the error. After an error the outcome is unknown. It returns false if there is no leader or another change
+// is pending.
 func (s *simulation) change(fault Fault, on *simServer, ask func(*raft.Raft) raft.IndexFuture, done func(index uint64, err error)) bool {
 	leader := s.leader()
 	if s.changing || leader == nil {
@@ -149,7 +150,7 @@ func remove(s *simulation, on *simServer) (func(), bool) {
 }
 
 // remove asks the leader to take a server out of the configuration, without waiting. done is called if the
-// change succeeds.
+// change succeeds. remove returns false if there is no leader or another change is pending.
 func (s *simulation) remove(fault Fault, on *simServer, done func()) bool {
 	return s.change(fault, on, func(r *raft.Raft) raft.IndexFuture {
 		return r.RemoveServer(on.ID(), 0, changeTimeout)
@@ -161,8 +162,8 @@ func (s *simulation) remove(fault Fault, on *simServer, done func()) bool {
 	})
 }
 
-// wipe erases the disk of a removed server, which may later rejoin under the same ID. If no server can be
-// wiped safely, it removes one.
+// wipe erases the disk of a removed server, which may later rejoin under the same ID. If no server can be wiped
+// safely, it tries to remove the server on from the cluster instead.
 func wipe(s *simulation, on *simServer) (func(), bool) {
 	for _, sv := range s.servers() {
 		if sv.spare && !sv.lost && s.forgottenByAll(sv) {

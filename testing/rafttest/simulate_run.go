@@ -62,7 +62,7 @@ type simulation struct {
 	schedule []string
 }
 
-// simServer is a server together with the simulated operator's knowledge of it.
+// simServer is one server of a simulation, with its running instance and whether it is paused, removed or lost.
 type simServer struct {
 	*Node
 	life      atomic.Pointer[life] // nil while the node is down
@@ -190,7 +190,7 @@ func (s *simulation) closeFSMs(isOver func(*simFSM) bool) {
 	})
 }
 
-// fail records a failed check. Any goroutine may call it.
+// fail marks the simulation as failed, and adds err to the errors that it returns. Any goroutine may call it.
 func (s *simulation) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -225,7 +225,8 @@ func (s *simulation) err() error {
 	return errors.Join(s.broken...)
 }
 
-// tracef adds an action on the cluster to the report's schedule and to the trace.
+// tracef formats a timestamped line about an action on the cluster, keeps it for the report, and writes it to
+// Trace, if set.
 func (s *simulation) tracef(format string, args ...any) {
 	line := fmt.Sprintf("%9.3f ", time.Since(s.begin).Seconds()) + fmt.Sprintf(format, args...)
 	s.schedule = append(s.schedule, line)

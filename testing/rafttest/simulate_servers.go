@@ -10,7 +10,7 @@ import (
 
 // This file starts, watches and ends the servers of a simulation.
 
-// boot starts the cluster.
+// boot creates, bootstraps and starts the initial servers of a simulation.
 func (s *simulation) boot(t *testing.T) {
 	s.cluster = MakeClusterCustom(t, &MakeClusterOpts{
 		Peers:           s.opts.Nodes,

@@ -25,7 +25,7 @@ type coder struct {
 	// The current input field.
 	number protowire.Number
 	kind   protowire.Type
-	varint uint64 // the value of the field being decoded, if it is a number
+	varint uint64 // the value of the field being decoded, if it is an integer
 	value  []byte // the value of the field being decoded, if it is bytes
 }
 
@@ -58,7 +58,8 @@ func (c *coder) free() {
 	coders.Put(c)
 }
 
-// next reads the next field, and reports whether there was one.
+// next parses the next protobuf field of the input and makes it the current one. It returns false at the end of
+// the input or after an error.
 func (c *coder) next() bool {
 	if len(c.in) == 0 || c.err != nil {
 		return false
@@ -86,7 +87,7 @@ func (c *coder) next() bool {
 	return true
 }
 
-// fail makes err the error of the message, unless there is one already. It returns false.
+// fail keeps err as the decoding error, unless there is one already. It returns false.
 func (c *coder) fail(err error) bool {
 	if c.err == nil {
 		c.err = err
@@ -100,7 +101,8 @@ func (c *coder) has(number protowire.Number, kind protowire.Type) bool {
 	return c.number == number && c.kind == kind
 }
 
-// allocate charges bytes to the memory budget, and reports whether the budget allows them.
+// allocate subtracts bytes from the memory that decoding may still use. If too little is left, it fails the
+// decoding and returns false.
 func (c *coder) allocate(bytes int) bool {
 	c.budget -= bytes
 	return c.budget >= 0 || c.fail(errInflated)
@@ -171,7 +173,7 @@ func (c *coder) bytes(number protowire.Number, v *[]byte) {
 	}
 }
 
-// byteSlices sizes, encodes or decodes a repeated field, whose values are sent even if they are empty.
+// byteSlices sizes, encodes or decodes a repeated protobuf field of byte strings. Empty ones are sent too.
 func (c *coder) byteSlices(number protowire.Number, list *[][]byte) {
 	switch c.mode {
 	case reading:
@@ -200,7 +202,7 @@ func (c *coder) byteSlices(number protowire.Number, list *[][]byte) {
 // sliceMemory is the size of a slice header.
 const sliceMemory = 24
 
-// uint64s sizes, encodes or decodes a packed list of numbers.
+// uint64s sizes, encodes or decodes a packed protobuf list of unsigned integers.
 func (c *coder) uint64s(number protowire.Number, list *[]uint64) {
 	if c.mode == reading {
 		c.readUint64s(number, list)
@@ -224,7 +226,8 @@ func (c *coder) uint64s(number protowire.Number, list *[]uint64) {
 	}
 }
 
-// readUint64s decodes a list of numbers, in the packed or the unpacked form, as protobuf requires.
+// readUint64s appends the unsigned integers in the current field to list, if the field has the given number. It
+// accepts the packed and the unpacked form, as protobuf requires.
 func (c *coder) readUint64s(number protowire.Number, list *[]uint64) {
 	field := c.value
 	if c.has(number, protowire.VarintType) {
@@ -234,7 +237,7 @@ func (c *coder) readUint64s(number protowire.Number, list *[]uint64) {
 	}
 	n := 0
 	for _, b := range field {
-		if b < 0x80 { // the last byte of a number
+		if b < 0x80 { // the last byte of a varint
 			n++
 		}
 	}
