@@ -105,7 +105,7 @@ func (c ConfigurationChangeCommand) String() string {
 	}
 }
 
-// find returns the member with the given ID.
+// find returns the cluster member with the given ID, and whether there is one.
 func (c Configuration) find(id ServerID) (Server, bool) {
 	i := slices.IndexFunc(c.Servers, func(s Server) bool { return s.ID == id })
 	if i < 0 {
@@ -114,7 +114,7 @@ func (c Configuration) find(id ServerID) (Server, bool) {
 	return c.Servers[i], true
 }
 
-// findAddr returns the member with the given address.
+// findAddr returns the cluster member with the given address, and whether there is one.
 func (c Configuration) findAddr(addr ServerAddress) (Server, bool) {
 	i := slices.IndexFunc(c.Servers, func(s Server) bool { return s.Address == addr })
 	if i < 0 {
@@ -214,8 +214,9 @@ func (c membershipChange) addsRemoved(before, latest Configuration) bool {
 	return !isMember && (c.command == AddVoter || c.command == AddNonvoter) && slices.Equal(others, latest.Servers)
 }
 
-// nextConfiguration applies a change to the latest configuration. It changes at most one server, so that the
-// old and new majorities always overlap (§4.1 of the dissertation).
+// nextConfiguration returns a copy of current, the configuration at the given log index, with a membership
+// change applied, or an error if the change is invalid. It changes at most one server, so that the old and new
+// majorities always overlap (§4.1 of the dissertation).
 func nextConfiguration(current Configuration, index uint64, change membershipChange) (Configuration, error) {
 	if change.prevIndex > 0 && change.prevIndex != index {
 		return Configuration{}, fmt.Errorf("configuration changed since %v (latest is %v)", change.prevIndex, index)
@@ -395,7 +396,8 @@ func decodePeers(buf []byte, trans Transport) (Configuration, error) {
 	return c, nil
 }
 
-// entryConfiguration returns the configuration that an entry sets, if it sets one.
+// entryConfiguration decodes the cluster configuration in a log entry. ok is false for other types of entry,
+// and if the configuration is invalid, which is an error.
 func entryConfiguration(e *Log, trans Transport) (c Configuration, ok bool, err error) {
 	switch e.Type {
 	case LogConfiguration:

@@ -243,8 +243,8 @@ type timeSpan struct{ from, to time.Time }
 // every tick is late.
 const maxPauses = 4 * ticksPerTimeout
 
-// current returns the ongoing pause of the process, if the Coordinator's next tick is overdue. After a pause the
-// timers of nodes may fire before that tick.
+// current returns the ongoing pause of the process, if the Coordinator's next tick is overdue; otherwise ok is
+// false. After a pause the timers of nodes may fire before that tick.
 func (l *pauseLog) current(now time.Time) (p timeSpan, ok bool) {
 	return timeSpan{l.lastTick.Add(l.interval), now}, !l.lastTick.IsZero() && now.Sub(l.lastTick) > 2*l.interval
 }

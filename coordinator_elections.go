@@ -97,7 +97,7 @@ func (m *groupMember) takeTurn() bool {
 }
 
 // mayProbe reports whether the node may now check if a disconnected server is alive. If that server is the
-// leader and too many groups are electing, it records the check for later.
+// leader and too many groups are electing, it postpones the check and returns false.
 func (m *groupMember) mayProbe(from ServerID) bool {
 	if m == nil || from != m.node.leader.id || m.takeTurn() {
 		return true
@@ -167,8 +167,9 @@ func (m *groupMember) campaignSoon() {
 	}
 }
 
-// compareServers orders the servers of a group where one has to go first: to found it (R31), or to succeed a dead
-// leader (R21). Without a group that is the order of their names. Each group has a pseudo-random order of its own.
+// compareServers orders the servers of a group where one has to go first: to found it (R31), or to succeed a
+// dead leader (R21). Without a group that is the order of their names. Each group has a pseudo-random order of
+// its own. The result is negative if a goes first, and positive if b does.
 func compareServers[S ~string](group string, a, b S) int {
 	if group == "" {
 		return cmp.Compare(a, b)

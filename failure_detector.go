@@ -124,7 +124,7 @@ func (t *electionTimer) trustLeader(until time.Time) {
 	}
 }
 
-// check sends the failure detector's next requests if they are due.
+// check sends the next probe to a suspected leader, or the next pre-vote requests, if they are due.
 func (s *failureDetector) check() {
 	if s != nil && !s.now.Before(s.askAt) {
 		s.ask()

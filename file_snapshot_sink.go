@@ -102,8 +102,8 @@ func (s *FileSnapshotSink) closeOnTrial() error {
 	})
 }
 
-// endTrial cleans up once it is known whether a finished snapshot is usable. If so, it removes the snapshots
-// beyond the retention count; otherwise it removes this one.
+// endTrial cleans up once it is known whether a finished snapshot is usable. If good is true, it removes the
+// snapshots beyond the retention count; otherwise it removes this one.
 func (s *FileSnapshotSink) endTrial(good bool) error {
 	defer s.store.refillReserve()
 	if !good {
@@ -160,7 +160,8 @@ func (s *FileSnapshotSink) finish() error {
 	return nil
 }
 
-// finishState flushes, syncs and closes the snapshot's state file, and records its checksum.
+// finishState flushes, syncs and closes the snapshot's state file, and puts its checksum into the metadata in
+// memory.
 func (s *FileSnapshotSink) finishState() (err error) {
 	if s.meta.CRC, err = s.w.finish(); err != nil {
 		return err

@@ -10,7 +10,8 @@ import (
 
 // This file frees disk space for snapshots, and keeps them from taking the space that the log needs (R35).
 
-// standOn tells the store which snapshot is the base of the log. Older snapshots may be deleted to free space.
+// standOn tells the store the ID of the snapshot that the log continues. Older snapshots may be deleted to free
+// space.
 func (s *FileSnapshotStore) standOn(id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +124,8 @@ func (s *FileSnapshotStore) removeOlderThan(base string, stopping <-chan struct{
 	return true
 }
 
-// isIntact reads a snapshot and reports whether its checksum is right. It gives up once stopping is closed.
+// isIntact reads a snapshot and reports whether its checksum is right. It returns false early once stopping is
+// closed.
 func (s *FileSnapshotStore) isIntact(id string, stopping <-chan struct{}) bool {
 	_, state, err := openStream(s, id)
 	if err != nil {

@@ -161,8 +161,8 @@ func (w *stateWriter) runSync() {
 	}
 }
 
-// fail records the first error permanently, because a later sync can succeed even though a failed one lost
-// data.
+// fail keeps the first non-nil error, with which all later writes of the snapshot fail. It is never cleared,
+// because a later sync can succeed even though a failed one lost data.
 func (w *stateWriter) fail(err error) {
 	if err != nil {
 		w.failed.CompareAndSwap(nil, &err)

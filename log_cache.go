@@ -156,8 +156,8 @@ func (e *cachedStoreError) Error() string {
 
 func (e *cachedStoreError) Unwrap() error { return e.err }
 
-// commitTracker returns s as a CommitTrackingLogStore, if it is one or is a LogCache around one. Writes through
-// the result still pass through the cache.
+// commitTracker returns s as a CommitTrackingLogStore, if it is one or is a LogCache around one; otherwise it
+// returns nil and false. Writes through the result still pass through the cache.
 func commitTracker(s LogStore) (CommitTrackingLogStore, bool) {
 	if t, ok := s.(CommitTrackingLogStore); ok {
 		return t, true
