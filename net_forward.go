@@ -89,7 +89,7 @@ func (n *NetworkTransport) forwardCause(ctx context.Context, err error) error {
 	return n.cause(err)
 }
 
-// forwardConn returns a live idle connection to a server, or dials a new one.
+// forwardConn returns a connection for forwarding requests to a server: a live idle one, or a newly dialed one.
 func (n *NetworkTransport) forwardConn(ctx context.Context, id ServerID, addr ServerAddress) (*forwardConn, error) {
 	for c := n.forwards.take(addr); c != nil; c = n.forwards.take(addr) {
 		if !c.isDead() && c.generation == n.pool.current() && (c.peer == nil || id == "" || c.peer.Includes([]byte(id))) {
@@ -251,10 +251,11 @@ func (n *NetworkTransport) closeForwards() {
 // called on the goroutine that reads from the sender's connection.
 func (n *NetworkTransport) SetForwardHandler(cb func(rpc RPC)) { n.forwarded.set(cb) }
 
-// forwardHandler holds the callback set by WithForwarding.SetForwardHandler.
+// forwardHandler holds the callback that handles the requests that other servers forward to this one.
 type forwardHandler struct{ atomicHandler }
 
-// of returns the callback if one is set and req is a ForwardRequest, otherwise nil.
+// of returns the registered handler for forwarded requests, or nil if there is none or req is not a
+// ForwardRequest.
 func (h *forwardHandler) of(req interface{}) func(RPC) {
 	if _, ok := req.(*ForwardRequest); !ok {
 		return nil

@@ -96,7 +96,8 @@ func (t *groupTable) reportLoss(from ServerID) {
 	}
 }
 
-// Close frees the group's name and makes its calls return [ErrTransportShutdown]. The other groups go on.
+// Close closes one Raft group's transport: its calls return [ErrTransportShutdown], and its name can be used
+// again. The other groups go on.
 func (g *GroupTransport) Close() error {
 	t := &g.net.groups
 	t.mu.Lock()
@@ -280,8 +281,9 @@ func (p *groupPipeline) AppendEntries(args *AppendEntriesRequest, resp *AppendEn
 	return c.future, nil
 }
 
-// linkFor returns the connection for the next request. Requests arrive in order only within one connection, so the
-// pipeline changes it just once: at its first large request, after the earlier ones have been answered.
+// linkFor chooses the shared connection for a pipeline's next request: the ordinary one, or the one for large
+// requests. Requests arrive in order only within one connection, so the pipeline changes it just once: at its
+// first large request, after the earlier ones have been answered.
 func (p *groupPipeline) linkFor(args *AppendEntriesRequest) *groupLink {
 	if p.last != nil {
 		if p.last.link.isBulk || !isBulk(args) {

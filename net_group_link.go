@@ -92,7 +92,8 @@ type groupCall struct {
 	err        error
 }
 
-// linkTo returns the shared connection to a server, and begins to dial if there is none.
+// linkTo returns the shared connection to a server, and begins to dial if there is none. isBulk selects the
+// separate connection for large requests.
 func (n *NetworkTransport) linkTo(id ServerID, addr ServerAddress, isBulk bool) *groupLink {
 	if id != "" {
 		addr = n.address(id, addr)
@@ -226,7 +227,7 @@ func (l *groupLink) fail(err error) {
 }
 
 // send encodes a request and queues it for writing, so the caller may reuse the request. The answer is decoded
-// into resp.
+// into resp. It returns the pending call without waiting.
 func (l *groupLink) send(group string, t rpcType, req, resp wireMessage) *groupCall {
 	c := &groupCall{link: l, number: l.numbers.Add(1), resp: resp, expires: t != rpcForward, done: make(chan struct{})}
 	f := frames.Encode(func(w *bufio.Writer) {
@@ -274,7 +275,7 @@ func (c *groupCall) Written() {
 	c.link.unansweredSince.CompareAndSwap(0, now)
 }
 
-// fail ends a call without an answer, unless it is done already.
+// fail completes a pending RPC with err and wakes its caller, unless the RPC is complete already.
 func (c *groupCall) fail(err error) { c.end(false, err) }
 
 func (c *groupCall) end(isAnswered bool, err error) {

@@ -134,7 +134,9 @@ func (c *groupConn) readCall() error {
 	return nil
 }
 
-// decodeCall reads a request and checks its sender (R29). A ping has no request, and g is nil if the group is not open.
+// decodeCall reads the next request from a shared connection, with its sequence number and the group g that it
+// is for, and checks its sender against the TLS certificate (R29). A ping has no request, and g is nil if the
+// group is not open.
 func (c *groupConn) decodeCall() (number uint64, g *GroupTransport, req wireMessage, err error) {
 	c.in.begin()
 	defer c.in.end()
@@ -202,7 +204,8 @@ func (c *groupConn) Begin() bool { return true }
 // Written frees a slot after a response has been written, so that the read loop may read another request.
 func (c *groupConn) Written() { <-c.unwritten }
 
-// admits reports whether the limits on unanswered requests allow one more.
+// admits reports whether a Raft group may accept another incoming request, given the memory that unanswered
+// requests already use.
 func (g *GroupTransport) admits(req wireMessage) bool {
 	factor := int64(1)
 	if isUrgent(req) {

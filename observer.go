@@ -268,7 +268,8 @@ func (o *outbox[T]) running() <-chan struct{} {
 	return o.idle
 }
 
-// offer sends or drops v without blocking. It returns false if v must wait for space in the channel.
+// offer tries to send v to the listener's channel without blocking. If the channel is full it drops v, unless
+// the listener is a blocking one. Only then does it return false, and the caller must send v later.
 func (o *outbox[T]) offer(v T) bool {
 	select {
 	case o.to <- v:
@@ -304,7 +305,8 @@ func (o *outbox[T]) run() {
 	}
 }
 
-// send delivers v. For a blocking listener it waits until the channel has space or the outbox is closed.
+// send sends v to the listener's channel. For a blocking listener it waits until the channel has space or the
+// outbox is closed.
 func (o *outbox[T]) send(v T) {
 	o.sending.Lock()
 	defer o.sending.Unlock()
@@ -445,7 +447,7 @@ func (w *leaderWatch) remove(c chan LeaderInfo) {
 	}
 }
 
-// end closes the channels of all receivers when the node stops.
+// end closes the channels of all subscribers to leader changes, when the node stops.
 func (w *leaderWatch) end() {
 	w.mu.Lock()
 	receivers := w.receivers

@@ -28,7 +28,7 @@ const closingPrefix = "closing "
 
 func closingID(id entryID) string { return closingPrefix + id.String() }
 
-// has reports whether a snapshot is recorded as not restored.
+// has reports whether a stored snapshot is among those that the FSM has not restored.
 func (u *unrestored) has(listed *SnapshotMeta) bool {
 	return slices.Contains(u.snapshots, listed.ID) || slices.Contains(u.snapshots, closingID(entryID{listed.Index, listed.Term}))
 }
@@ -121,8 +121,8 @@ func (s *shared) isListed(id string) bool {
 	return err == nil && slices.ContainsFunc(list, func(meta *SnapshotMeta) bool { return meta.ID == id })
 }
 
-// handleSnapshotClosed records the snapshot's final ID, and calls e.done when that write has succeeded or
-// failed.
+// handleSnapshotClosed adds the final ID of a newly stored snapshot to the list of those that the FSM has not
+// restored, queues the list for writing, and calls e.done when that write has succeeded or failed.
 //
 // If the disk is broken and the snapshot is still listed, the node stops (R16). Only the next start can tell
 // whether the snapshot survived, so it is not safe to continue either with it or without it.

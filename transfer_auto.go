@@ -86,8 +86,9 @@ func (o *autoTransfer) deadline() time.Time {
 // worthMoving returns how long a write must hang to justify the cost of a leader change.
 func worthMoving(c *Config) time.Duration { return min(2*c.HeartbeatTimeout, minHung) }
 
-// checkDisk tests the followers with a no-op entry if the leader's own write has stalled. It skips the test
-// unless the live followers form a majority by themselves, since the leader's vote would wait behind the write.
+// checkDisk appends a no-op entry if the leader's own disk write has stalled, to test whether the followers
+// write faster. It skips the test unless the live followers form a majority by themselves, since the leader's
+// vote would wait behind the write.
 func (o *autoTransfer) checkDisk() {
 	if due := o.deadline(); due.IsZero() || o.now.Before(due) {
 		return
@@ -154,8 +155,8 @@ func (o *autoTransfer) leaveDisk() {
 	o.beginTransfer(&transfer{target: best.server, future: newFuture(), own: true}, age)
 }
 
-// yield transfers leadership to a voter that reports smaller drawbacks than the leader's and has kept up with
-// the log for a while.
+// yield starts a leadership transfer to a voter that has kept up with the log for a while and has less reason
+// not to lead (AvoidLeadership, a slow or full disk), if there is one.
 func (o *autoTransfer) yield() {
 	space := o.space.capabilities() & drawbackCapabilities
 	own, timeout := o.writer.drawbacks(o.conf(), o.now)|space, o.conf().HeartbeatTimeout
@@ -241,7 +242,8 @@ func (w *writer) stallsAt(c *Config) time.Time {
 	return w.since.Add(w.times.limit(c))
 }
 
-// drawbacks returns the reasons why this server should lead only if no better server can.
+// drawbacks returns, as flags, the reasons why this server should lead only if no better server can:
+// AvoidLeadership is set, or its disk is slow.
 func (w *writer) drawbacks(conf *Config, now time.Time) (c Capabilities) {
 	if conf.AvoidLeadership {
 		c |= AvoidsLeadership

@@ -65,13 +65,15 @@ func readMessage(d *msgpack.Stream, m wireMessage) {
 	}
 }
 
-// key counts a field and returns the output with the field's name appended.
+// key begins the encoding of a field: it returns the output with the field's name appended as a map key, and
+// increments the field count.
 func (c *wireCodec) key(name string) []byte {
 	c.count++
 	return msgpack.AppendKey(c.out, name)
 }
 
-// isNext reports whether the next value of the input belongs to the given field.
+// isNext reports whether the next value to decode belongs to the given field, which is identified by name in a
+// map and by position in an array.
 func (c *wireCodec) isNext(name string, position uint64) bool {
 	return c.input.Nil || c.input.Is(name, position)
 }
