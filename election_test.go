@@ -464,3 +464,22 @@ func TestDistantServers(t *testing.T) {
 		}
 	}
 }
+
+// Asked by a server with a shorter log that has lost its leader, only the former leader campaigns early. A server that
+// has voted for another would depose the one whom it has just elected (R21).
+func TestOnlyAFormerLeaderHurries(t *testing.T) {
+	s := newStage(t)
+	for _, line := range []string{"cluster 3", "lead n1"} {
+		s.do(strings.Fields(line))
+	}
+	for id, want := range map[string]bool{"n1": true, "n2": false} {
+		n := s.node(id)
+		n.crash()
+		must(t, n.start())
+		due := n.raft.election.at
+		n.raft.answerLost(voteQuestion{last: entryID{1, 1}})
+		if hurries := n.raft.election.at.Before(due); hurries != want {
+			t.Errorf("%s campaigns early: %t", id, hurries)
+		}
+	}
+}

@@ -371,3 +371,19 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 		t.Errorf("n1 is %v in term %d", n1.raft.state, n1.raft.hard.term)
 	}
 }
+
+// A voter that has lost its log keeps its vote while the other voters could commit nothing without it (R30).
+func TestNeededVoterKeepsItsVote(t *testing.T) {
+	s := newStage(t)
+	s.do([]string{"cluster", "3"})
+	s.do([]string{"lead", "n1"})
+	l := s.node("n1").raft.leading
+	l.peer("n2").lostLog = true
+	if change, wanted := l.autoChange(); !wanted || !change.takesVoteOf("n2") {
+		t.Errorf("while n3 answers the leader wants %+v", change)
+	}
+	l.peer("n3").contact = l.now.Add(-l.conf().HeartbeatTimeout)
+	if change, wanted := l.autoChange(); wanted {
+		t.Errorf("while n3 is silent the leader wants %+v", change)
+	}
+}

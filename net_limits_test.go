@@ -144,6 +144,7 @@ func TestLargeRequestArrivesAmongOthers(t *testing.T) {
 		for range 5 {
 			c.dial(begun(t), make([]byte, 200<<10))
 		}
+		c.expectOpen("one beside the large one", true, c.dial(begun(t), make([]byte, 200<<10)))
 		c.expectOpen("the large one", true, conn)
 		must(t, conn.SetReadDeadline(time.Time{}))
 		_, err := conn.Write(request[len(request)/2:])

@@ -679,3 +679,19 @@ func TestStartsTakeLittleRoom(t *testing.T) {
 		t.Errorf("%d files have %d bytes", len(files), size)
 	}
 }
+
+// The last record of an older segment was acknowledged, so damage to it is never taken for a torn write.
+func TestOlderSegmentIsNeverTorn(t *testing.T) {
+	dir := t.TempDir()
+	s := open1(t, Options{Dir: dir, SegmentSize: 4 << 10, NoSync: true})
+	must(t, s.StoreLog(&raft.Log{Index: 1}))
+	for len(s.segments) < 2 {
+		must(t, s.Set([]byte("k"), make([]byte, 500)))
+	}
+	name, end := s.segments[0].Name, s.segments[0].End
+	must(t, s.Close())
+	must(t, os.Truncate(name, end-100))
+	if _, err := New(Options{Dir: dir}); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("an older segment has lost its end: %v", err)
+	}
+}

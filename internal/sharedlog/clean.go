@@ -14,7 +14,7 @@ import (
 
 const (
 	minSegments   = 4  // nothing is copied while the log is smaller than this many segments
-	graceSegments = 2  // by how much the log may grow while groups take the snapshots that they were asked for
+	graceSegments = 2  // by how many segments the log may grow while groups take requested snapshots
 	largeShare    = 64 // a group that holds more than 1/largeShare of a segment is asked for a snapshot
 
 	// readCost is the number of bytes that each separate disk read is charged against the budget for one step

@@ -13,7 +13,7 @@ import (
 // segment is a file of the log. Only the flusher changes its counters.
 type segment struct {
 	*wal.Segment
-	size int64 // bytes up to the end of the last applied record
+	size int64 // the offset in the file at which the last indexed record ends
 
 	// live is an upper bound for the bytes that emptying the segment would write. It includes the heads of operations:
 	// if they counted as garbage, a log of tiny groups would be cleaned for ever.
