@@ -54,7 +54,7 @@ func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 		needed += len(l.Data) + len(l.Extensions)
 	}
 	var enough bool
-	err := s.read(func(tx txn) (err error) {
+	err := s.readInSlot(func(tx txn) (err error) { // the writer's own, so that it never waits for readers
 		enough, err = tx.hasFreePages(uint64(needed/os.Getpagesize() + 1))
 		return err
 	})

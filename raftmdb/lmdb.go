@@ -118,7 +118,7 @@ func openEnvWith(dir string, mapSize uint64, flags C.uint) (env, error) {
 	flags |= C.MDB_NOTLS // goroutines move between threads, and threads outnumber reader slots
 	// These fail only for an environment that is open.
 	C.mdb_env_set_maxdbs(e.c, C.MDB_dbi(len(databaseNames)))
-	C.mdb_env_set_maxreaders(e.c, maxReaders)
+	C.mdb_env_set_maxreaders(e.c, maxReaders+1)
 	C.mdb_env_set_mapsize(e.c, C.size_t(mapSize))
 	if err := errorOf(C.mdb_env_open(e.c, path, flags, fileMode)); err != nil {
 		e.close()

@@ -31,8 +31,9 @@ var (
 // defaultMapSize is the initial size of the memory map, as in raft-mdb.
 const defaultMapSize = 128 << 20
 
-// maxReaders limits concurrent read transactions; further readers wait. Each takes a slot in lock.mdb.
-const maxReaders = 126
+// maxReaders limits concurrent read transactions; further readers wait. Each takes a slot in lock.mdb, which has one
+// more for the writer.
+const maxReaders = 125
 
 // The named databases, in the order of their handles in [MDBStore].
 var databaseNames = [...]string{"logs", "conf", "meta"}
@@ -178,6 +179,11 @@ func (s *MDBStore) Close() error {
 func (s *MDBStore) read(f func(txn) error) error {
 	s.readers <- struct{}{}
 	defer func() { <-s.readers }()
+	return s.readInSlot(f)
+}
+
+// readInSlot calls f in a read transaction, for a caller that already has a slot in LMDB's table of readers.
+func (s *MDBStore) readInSlot(f func(txn) error) error {
 	return guard(func() error { return s.run(s.env.read, f) })
 }
 
