@@ -110,14 +110,17 @@ func (c *cluster) operate(p *process, op Operation) error {
 func (p *process) start() error {
 	self, selfErr := os.Executable()
 	config, configErr := json.Marshal(p.config)
-	logFile, logErr := os.OpenFile(p.config.Dir+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	logFile, err := os.OpenFile(p.config.Dir+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
 	defer logFile.Close()
 	cmd := exec.Command(self)
 	cmd.Env, cmd.Stderr = append(os.Environ(), childVariable+"="+string(config)), logFile
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
-	if err := errors.Join(selfErr, configErr, logErr, inErr, outErr); err != nil {
+	if err := errors.Join(selfErr, configErr, inErr, outErr); err != nil {
 		return err
 	}
 	p.client.Store(rpc.NewClient(pipes{out, in}))
