@@ -46,7 +46,7 @@ func TestSnapshotAtStart(t *testing.T) {
 		{"the FSM has it", "3 7", 0, true, "7 from []"},
 		{"the FSM has not got it", "3 7", 7, true, "7 from [7]"},
 		{"the FSM has not got one that is gone", "3 7", 9, true, "7 from []"},
-		{"refused, with an older one", "3 bad7", 7, true, "3 from [bad7]"},
+		{"refused, with an older one: the FSM may have discarded its state", "3 bad7", 7, true, "3 from [bad7 3]"},
 		{"refused, with nothing but the log: the FSM gets back what it had", "bad7", 7, false, "0 from [bad7 ]"},
 	} {
 		store, snaps, fsm := NewInmemStore(), &simSnapshots{}, &restored{}
