@@ -91,7 +91,12 @@ func (t *groupTable) reportLoss(from ServerID) {
 	t.mu.RUnlock()
 	for _, g := range groups {
 		if lost := g.lost.Load(); lost != nil && *lost != nil {
-			g.net.spawn(func() { (*lost)(from) })
+			g.net.spawn(func() {
+				if last := g.lastConsumed.Load(); last != nil {
+					<-*last // entries that arrived after the news would make the leader seem alive
+				}
+				(*lost)(from)
+			})
 		}
 	}
 }

@@ -112,7 +112,7 @@ func (c *groupConn) readCall() error {
 	switch cost := requestCost(req) + goroutineCost; {
 	case number == pingNumber:
 		c.queue(frames.Encode(writePing))
-	case g == nil:
+	case g == nil || c.net.IsShutdown(): // a follower that has seen another connection close must not find its leader alive
 		c.answerCall(number, callGroupAbsent, RPCResponse{})
 	case !g.admits(req):
 		c.answerCall(number, callGroupBusy, RPCResponse{})
