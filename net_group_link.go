@@ -208,12 +208,7 @@ func (l *groupLink) watch() {
 
 // fail closes the shared connection and fails all its calls. Only the first error is kept.
 func (l *groupLink) fail(err error) {
-	t := &l.net.groups
-	t.mu.Lock()
-	if t.links[l.linkKey] == l {
-		delete(t.links, l.linkKey)
-	}
-	t.mu.Unlock()
+	l.retire()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err != nil {
@@ -224,6 +219,16 @@ func (l *groupLink) fail(err error) {
 	for _, c := range l.calls {
 		c.finish(l.err)
 	}
+}
+
+// retire makes later calls dial a new connection instead of using this one.
+func (l *groupLink) retire() {
+	t := &l.net.groups
+	t.mu.Lock()
+	if t.links[l.linkKey] == l {
+		delete(t.links, l.linkKey)
+	}
+	t.mu.Unlock()
 }
 
 // send encodes a request and queues it for writing, so the caller may reuse the request. The answer is decoded
@@ -336,6 +341,9 @@ func (l *groupLink) readLoop(conn *peerConn) error {
 				return err
 			}
 			isWrong := isFromOtherServer(l.id, c.resp)
+			if isWrong {
+				l.retire() // before the caller can make its next call
+			}
 			if c.end(true, refused(refusal)); isWrong {
 				return errOtherServer // the name may resolve to the right server next time
 			}
