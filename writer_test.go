@@ -647,14 +647,16 @@ func runWriter(r *writerRig, n int) (reports []any) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		r.w.run(func(e any) bool {
+		report := func(e any) bool {
 			select {
 			case c <- e:
 				return true
 			case <-stopping:
 				return false
 			}
-		}, stopping)
+		}
+		for r.w.step(report, stopping) {
+		}
 	}()
 	for range n {
 		reports = append(reports, <-c)
@@ -981,7 +983,10 @@ func TestWriterDoesNotCompactBeforeReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newWriterRig(t, "1@1 2@1 3@4 4@4 5@4", false)
 		stopping := make(chan struct{})
-		go r.w.run(func(any) bool { return true }, stopping)
+		go func() {
+			for r.w.step(func(any) bool { return true }, stopping) {
+			}
+		}()
 		r.reset(entryID{3, 3})
 		synctest.Wait() // main is in the middle of its step, or the writer was busy
 		if got := r.store.rewind(); got != "" {

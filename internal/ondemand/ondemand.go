@@ -1,0 +1,43 @@
+// Package ondemand gives a worker a goroutine only while it has work. A parked goroutine keeps its stack, which is
+// most of what an idle Raft group would cost.
+package ondemand
+
+import "sync/atomic"
+
+// Worker calls Step on a goroutine of its own while HasWork holds. Steps never overlap, and each sees what the one
+// before has written, even on another goroutine.
+type Worker struct {
+	// HasWork reports whether Step would return without waiting for work. Any goroutine may call it.
+	HasWork func() bool
+
+	// Step does one piece of work. If it returns false the worker ends for good.
+	Step func() bool
+
+	// Go starts a goroutine.
+	Go func(func())
+
+	isRunning atomic.Bool
+}
+
+// Wake starts the worker's goroutine unless it runs. Call it after each addition of work, from any goroutine. On a
+// nil Worker it does nothing.
+func (w *Worker) Wake() {
+	if w != nil && !w.isRunning.Swap(true) {
+		w.Go(w.run)
+	}
+}
+
+func (w *Worker) run() {
+	for {
+		for w.HasWork() {
+			if !w.Step() {
+				return
+			}
+		}
+		w.isRunning.Store(false)
+		// Whoever added work just now may still have seen this goroutine running.
+		if !w.HasWork() || w.isRunning.Swap(true) {
+			return
+		}
+	}
+}
