@@ -88,7 +88,7 @@ func (c *cluster) awaitGroups() error {
 			switch err := c.operate(p, Operation{g, step == 0, stuckAfter}); {
 			case err == nil:
 				step++
-			case errors.Is(err, errNotLinearizable), errors.Is(err, rpc.ErrShutdown), time.Now().After(deadline):
+			case errors.Is(err, errNotLinearizable), errors.Is(err, errHangs), errors.Is(err, rpc.ErrShutdown), time.Now().After(deadline):
 				return fmt.Errorf("group %d does not work on %s: %w", g, p.config.ID, err)
 			}
 		}
@@ -131,8 +131,16 @@ func (p *process) start() error {
 	return nil
 }
 
+var errHangs = errors.New("the call does not return")
+
+// call calls a method of the process's Child. It gives up long after any timeout of the child's own has passed.
 func (p *process) call(method string, args, reply any) error {
-	return p.client.Load().Call("Child."+method, args, reply)
+	select {
+	case c := <-p.client.Load().Go("Child."+method, args, reply, make(chan *rpc.Call, 1)).Done:
+		return c.Error
+	case <-time.After(2*stuckAfter + p.config.Time):
+		return fmt.Errorf("%s on %s: %w", method, p.config.ID, errHangs)
+	}
 }
 
 func (p *process) leaders() (leaders []raft.LeaderInfo, err error) {

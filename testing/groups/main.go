@@ -13,8 +13,8 @@
 //	write   writes a second of 1,000 clients
 //	kill    how long the groups of a killed process have no leader, and who leads them then
 //	cut     the same for a process whose network is cut
-//	starve  how many groups change their term while the processes hardly run
-//	faults  kills, stops and cuts under load; fails if a group is not linearizable, or stuck afterwards
+//	starve  how many groups change their term while the processes hardly run; fails at one in a hundred
+//	faults  kills, stops and cuts under load; fails if a group is not linearizable, a call hangs, or a group is stuck afterwards
 package main
 
 import (

@@ -78,73 +78,91 @@ func (c *cluster) failover(name string, fault func(*process) error) error {
 	return errors.Join(c.heal(), c.awaitGroups())
 }
 
-// starve stops one process for 6/7 of the time, then all of them, and then all of them without a break.
+// starve stops one process for 6/7 of the time, then all of them, and then all of them without a break, while clients
+// keep some of the groups busy. It fails if one group in a hundred changes its term.
 func (c *cluster) starve() error {
-	for _, s := range []struct {
-		processes int
-		stopped   time.Duration
-	}{{1, c.Silence / 5}, {3, c.Silence / 5}, {3, c.Time}} {
-		before, beforeErr := c.processes[0].leaders()
-		starveErr := forEach(s.processes, func(i int) (err error) {
-			for end := time.Now().Add(c.Time); err == nil && time.Now().Before(end); {
-				time.Sleep(rand.N(c.Silence / 15))
-				err = c.processes[i].pause()
-				time.Sleep(s.stopped)
-				err = errors.Join(err, c.processes[i].resume())
-			}
-			return err
-		})
-		time.Sleep(2 * c.Silence) // elections that the starvation has caused take place
-		after, afterErr := c.processes[0].leaders()
-		if err := errors.Join(beforeErr, starveErr, afterErr); err != nil {
-			return err
+	_, err := c.underLoad(func(context.Context) error {
+		return errors.Join(c.starveSome(1, c.Silence/5), c.starveSome(3, c.Silence/5), c.starveSome(3, c.Time))
+	})
+	return err
+}
+
+// starveSome stops each of the first processes again and again, and lets it run only for moments in between.
+func (c *cluster) starveSome(processes int, stopped time.Duration) error {
+	before, beforeErr := c.processes[0].leaders()
+	starveErr := forEach(processes, func(i int) (err error) {
+		for end := time.Now().Add(c.Time); err == nil && time.Now().Before(end); {
+			time.Sleep(rand.N(c.Silence / 15))
+			err = c.processes[i].pause()
+			time.Sleep(stopped)
+			err = errors.Join(err, c.processes[i].resume())
 		}
-		changed := 0
-		for g := range after {
-			if after[g].Term != before[g].Term {
-				changed++
-			}
+		return err
+	})
+	time.Sleep(2 * c.Silence) // elections that the starvation has caused take place
+	after, afterErr := c.processes[0].leaders()
+	if err := errors.Join(beforeErr, starveErr, afterErr); err != nil {
+		return err
+	}
+	changed := 0
+	for g := range after {
+		if after[g].Term != before[g].Term {
+			changed++
 		}
-		fmt.Fprintf(c.out, "starve: %d of 3 processes stopped for %v at a time, during %v: %d groups change their term\n", s.processes, s.stopped, c.Time, changed)
+	}
+	fmt.Fprintf(c.out, "starve: %d of 3 processes stopped for %v at a time, during %v: %d groups change their term\n", processes, stopped, c.Time, changed)
+	if 100*changed >= c.Groups {
+		return fmt.Errorf("%d of %d groups have changed their term", changed, c.Groups)
 	}
 	return nil
 }
 
 // faults harasses one process at a time, and sometimes two, while clients use all groups on all hosts.
 func (c *cluster) faults() error {
-	ctx, stop := context.WithCancelCause(context.Background())
+	kinds, faults := []func(*process) error{(*process).kill, (*process).pause, (*process).cut}, 0
+	operations, err := c.underLoad(func(ctx context.Context) (err error) {
+		for end := time.Now().Add(c.Time); err == nil && ctx.Err() == nil && (time.Now().Before(end) || faults < len(kinds)); {
+			for _, i := range rand.Perm(len(c.processes))[:1+rand.IntN(5)/4] {
+				err = errors.Join(err, kinds[faults%len(kinds)](&c.processes[i]))
+				faults++
+			}
+			time.Sleep(rand.N(3 * c.Silence))
+			err = errors.Join(err, c.heal())
+			time.Sleep(rand.N(3 * c.Silence))
+		}
+		return err
+	})
+	if err == nil {
+		err = c.awaitGroups()
+	}
+	if err == nil {
+		fmt.Fprintf(c.out, "faults: %d faults, %d successful operations; every group is linearizable and works on every host\n", faults, operations)
+	}
+	return err
+}
+
+// underLoad runs do while clients read and write on all hosts, and returns how many of their operations succeeded. An
+// operation that is not linearizable, or that hangs, cancels the context and is an error.
+func (c *cluster) underLoad(do func(context.Context) error) (int64, error) {
+	ctx, stop := context.WithCancel(context.Background())
 	var operations atomic.Int64
 	var running sync.WaitGroup
-	for i := range 60 {
+	failures := make([]error, 60) // one for each client
+	for i := range failures {
 		running.Go(func() {
 			for pace := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-pace {
 				g := rand.IntN(1 + rand.IntN(1+rand.IntN(c.Groups))) // some groups are busy, and many idle
 				if err := c.operate(&c.processes[i%len(c.processes)], Operation{g, rand.IntN(3) > 0, c.Silence / 3}); err == nil {
 					operations.Add(1)
-				} else if errors.Is(err, errNotLinearizable) {
-					stop(fmt.Errorf("group %d: %w", g, err))
+				} else if errors.Is(err, errNotLinearizable) || errors.Is(err, errHangs) {
+					failures[i] = fmt.Errorf("group %d: %w", g, err)
+					stop()
 				}
 			}
 		})
 	}
-	kinds, faults := []func(*process) error{(*process).kill, (*process).pause, (*process).cut}, 0
-	var err error
-	for end := time.Now().Add(c.Time); err == nil && (time.Now().Before(end) || faults < len(kinds)); {
-		for _, i := range rand.Perm(len(c.processes))[:1+rand.IntN(5)/4] {
-			err = errors.Join(err, kinds[faults%len(kinds)](&c.processes[i]))
-			faults++
-		}
-		time.Sleep(rand.N(3 * c.Silence))
-		err = errors.Join(err, c.heal(), context.Cause(ctx))
-		time.Sleep(rand.N(3 * c.Silence))
-	}
-	stop(nil)
+	err := do(ctx)
+	stop()
 	running.Wait()
-	if cause := context.Cause(ctx); cause != context.Canceled {
-		return cause
-	}
-	if err = errors.Join(err, c.awaitGroups()); err == nil {
-		fmt.Fprintf(c.out, "faults: %d faults, %d successful operations; every group is linearizable and works on every host\n", faults, operations.Load())
-	}
-	return err
+	return operations.Load(), errors.Join(append(failures, err)...)
 }
