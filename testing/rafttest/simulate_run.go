@@ -106,6 +106,7 @@ func newSimulation(t *testing.T, opts SimulateOptions) *simulation {
 	s.net = NewNetwork(opts.Seed)
 	s.net.Intercept(s.request)
 	s.drawPlan()
+	s.net.SetLatency(s.plan.latency/2, s.plan.latency)
 	s.boot(t)
 	return s
 }
