@@ -16,7 +16,7 @@ import (
 //
 //   - The heartbeats of all idle groups go to each other process in one message, and wake no node.
 //   - At most 64 nodes begin an election at a time, and at most four send a snapshot.
-//   - Time in which the process did not run does not count as silence of other servers.
+//   - Time in which the process did not run counts neither as silence of other servers nor as a hung write.
 //   - Each group prefers another order of the servers as leaders, so leaders spread evenly.
 //   - The owner of the disk judges whether it stalls, see [Coordinator.SetDiskStalled].
 //
@@ -34,6 +34,9 @@ type Coordinator struct {
 	turns       electionTurns
 	snapshots   chan struct{} // semaphore that limits how many snapshots are sent at a time
 	diskStalled atomic.Bool
+
+	// stallAnnounced is the time of the first tick at which the disk stalled; nil if it did not at the last tick.
+	stallAnnounced atomic.Pointer[time.Time]
 
 	mu      sync.RWMutex
 	members map[string]*groupMember // the registered nodes, keyed by group name
@@ -68,7 +71,7 @@ func newCoordinator(id ServerID, timeout time.Duration, now time.Time) *Coordina
 	return &Coordinator{
 		header:    RPCHeader{ProtocolVersion: ProtocolVersionMax, ID: []byte(id)},
 		timeout:   timeout,
-		pauses:    pauseLog{interval: timeout / ticksPerTimeout, lastTick: now},
+		pauses:    pauseLog{interval: min(timeout/ticksPerTimeout, maxPauseInterval), lastTick: now},
 		snapshots: make(chan struct{}, maxSnapshotSends),
 		members:   map[string]*groupMember{},
 	}
@@ -94,14 +97,27 @@ func (c *Coordinator) diskDrawback() Capabilities {
 	return 0
 }
 
+// isWellIntoStall reports whether the shared disk stalls, and had done so for a while at a time. Disks often stall
+// together, and each host needs a moment to notice, so only a later heartbeat shows that a peer's disk is better.
+func (c *Coordinator) isWellIntoStall(t time.Time) bool {
+	if c.diskDrawback() == 0 {
+		return false
+	}
+	announced := c.stallAnnounced.Load()
+	return announced != nil && t.Sub(*announced) > c.interval()/2
+}
+
 func (c *Coordinator) interval() time.Duration { return c.timeout / ticksPerTimeout }
 
-// run sends the batched heartbeats of all groups at a fixed interval until ctx is done. It never waits for a node
-// or for the network.
+// run sends the batched heartbeats of all groups, and checks for pauses of the process, at fixed intervals until ctx
+// is done. It never waits for a node or for the network.
 func (c *Coordinator) run(ctx context.Context) {
-	for ticks := time.Tick(c.interval()); ; {
+	for ticks, pauseTicks := time.Tick(c.interval()), time.Tick(c.pauses.interval); ; {
 		select {
 		case <-ticks:
+		case <-pauseTicks:
+			c.pauses.tick(time.Now())
+			continue
 		case <-ctx.Done():
 			return
 		}
@@ -116,11 +132,15 @@ func (c *Coordinator) run(ctx context.Context) {
 	}
 }
 
-// tick does the Coordinator's periodic work: it detects pauses of the process, expires permissions to campaign,
-// and returns the heartbeat batches to send.
+// tick does the Coordinator's periodic work: it expires permissions to campaign, and returns the heartbeat batches
+// to send.
 func (c *Coordinator) tick(clock func() time.Time) []*heartbeatBatch {
 	now := clock()
-	c.pauses.tick(now)
+	if c.diskStalled.Load() {
+		c.stallAnnounced.CompareAndSwap(nil, &now)
+	} else {
+		c.stallAnnounced.Store(nil)
+	}
 	c.turns.expire()
 	batches := heartbeatBatches{sent: now}
 	c.mu.RLock()
@@ -193,13 +213,29 @@ func (m *groupMember) unregister() {
 	}
 }
 
-// flush tells the Coordinator whether the node leads, and gives back a permission to campaign that the node no
-// longer needs.
+// flush tells the Coordinator whether the node leads, and gives back what the node no longer needs: a permission to
+// campaign, and cached entries.
 func (m *groupMember) flush() {
 	if m != nil {
 		m.leads.Store(m.node.state == Leader)
 		m.releaseTurn()
+		m.evictEntries()
 	}
+}
+
+// evictEntries removes from the log's cache the entries that the FSM and all reachable followers have. A single node
+// keeps megabytes of them, which thousands of groups can't afford.
+func (m *groupMember) evictEntries() {
+	n := m.node
+	hi := min(n.work.applying, n.log.durable)
+	if n.leading != nil {
+		for _, p := range n.leading.peers {
+			if !p.silent {
+				hi = min(hi, p.progress.Match)
+			}
+		}
+	}
+	n.log.evict(hi)
 }
 
 // limitSnapshot runs send when fewer than maxSnapshotSends snapshots are being sent, or gives up if over is
@@ -215,64 +251,4 @@ func (c *Coordinator) limitSnapshot(over <-chan struct{}, send func()) {
 		<-c.snapshots
 	case <-over:
 	}
-}
-
-// paused returns for how long the process was suspended or starved of processor time since the given time. A
-// node adds that to its election timeout and to its check of the quorum: the messages that it has missed may be
-// waiting in the socket. Leases use real time (R20).
-func (m *groupMember) paused(since time.Time) time.Duration {
-	if m == nil {
-		return 0
-	}
-	return m.coordinator.pauses.between(since, m.node.now)
-}
-
-// pauseLog records the periods in which the process was suspended, as shown by timer ticks that came more than
-// an interval late.
-type pauseLog struct {
-	interval time.Duration
-
-	mu       sync.Mutex
-	lastTick time.Time  // when the Coordinator's timer last fired; zero once it has stopped
-	pauses   []timeSpan // the most recent periods in which the process did not run, oldest first
-}
-
-type timeSpan struct{ from, to time.Time }
-
-// maxPauses is how many pauses of the process are remembered: enough for the longest election timeout even if
-// every tick is late.
-const maxPauses = 4 * ticksPerTimeout
-
-// current returns the ongoing pause of the process, if the Coordinator's next tick is overdue; otherwise ok is
-// false. After a pause the timers of nodes may fire before that tick.
-func (l *pauseLog) current(now time.Time) (p timeSpan, ok bool) {
-	return timeSpan{l.lastTick.Add(l.interval), now}, !l.lastTick.IsZero() && now.Sub(l.lastTick) > 2*l.interval
-}
-
-func (l *pauseLog) tick(now time.Time) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if p, ok := l.current(now); ok {
-		l.pauses = append(l.pauses[max(0, len(l.pauses)+1-maxPauses):], p)
-	}
-	l.lastTick = now
-}
-
-func (l *pauseLog) close() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.lastTick = time.Time{}
-}
-
-func (l *pauseLog) between(since, now time.Time) (sum time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	add := func(p timeSpan) { sum += max(0, min(p.to.Sub(p.from), p.to.Sub(since))) }
-	for _, p := range l.pauses {
-		add(p)
-	}
-	if p, ok := l.current(now); ok {
-		add(p)
-	}
-	return sum
 }

@@ -25,6 +25,7 @@ func coordinate(w *world, timeout time.Duration) *coordinated {
 			if hasCoordinator(n, coordinator) {
 				n.raft.group.register()
 				c.tickOn(n, coordinator)
+				c.checkPausesOn(n, coordinator)
 			}
 		})
 		return conf
@@ -63,6 +64,13 @@ func (c *coordinated) tickOn(n *simNode, coordinator *Coordinator) {
 			t.young = append(t.young, make([]*groupMember, maxElections-len(t.young)-len(t.old))...)
 		}
 		c.tickOn(n, coordinator)
+	})
+}
+
+func (c *coordinated) checkPausesOn(n *simNode, coordinator *Coordinator) {
+	c.on(n, coordinator, coordinator.pauses.interval, func() {
+		coordinator.pauses.tick(n.clock())
+		c.checkPausesOn(n, coordinator)
 	})
 }
 

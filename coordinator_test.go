@@ -131,6 +131,97 @@ func TestPauseIsNoSilence(t *testing.T) {
 	}
 }
 
+// The time in which a process was stopped is not held against its disk, its leader or the other voters.
+func TestPauseIsBlamedOnNobody(t *testing.T) {
+	stopAll := func(g *idleGroup) {
+		for _, id := range g.ids {
+			g.nodes[id].pause()
+		}
+		g.pass(15 * time.Second)
+		for _, id := range g.ids {
+			g.nodes[id].resume()
+		}
+	}
+	t.Run("write", func(t *testing.T) {
+		g := newIdleGroup(t)
+		g.leader.holdDisk = true
+		g.leader.apply("x")
+		g.pass(time.Millisecond)
+		stopAll(g)
+		if g.pass(time.Second); g.leader.raft.state != Leader || g.leader.raft.storeUnhealthy() {
+			t.Fatal("a write that was under way during a pause counts as hung")
+		}
+		if g.pass(5 * time.Second); g.leader.raft.state == Leader {
+			t.Error("a write that hangs after a pause is not noticed")
+		}
+	})
+	t.Run("leader", func(t *testing.T) {
+		g := newIdleGroup(t)
+		g.follower.pause()
+		g.pass(15 * time.Second)
+		if g.follower.raft.beginStep(g.follower.clock()); g.follower.raft.liveLeader().id != g.leader.id {
+			t.Error("after a pause a follower would vote before it has read the heartbeats that wait for it")
+		}
+	})
+	t.Run("vote", func(t *testing.T) {
+		g := newIdleGroup(t)
+		g.follower.holdDisk = true
+		g.leader.transfer(g.follower.id)
+		g.pass(time.Millisecond)
+		stopAll(g)
+		g.follower.release()
+		if g.pass(time.Millisecond); g.follower.raft.state != Leader || g.follower.raft.election.voteTook > time.Second {
+			t.Errorf("after a pause a %v expects votes to take %v", g.follower.raft.state, g.follower.raft.election.voteTook)
+		}
+	})
+}
+
+// A starved process stops for moments that are much shorter than the time between batches.
+func TestShortPausesAddUp(t *testing.T) {
+	pauses, now := &newCoordinator("a", 3*time.Second, simEpoch).pauses, simEpoch
+	for range 25 {
+		now = now.Add(600 * time.Millisecond)
+		pauses.tick(now)
+	}
+	if paused := pauses.between(simEpoch, now); paused < 12*time.Second {
+		t.Errorf("of 15 s in which the process has hardly run, %v count as pauses", paused)
+	}
+}
+
+// A batch may fail from overload, so it wakes only some of its leaders at a time.
+func TestFailedBatchWakesSomeLeaders(t *testing.T) {
+	var b heartbeatBatch
+	for range 2 * maxWokenByFailure {
+		leader := &node{environment: environment{shared: &shared{wakeups: newWakeups()}}}
+		b.beats = append(b.beats, batchedHeartbeat{&groupMember{node: leader}, new(heartbeatMailbox), beatSame})
+	}
+	b.settle(nil, errUnreachable)
+	asleep := slices.DeleteFunc(b.beats, func(h batchedHeartbeat) bool { return h.member.node.wakeups.take() != 0 })
+	if len(asleep) != maxWokenByFailure {
+		t.Errorf("%d of %d leaders are not woken", len(asleep), 2*maxWokenByFailure)
+	}
+}
+
+// A group's log caches only the entries that its FSM or a reachable follower still needs.
+func TestGroupCachesOnlyWhatIsNeeded(t *testing.T) {
+	g := newIdleGroup(t)
+	cached := func(want int, when string) {
+		t.Helper()
+		if g.pass(100 * time.Millisecond); len(g.leader.raft.log.tail) != want {
+			t.Errorf("%s the leader caches %d entries, want %d", when, len(g.leader.raft.log.tail), want)
+		}
+	}
+	g.follower.holdDisk = true
+	g.leader.applyAll("x", "y")
+	cached(2, "while a follower lags")
+	g.follower.release()
+	cached(0, "when all have caught up")
+	g.follower.crash()
+	g.pass(time.Second)
+	g.leader.apply("z")
+	cached(0, "with a follower down")
+}
+
 // An election waits for a turn, which it gets although the holders never give theirs back, and returns it (R37).
 func TestElectionWaitsForItsTurn(t *testing.T) {
 	g := newIdleGroup(t)

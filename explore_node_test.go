@@ -429,7 +429,7 @@ func (n *exploredNode) request(to ServerID, cmd, event interface{}) {
 
 // sendEntries sends what waits in replicators, and reports whether there was anything.
 func (n *exploredNode) sendEntries() (any bool) {
-	n.sends = slices.DeleteFunc(n.sends, func(ln *replicator) bool { return closed(ln.done) })
+	n.sends = slices.DeleteFunc(n.sends, func(ln *replicator) bool { return isClosed(ln.done) })
 	for _, ln := range n.sends {
 		for ; len(ln.reqs) > 0; any = true {
 			q := <-ln.reqs

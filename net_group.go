@@ -287,10 +287,10 @@ func (p *groupPipeline) AppendEntries(args *AppendEntriesRequest, resp *AppendEn
 }
 
 // linkFor chooses the shared connection for a pipeline's next request: the ordinary one, or the one for large
-// requests. Requests arrive in order only within one connection, so the pipeline changes it just once: at its
-// first large request, after the earlier ones have been answered.
+// requests. Requests arrive in order only within one connection, so the pipeline changes it only when the previous
+// request has been answered. A large request waits for that.
 func (p *groupPipeline) linkFor(args *AppendEntriesRequest) *groupLink {
-	if p.last != nil {
+	if p.last != nil && !isClosed(p.last.done) {
 		if p.last.link.isBulk || !isBulk(args) {
 			return p.last.link
 		}

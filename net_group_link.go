@@ -35,11 +35,15 @@ type groupLink struct {
 	// unansweredSince detects a dead connection: it is the watchdog tick at which the first request was written
 	// after the last answer, 0 if none was.
 	unansweredSince atomic.Int64
+	isWritingBulk   atomic.Bool // a large request is being written
 
-	mu       sync.Mutex
-	calls    map[uint64]*groupCall // unfinished calls, keyed by sequence number
-	lastUsed int64                 // the watchdog tick at which the latest call began
-	err      error
+	// lastUsed is the latest watchdog tick at which the link had a call, or was chosen for one. groupTable.mu guards
+	// it, so no link is closed as unused between linkTo and send.
+	lastUsed int64
+
+	mu    sync.Mutex
+	calls map[uint64]*groupCall // unfinished calls, keyed by sequence number
+	err   error
 }
 
 // linkKey identifies a shared outgoing connection by its destination and by whether it carries large requests.
@@ -106,6 +110,7 @@ func (n *NetworkTransport) linkTo(id ServerID, addr ServerAddress, isBulk bool) 
 		l.ticks.Store(1)
 		n.groups.links[key] = l
 	}
+	l.lastUsed = l.ticks.Load()
 	n.groups.mu.Unlock()
 	if !exists && !n.spawn(l.run) {
 		l.fail(ErrTransportShutdown)
@@ -192,11 +197,14 @@ func (l *groupLink) watch() {
 			c.finish(errCallTimeout)
 		}
 	}
-	isUnused := len(l.calls) == 0 && now-l.lastUsed > unusedTicks
+	hasCalls := len(l.calls) > 0
 	l.mu.Unlock()
 	switch since := l.unansweredSince.Load(); {
-	case isUnused:
+	case l.retireIfUnused(now, hasCalls):
 		l.fail(errLinkUnused)
+	case since > 0 && l.isWritingBulk.Load():
+		// This tick does not count: no ping gets past a large request, and the write has deadlines of its own.
+		l.unansweredSince.CompareAndSwap(since, since+1)
 	case since > 0 && now-since > timeoutTicks:
 		l.fail(errCallTimeout)
 	case since > 0:
@@ -223,12 +231,30 @@ func (l *groupLink) fail(err error) {
 
 // retire makes later calls dial a new connection instead of using this one.
 func (l *groupLink) retire() {
-	t := &l.net.groups
-	t.mu.Lock()
+	l.net.groups.mu.Lock()
+	defer l.net.groups.mu.Unlock()
+	l.net.groups.forget(l)
+}
+
+// retireIfUnused retires a link that has had no call for unusedTicks, and reports whether it did.
+func (l *groupLink) retireIfUnused(now int64, hasCalls bool) bool {
+	l.net.groups.mu.Lock()
+	defer l.net.groups.mu.Unlock()
+	if hasCalls {
+		l.lastUsed = now
+	}
+	if now-l.lastUsed <= unusedTicks {
+		return false
+	}
+	l.net.groups.forget(l)
+	return true
+}
+
+// forget removes a link from the table, unless a newer one has replaced it. The caller holds t.mu.
+func (t *groupTable) forget(l *groupLink) {
 	if t.links[l.linkKey] == l {
 		delete(t.links, l.linkKey)
 	}
-	t.mu.Unlock()
 }
 
 // send encodes a request and queues it for writing, so the caller may reuse the request. The answer is decoded
@@ -246,7 +272,7 @@ func (l *groupLink) send(group string, t rpcType, req, resp wireMessage) *groupC
 	f.Owner, f.Urgent = c, isUrgent(req)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.calls[c.number], l.lastUsed = c, l.ticks.Load()
+	l.calls[c.number] = c
 	if l.err != nil {
 		c.finish(l.err)
 	} else {
@@ -267,9 +293,7 @@ func (c *groupCall) Begin() bool {
 	c.link.mu.Lock()
 	defer c.link.mu.Unlock()
 	c.isBegun = c.link.calls[c.number] == c
-	if c.isBegun && c.link.isBulk {
-		c.link.unansweredSince.Store(0) // no ping gets past a large request; the write has deadlines of its own
-	}
+	c.link.isWritingBulk.Store(c.isBegun && c.link.isBulk)
 	return c.isBegun
 }
 
@@ -277,6 +301,7 @@ func (c *groupCall) Begin() bool {
 func (c *groupCall) Written() {
 	now := c.link.ticks.Load()
 	c.writtenAt.Store(now)
+	c.link.isWritingBulk.Store(false)
 	c.link.unansweredSince.CompareAndSwap(0, now)
 }
 

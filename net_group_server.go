@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/frames"
 	"github.com/hashicorp/raft/internal/msgpack"
+	"github.com/hashicorp/raft/internal/ondemand"
 	"github.com/hashicorp/raft/internal/writequeue"
 )
 
@@ -120,6 +121,7 @@ func (c *groupConn) readCall() error {
 		g.addUnanswered(cost)
 		deliver, answer := g.deliverer(req, c.dead), make(chan RPCResponse, 1)
 		c.net.goroutines.Go(func() {
+			ondemand.GrowStack(0)
 			defer g.addUnanswered(-cost)
 			deliver(RPC{Command: req, RespChan: answer})
 			select {

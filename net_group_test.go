@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -165,6 +166,56 @@ func TestGroupPipelineKeepsOrderAcrossConnections(t *testing.T) {
 			}
 			rpc.Respond(nil, nil)
 			must(p, (<-pipe.Consumer()).Error())
+		}
+	})
+}
+
+// An unused connection is closed, but never under a call that begins at that moment, nor so that a pipeline breaks.
+func TestUnusedLinkFailsNoCall(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		const tick = time.Second / timeoutTicks
+		g, _ := p.group("g")
+		pipe, err := g.AppendEntriesPipeline("b", "b")
+		must(p, err)
+		defer pipe.Close()
+		for range 2 * unusedTicks {
+			chosen := p.a.linkTo("b", "b", false)
+			if time.Sleep(3 * tick / 2); isClosed(chosen.dead) {
+				p.Fatal("a connection is closed although a call has just chosen it")
+			}
+		}
+		for range 2 {
+			_, err := pipe.AppendEntries(&AppendEntriesRequest{RPCHeader: RPCHeader{Addr: []byte("a")}, Term: 1}, new(AppendEntriesResponse))
+			must(p, err)
+			must(p, (<-pipe.Consumer()).Error())
+			if time.Sleep((unusedTicks + 2) * tick); p.connections() != 0 {
+				p.Fatal("an unused connection stays open")
+			}
+		}
+	})
+}
+
+// A connection for large requests that has died in silence is given up, although requests keep being written to it.
+func TestDeadBulkLinkIsGivenUp(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		listener := p.network.Listen("deaf")
+		defer listener.Close()
+		go func() {
+			if c, err := listener.Accept(); err == nil {
+				defer c.Close()
+				w := bufio.NewWriter(c)
+				_ = errors.Join(writeResponse(w, RPCResponse{}), w.Flush())
+				_, _ = io.Copy(io.Discard, c)
+			}
+		}()
+		g, _ := p.group("g")
+		l := p.a.linkTo("", "deaf", true)
+		for range 10 {
+			l.send(g.name, rpcAppendEntries, entryRequest(1, bulkRequest), new(AppendEntriesResponse))
+			time.Sleep(300 * time.Millisecond)
+		}
+		if !isClosed(l.dead) {
+			p.Error("after three timeouts without an answer the connection is still in use")
 		}
 	})
 }

@@ -573,3 +573,18 @@ func TestRaftLogGivesAway(t *testing.T) {
 		t.Error("the log has forgotten what it had")
 	}
 }
+
+// An empty slice still keeps its array alive, and with it the entries that were evicted last.
+func TestRaftLogAtRestFreesEvictedEntries(t *testing.T) {
+	log, entry := new(raftLog), &Log{Index: 1, Term: 1, Data: make([]byte, 1<<10)}
+	kept := weak.Make(entry)
+	log.append([]*Log{entry})
+	log.durable = 1
+	log.evict(1)
+	log.rest()
+	log.rest()
+	if runtime.GC(); kept.Value() != nil {
+		t.Error("an idle log keeps an entry that it has evicted")
+	}
+	runtime.KeepAlive(log)
+}

@@ -419,7 +419,7 @@ func (s *stage) client(args []string) {
 	case "ask":
 		r := n.ask()
 		s.calls = append(s.calls, call{name, func() (bool, string) {
-			return closed(r.over), fmt.Sprintf("index=%d err=%v", r.index, r.err)
+			return isClosed(r.over), fmt.Sprintf("index=%d err=%v", r.index, r.err)
 		}})
 	case "change":
 		var prev uint64

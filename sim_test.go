@@ -1196,11 +1196,11 @@ func (s *sim) callAnywhere(sv *simServer) {
 			return // it has crashed
 		}
 		s.call(sv, "a read anywhere", func() bool {
-			if closed(r.over) && r.err == nil {
+			if isClosed(r.over) && r.err == nil {
 				s.count("read anywhere")
 				s.check.read(sv.id, r.index, since, r.index) // its caller waits for the FSM
 			}
-			return closed(r.over) || s.waitsInVain(sv)
+			return isClosed(r.over) || s.waitsInVain(sv)
 		})
 		return
 	}

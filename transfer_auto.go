@@ -162,7 +162,7 @@ func (o *autoTransfer) yield() {
 	own, timeout := o.writer.drawbacks(o.conf(), o.now)|space, o.conf().HeartbeatTimeout
 	better := o.others(func(p *peer) bool {
 		p.trial.look(o.now, timeout, p.progress.Match, o.log.last.index, p.isLive(o.now, timeout))
-		isUrgent := o.conf().Coordinator.diskDrawback() != 0 && p.progress.Match >= o.commit && p.seemsAlive(o.now, timeout)
+		isUrgent := o.conf().Coordinator.isWellIntoStall(p.drawbacksAt) && p.progress.Match >= o.commit && p.seemsAlive(o.now, timeout)
 		if space != 0 && !p.watchesDisk {
 			return false // its disk may be just as full
 		}

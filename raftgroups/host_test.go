@@ -80,6 +80,27 @@ func TestDiskHangs(t *testing.T) {
 	}
 }
 
+// Leaders stay where they are if the disks of the other hosts hang too, whichever host notices first.
+func TestAllDisksHang(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		groups := c.found(12, abc...)
+		terms := func() (sum uint64) {
+			for _, group := range groups {
+				sum += c.hosts["a"].Node(group).Status().Term
+			}
+			return sum
+		}
+		before, until := terms(), time.Now().Add(2*silence)
+		for _, m := range c.hosts {
+			m.beforeSync(func() error { time.Sleep(time.Until(until)); return nil })
+		}
+		c.write("a", 3*silence, groups[0])
+		if time.Sleep(2 * silence); terms() != before || !c.hosts["a"].Status().Disk.Stalled {
+			c.Errorf("%d elections; %+v", terms()-before, c.hosts["a"].Status().Disk)
+		}
+	})
+}
+
 func TestDiskFails(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		groups, m := c.found(12, abc...), c.hosts["c"]
@@ -142,6 +163,29 @@ func TestDeadHostBlocksNoSnapshots(t *testing.T) {
 		c.start("d")
 		c.open("d", groups[0], "a", "b", "d")
 		c.await("state on the new host", silence, func() bool { return c.hosts["d"].fsms[groups[0]].Load() > 0 })
+	})
+}
+
+// Nor do the snapshots that were already waiting for a host when it fell silent.
+func TestSilentHostLeavesTheQueueOfSnapshots(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs, conf.SnapshotSendRate = 0, 64<<10 }
+		groups := c.found(60, abc...)
+		c.kill("c")
+		c.write("a", time.Second, groups...)
+		c.write("b", time.Second, groups...)
+		for _, group := range groups {
+			m := c.hosts[c.leader("a", group)]
+			m.fsms[group].Store(128 << 10) // a snapshot takes seconds to send
+			must(c, m.Node(group).Snapshot().Error())
+		}
+		c.start("c")
+		time.Sleep(silence / 2)
+		c.hosts["c"].stream.SetCut(true)
+		time.Sleep(2 * silence)
+		c.start("d")
+		c.open("d", groups[0], "a", "b", "d")
+		c.await("state on the new host", 3*silence, func() bool { return c.hosts["d"].fsms[groups[0]].Load() > 0 })
 	})
 }
 

@@ -2,6 +2,7 @@ package raftgroups
 
 import (
 	"log/slog"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -114,6 +115,22 @@ func TestMemberAtADeadAddressDoesNotCount(t *testing.T) {
 		must(c, node.AddVoter(raft.ServerID(followers[0]), "nowhere", 0, 0).Error())
 		c.kill(followers[1])
 		c.await("end of the leadership", silence+time.Second, func() bool { return node.State() != raft.Leader })
+	})
+}
+
+func TestIdleReplicaHasOneGoroutine(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.found(6, abc...)
+		time.Sleep(5 * silence) // the connections that were used for founding close
+		before := runtime.NumGoroutine()
+		for _, id := range abc {
+			for _, group := range c.hosts[id].Groups()[:2] {
+				must(c, c.hosts[id].Node(group).Raft.Shutdown().Error())
+			}
+		}
+		if time.Sleep(5 * silence); before-runtime.NumGoroutine() != 2*len(abc) {
+			c.Errorf("two idle groups of three had %d goroutines", before-runtime.NumGoroutine())
+		}
 	})
 }
 

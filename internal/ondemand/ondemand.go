@@ -28,6 +28,7 @@ func (w *Worker) Wake() {
 }
 
 func (w *Worker) run() {
+	GrowStack(0)
 	for {
 		for w.HasWork() {
 			if !w.Step() {
@@ -40,4 +41,14 @@ func (w *Worker) run() {
 			return
 		}
 	}
+}
+
+// GrowStack gives a new goroutine a stack of 8 KiB. The runtime would otherwise double the stack several times
+// deep in the work, and adjust every frame each time. Pass 0: the argument and the result only keep the compiler
+// from removing the frame.
+//
+//go:noinline
+func GrowStack(i int) byte {
+	var frame [4 << 10]byte
+	return frame[i]
 }

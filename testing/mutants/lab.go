@@ -72,7 +72,7 @@ type stage struct {
 const slowTests = "^(FuzzNode|TestLeaderBoundsWhatItHolds|TestLogValuesAreReadable|TestDocumentedLogLines|Test.*Crash.*)$"
 
 // stages returns the tests that may catch a mutant, the quickest first: the test that caught it last time, the
-// tests of its own package, those of the core, and those of whole nodes.
+// tests of its own package, those of the core, and those of whole nodes and hosts.
 func (l *lab) stages(m mutant) (all []stage) {
 	if l.tests != "" {
 		return []stage{{".", []string{"-test.short=false", "-test.run", l.tests}}}
@@ -90,6 +90,7 @@ func (l *lab) stages(m mutant) (all []stage) {
 		stage{".", []string{"-test.skip", slowTests + "|^TestSim$"}},
 		stage{".", []string{"-test.run", slowTests}},
 		stage{".", []string{"-test.run", "^TestSim$", "-sim.seeds", "500"}},
+		stage{"raftgroups", nil},
 		stage{"testing/nodes", nil})
 }
 
