@@ -34,6 +34,7 @@ type Coordinator struct {
 	turns       electionTurns
 	snapshots   chan struct{} // semaphore that limits how many snapshots are sent at a time
 	diskStalled atomic.Bool
+	warnedIn    atomic.Int64 // the minute, since 1970, of the last warning about another server's timeout
 
 	// stallAnnounced is the time of the first tick at which the disk stalled; nil if it did not at the last tick.
 	stallAnnounced atomic.Pointer[time.Time]
@@ -126,7 +127,7 @@ func (c *Coordinator) run(ctx context.Context) {
 				ctx, cancel := context.WithTimeout(ctx, c.timeout)
 				defer cancel()
 				resp := new(ForwardResponse)
-				b.settle(resp, c.trans.Forward(ctx, b.to.id, b.to.addr, b.request(c.header), resp))
+				b.settle(resp, c.trans.Forward(ctx, b.to.id, b.to.addr, b.request(c), resp))
 			})
 		}
 	}

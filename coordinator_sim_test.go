@@ -92,7 +92,7 @@ func (c *coordinated) sendBatch(n *simNode, sender *Coordinator, b *heartbeatBat
 	}
 	receiver, term := to.raft.group.coordinator, n.raft.hard.term
 	c.on(to, receiver, there, func() {
-		resp, err := receiver.answerBatch(b.request(sender.header), to.clock)
+		resp, err := receiver.answerBatch(b.request(sender), to.clock)
 		if err == nil && resp.Indexes[0] == beatSame {
 			if c.confirmed++; to.disk.numbers[string(keyCurrentTerm)] != term || to.raft.state != Follower {
 				breakf("%s confirms the leader of term %d, which it does not follow", to.id, term)

@@ -84,7 +84,7 @@ func TestBatchedHeartbeat(t *testing.T) {
 			l, b := g.leader.raft.leading, g.batch()
 			tt.change(l, g.follower.raft)
 			l.reads.round++ // a read that begins now (R14)
-			b.settle(g.follower.raft.group.coordinator.answerBatch(b.request(l.header), g.follower.clock))
+			b.settle(g.follower.raft.group.coordinator.answerBatch(b.request(l.group.coordinator), g.follower.clock))
 			l.countConfirmations()
 			p, wakes := l.peers[0], g.leader.woke(wakeForHeartbeats)
 			if counts := p.contact.Equal(b.sent); counts != tt.counts || wakes != tt.wakes || p.answeredRound == l.reads.round {

@@ -38,9 +38,18 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 
 var suggestedCommand = regexp.MustCompile("`raftctl \\w+")
 
-// addFlags inserts flags into every raftctl command in the advice.
-func (r *Report) addFlags(flags string) {
+const (
+	emptyServer = "stop it, or start it on an empty directory."
+	emptyGroup  = "shut this group's node down there, and call Host.Remove." // the directory holds all other groups too
+)
+
+// adaptAdvice inserts flags into every raftctl command in the advice. If group is not empty, it words the advice for
+// one of a host's many groups.
+func (r *Report) adaptAdvice(flags, group string) {
 	for i, a := range r.Advice {
+		if group != "" {
+			a = strings.Replace(a, emptyServer, emptyGroup, 1)
+		}
 		r.Advice[i] = suggestedCommand.ReplaceAllStringFunc(a, func(command string) string { return command + flags })
 	}
 }
@@ -128,7 +137,7 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 func (v *view) adviseNonmembers() (advice []string) {
 	for _, a := range v.answers {
 		if s := a.status; s != nil && s.LastIndex > 0 && !slices.ContainsFunc(v.latest.Members, func(m raft.Member) bool { return m.ID == s.ID }) {
-			advice = append(advice, fmt.Sprintf("%s at %s is no member of this cluster: stop it, or start it on an empty directory.", s.ID, a.address))
+			advice = append(advice, fmt.Sprintf("%s at %s is no member of this cluster: %s", s.ID, a.address, emptyServer))
 		}
 	}
 	return advice

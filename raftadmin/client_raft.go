@@ -17,6 +17,7 @@ type raftClient struct {
 	network *raft.NetworkTransport // makes only outgoing connections
 	trans   raft.Transport         // carries the requests: network itself, or its transport for the selected group
 	flags   string                 // the -group and -tls flags to repeat in commands suggested to the operator
+	group   string                 // the selected group; empty for a single cluster
 	servers []raft.ServerAddress
 }
 
@@ -28,7 +29,7 @@ func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: &dialer{closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: statusTimeout, Logger: hclog.NewNullLogger(),
 	})
-	c := &raftClient{network: network, trans: network, flags: opts.raftFlags()}
+	c := &raftClient{network: network, trans: network, flags: opts.raftFlags(), group: opts.group}
 	if opts.group != "" {
 		if c.trans, err = network.Group(opts.group); err != nil {
 			c.close()
@@ -45,7 +46,7 @@ func (c *raftClient) report() (Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	r := Collect(ctx, c.trans, c.servers...)
-	r.addFlags(c.flags)
+	r.adaptAdvice(c.flags, c.group)
 	return r, nil
 }
 

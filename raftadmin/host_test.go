@@ -47,7 +47,7 @@ func TestGroups(t *testing.T) {
 		}
 	}
 	h1, h2 := open("h1", dir, addresses[0]), open("h2", t.TempDir(), addresses[1])
-	other, err := h1.Open("other", new(rafttest.MockFSM))
+	other, err := h1.Open("other", new(rafttest.MockFSM), addresses[0])
 	must(t, err)
 	_, _, err = other.Propose(ctx, []byte("x"))
 	must(t, errors.Join(err, other.Snapshot().Error()))
@@ -66,6 +66,12 @@ func TestGroups(t *testing.T) {
 	await("All is well.", "status", "-group", group, addresses[0])
 	await("only for a group that it runs", "status", "-group", "none", addresses[0])
 	await("needs -group NAME", "status", web.URL)
+	_, err = h2.Open("other", new(rafttest.MockFSM), addresses[1])
+	must(t, err)
+	await("no member of this cluster: "+emptyGroup, append([]string{"status", "-group", "other"}, addresses...)...)
+	_, err = h2.Open("unfounded", new(rafttest.MockFSM), addresses...)
+	must(t, err)
+	await("belongs to a cluster yet", "status", "-group", "unfounded", addresses[1])
 	for path, want := range map[string]string{
 		"/raft/":                         `<a href="groups/a%2Fb%20c/">a/b c</a>`,
 		"/raft/status":                   `"running": 2`,

@@ -56,6 +56,11 @@ func judge(answers []answer, now time.Time) Report {
 		r.Advice = adviseWithoutStatus(answers)
 		return r
 	}
+	if len(v.latest.Members) == 0 {
+		r.Health, r.Summary = Stopped, "Nothing can be written: no server that answers belongs to a cluster yet."
+		r.Advice = []string{"To found a cluster, start all of its servers with the same list of addresses. Their logs say what they wait for."}
+		return r
+	}
 	for _, m := range v.latest.Members {
 		r.Servers = append(r.Servers, v.server(m))
 	}

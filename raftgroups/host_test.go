@@ -206,6 +206,53 @@ func TestJoinListIsKept(t *testing.T) {
 	})
 }
 
+// A host that has lost a group, while it was still a member, does not found a second one of that name.
+func TestRemovedGroupNeedsItsList(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		group, m := c.found(1, abc...)[0], c.hosts["c"]
+		must(c, errors.Join(m.Node(group).Shutdown(c.Context()), m.Remove(group)))
+		if _, err := m.Open(group, new(counter)); !errors.Is(err, errNoJoin) || len(m.Groups()) > 0 {
+			c.Fatalf("Open without a list: %v; the host has %q", err, m.Groups())
+		}
+		c.open("c", group, abc...)
+		if c.write("c", 3*silence, group); m.fsms[group].Load() != 2 {
+			c.Errorf("the host has applied %d of 2 commands", m.fsms[group].Load())
+		}
+	})
+}
+
+func TestCallsSayWhatAFoundingWaitsFor(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.start("a", "b")
+		c.open("b", "g", abc...)
+		ctx, cancel := context.WithTimeout(c.Context(), time.Second)
+		defer cancel()
+		_, _, err := c.open("a", "g", "a", "b").Propose(ctx, nil)
+		if !errors.Is(err, raft.ErrNoEffect) || !strings.Contains(err.Error(), "b, which was started with another list") {
+			c.Errorf("Propose: %v", err)
+		}
+	})
+}
+
+func TestDifferentSilenceIsLogged(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		var lines atomic.Int64
+		c.config.Logger = slog.New(logHook(func(r slog.Record) {
+			if strings.Contains(r.Message, "same Silence") {
+				lines.Add(1)
+			}
+		}))
+		if c.found(2, "a", "b"); lines.Load() != 0 {
+			c.Fatal("equal settings are warned of")
+		}
+		c.config.Silence = 2 * silence
+		c.found(4, abc...)
+		if time.Sleep(30 * time.Second); lines.Load() == 0 || lines.Load() > 2*3 {
+			c.Errorf("three hosts have warned %d times within a minute", lines.Load())
+		}
+	})
+}
+
 func TestOpenAndRemove(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.start("a")
@@ -214,7 +261,7 @@ func TestOpenAndRemove(t *testing.T) {
 		var calls sync.WaitGroup
 		for _, name := range slices.Concat(names, names, []string{"", strings.Repeat("x", 81)}) {
 			calls.Go(func() {
-				if _, err := m.Open(name, new(counter)); err == nil {
+				if _, err := m.Open(name, new(counter), "a"); err == nil {
 					opened.Add(1)
 				}
 			})
@@ -236,7 +283,7 @@ func TestOpenAndRemove(t *testing.T) {
 		must(c, errors.Join(m.Remove("g"), m.Remove("g")))
 		c.kill("a")
 		c.start("a")
-		c.open("a", "g")
+		c.open("a", "g", "a")
 		c.write("a", electionLimit, names...)
 		if fsms := c.hosts["a"].fsms; fsms["g"].Load() != 1 || fsms["G"].Load() != 2 {
 			c.Errorf("the removed group counts %d, another %d", fsms["g"].Load(), fsms["G"].Load())
@@ -245,8 +292,11 @@ func TestOpenAndRemove(t *testing.T) {
 }
 
 func TestBadConfig(t *testing.T) {
-	dir := t.TempDir()
+	dir, single := t.TempDir(), t.TempDir()
+	_, err := raft.NewFileSnapshotStore(single, 1, nil)
+	must(t, err)
 	for want, config := range map[string]Config{
+		"single server": {ID: "a", Dir: single, Listen: "127.0.0.1:0"},
 		"no ID":         {Dir: dir, Listen: "127.0.0.1:0"},
 		"no Dir":        {ID: "a", Listen: "127.0.0.1:0"},
 		"set Advertise": {ID: "a", Dir: dir},

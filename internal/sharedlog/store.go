@@ -45,6 +45,13 @@ func (s *Store) Close() error {
 // isClosed reports whether the store or its log is closed. The caller holds log.mu.
 func (s *Store) isClosed() bool { return s.closed || s.log.closed }
 
+// IsEmpty reports whether the group has neither entries nor stable values.
+func (s *Store) IsEmpty() bool {
+	s.log.mu.Lock()
+	defer s.log.mu.Unlock()
+	return s.group.isEmpty()
+}
+
 // state returns the group's range of log indexes, its commit index and its encoded stable values, or ErrClosed.
 func (s *Store) state() (bounds, []byte, error) {
 	s.log.mu.Lock()
