@@ -187,11 +187,15 @@ func taskCases() []testCase {
 // groupCases have many Raft groups in each of three processes. hashicorp/raft takes no part, so the baseline is
 // dragonboat with its default store.
 func groupCases() []testCase {
-	who := []entrant{{peer: "dragonboat", store: "pebble"}, dragonboat, {peer: "ours", store: "shared"}}
+	pebble, shared := entrant{peer: "dragonboat", store: "pebble"}, entrant{peer: "ours", store: "shared"}
 	var all []testCase
 	for _, w := range []workload{{name: "idle"}, {name: "write", clients: 1000, size: 256}, {name: "kill"}} {
 		for _, groups := range []int{1, 100, 1000} {
 			w.nodes, w.processes, w.groups = 3, 3, groups
+			who := []entrant{pebble, dragonboat, shared}
+			if groups > 100 { // tan reserves some 64 MiB for each replica, which would fill most disks
+				who = []entrant{pebble, shared}
+			}
 			all = append(all, testCase{"groups/" + w.name, fmt.Sprintf("g%d", groups), w, who})
 		}
 	}

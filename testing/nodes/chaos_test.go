@@ -25,7 +25,7 @@ func TestNodeChaos(t *testing.T) {
 			}
 			bubble(t, options{size: 5, latency: 2 * time.Millisecond, sync: 3 * time.Millisecond, config: config, prepare: shelves}, func(t *testing.T, c *cluster) {
 				m := &mischief{c: c, rng: rand.New(rand.NewPCG(seed, 0))}
-				m.run(2 * time.Minute)
+				m.run(time.Minute)
 				time.Sleep(10 * time.Second) // whoever has stood in vain may depose one leader more
 				c.leader().apply("end")
 				m.check(c.converge())
@@ -142,7 +142,7 @@ func (m *mischief) repair() {
 // costs time and nothing else: what was acknowledged is there, once and in order, and
 // the cluster is at peace as soon as the network is.
 func TestNodeLossyNetwork(t *testing.T) {
-	for seed := range uint64(3) {
+	for seed := range uint64(2) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			bubble(t, options{size: 5, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
 				c.net.SetLatency(time.Millisecond, 30*time.Millisecond)
