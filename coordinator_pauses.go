@@ -8,7 +8,8 @@ import (
 
 // This file measures the time in which a process with a Coordinator did not run, because it was stopped or starved of
 // processor time. Answers and finished writes may have been waiting all along, so a node blames neither another server
-// nor its disk for that time: thousands of groups would otherwise hold elections at once. Leases use real time (R20).
+// nor its disk for that time (R37): thousands of groups would otherwise hold elections at once. Leases use real time
+// (R20).
 
 // paused returns for how long the process has not run since a time. Without a Coordinator it returns 0.
 func (m *groupMember) paused(since time.Time) time.Duration {

@@ -1,10 +1,12 @@
 package raftgroups
 
 import (
+	"bytes"
 	"log/slog"
 	"runtime"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -122,16 +124,24 @@ func TestIdleReplicaHasOneGoroutine(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.found(6, abc...)
 		time.Sleep(5 * silence) // the connections that were used for founding close
-		before := runtime.NumGoroutine()
+		before := goroutinesInBubble()
 		for _, id := range abc {
 			for _, group := range c.hosts[id].Groups()[:2] {
 				must(c, c.hosts[id].Node(group).Raft.Shutdown().Error())
 			}
 		}
-		if time.Sleep(5 * silence); before-runtime.NumGoroutine() != 2*len(abc) {
-			c.Errorf("two idle groups of three had %d goroutines", before-runtime.NumGoroutine())
+		time.Sleep(5 * silence)
+		if ended := before - goroutinesInBubble(); ended != 2*len(abc) {
+			c.Errorf("two idle groups of three had %d goroutines", ended)
 		}
 	})
+}
+
+// goroutinesInBubble counts the goroutines of the test in virtual time, once all of them wait.
+func goroutinesInBubble() int {
+	synctest.Wait()
+	stacks := make([]byte, 1<<20)
+	return bytes.Count(stacks[:runtime.Stack(stacks, true)], []byte("synctest bubble"))
 }
 
 // Idle groups keep their leaders, write nothing, and show fresh contacts.
