@@ -65,6 +65,10 @@ func (f *Fields) Is(name string, position uint64) bool {
 			return false
 		}
 		f.left, f.begun, f.pending = f.left-1, f.begun+1, true
+		if !f.isArray && f.d.takeKey(name) { // the usual case: the caller asks in the order of the encoding
+			f.pending, f.matched = false, true
+			return true
+		}
 		if !f.isArray {
 			f.name = f.d.key()
 		}
@@ -74,6 +78,21 @@ func (f *Fields) Is(name string, position uint64) bool {
 		return true
 	}
 	return false
+}
+
+// takeKey reads the name of a field if it is this one, in its shortest encoding, and has arrived. Otherwise it reads
+// nothing and returns false.
+func (d *Stream) takeKey(name string) bool {
+	size := 1 + len(name)
+	if d.err != nil || len(name) > 0x1f || d.r.Buffered() < size {
+		return false
+	}
+	b, _ := d.r.Peek(size)
+	if b[0] != fixRaw|byte(len(name)) || string(b[1:]) != name {
+		return false
+	}
+	_, _ = d.r.Discard(size)
+	return true
 }
 
 // key reads the name of a field. The result is valid until the next read.
