@@ -2,6 +2,7 @@ package raft
 
 import (
 	"cmp"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -480,6 +481,31 @@ func TestOnlyAFormerLeaderHurries(t *testing.T) {
 		n.raft.answerLost(voteQuestion{last: entryID{1, 1}})
 		if hurries := n.raft.election.at.Before(due); hurries != want {
 			t.Errorf("%s campaigns early: %t", id, hurries)
+		}
+	}
+}
+
+// Pre-votes that no election follows put off a server's own campaign only once (R34). A member that has moved sends
+// such requests, and so does a candidate that hears no answers.
+func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
+	w := newWorld(t, 1)
+	w.timers = true
+	w.bootstrap("n1", "n2", "n3")
+	n1, n2 := w.nodes["n1"], w.nodes["n2"]
+	must(t, errors.Join(n1.start(), n2.start()))
+	var ask func()
+	ask = func() {
+		for _, n := range []*simNode{n1, n2} {
+			req := n.raft.question(n.raft.hard.term + 1)
+			req.ID, req.Addr = []byte("n3"), []byte(w.nodes["n3"].addr)
+			n.receive(req, nil, func(interface{}, error) {})
+		}
+		w.in(500*time.Millisecond, ask)
+	}
+	n1.raft.election.voteTook, n2.raft.election.voteTook = time.Second, time.Second
+	for ask(); n1.raft.state != Leader && n2.raft.state != Leader; w.tick() {
+		if w.now.Sub(simEpoch) > 10*time.Second {
+			t.Fatal("two of three servers elect no leader")
 		}
 	}
 }
