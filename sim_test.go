@@ -736,6 +736,7 @@ func (s *sim) converge() error {
 		if deadline.Sub(s.now) < timeout {
 			timeout -= 10 * time.Second
 			s.returnMoved()
+			s.restartStranded()
 		}
 		if probe != nil && !s.waits(probe) {
 			probe = nil
@@ -764,6 +765,17 @@ func (s *sim) converge() error {
 		}
 	}
 	return errors.New(b.String())
+}
+
+// restartStranded restarts the servers that ask for it: their FSM has refused a snapshot, and there is neither an older one
+// nor a copy to go back to. A stranger's snapshot may still have been under way when the faults ended.
+func (s *sim) restartStranded() {
+	for _, sv := range s.servers {
+		if sv.node != nil && sv.node.raft != nil && sv.node.raft.work.broken && sv.node.raft.base == "" && sv.node.raft.fsm.before == nil {
+			s.crash(sv)
+			s.start(sv)
+		}
+	}
 }
 
 // countFound counts the members that have moved and are reached.
