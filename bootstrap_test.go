@@ -801,3 +801,15 @@ func TestRecoverClusterWithoutFSMByItsNotes(t *testing.T) {
 		t.Errorf("the FSM lacks a snapshot: %v", err)
 	}
 }
+
+// A record that can't be read is not taken for one that does not exist.
+func TestRecoverClusterWithUnreadableRecords(t *testing.T) {
+	for _, key := range [][]byte{keyAdmission, keyUnrestored} {
+		d := newOffline()
+		d.write(t, 1, 1, "(a b c)", "x")
+		stable := failingStable{d, string(key), errInjected}
+		if err := RecoverCluster(testConfig(), nil, d, stable, d.snaps(t), addrTransport{}, members("a")); !errors.Is(err, errInjected) {
+			t.Errorf("%s: %v", key, err)
+		}
+	}
+}

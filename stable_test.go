@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -440,4 +441,68 @@ func SaveHardState(s StableStore, term uint64, vote ServerID) error {
 func LoadHardState(s StableStore) (string, error) {
 	h, err := loadHardState(s)
 	return stateText(h), err
+}
+
+// unwritableStable fails to set byte values.
+type unwritableStable struct {
+	StableStore
+	err error
+}
+
+func (s unwritableStable) Set(key, val []byte) error { return s.err }
+
+// A store that fails at the start is not taken for one that knows only the keys of hashicorp/raft.
+func TestFailureIsNoRefusalOfKeys(t *testing.T) {
+	for _, tt := range []struct {
+		name              string
+		has               []byte
+		readErr, writeErr error
+		refuses           bool
+	}{
+		{"an unknown key", nil, nil, errInjected, true},
+		{"a full disk", nil, nil, syscall.ENOSPC, false},
+		{"a broken disk", nil, nil, syscall.EIO, false},
+		{"an unreadable vote", keyLastVoteID, syscall.EIO, nil, false},
+		{"any failure after JoinCluster", keyAdmission, nil, errInjected, false},
+		{"any failure with an unrestored snapshot", keyUnrestored, nil, errInjected, false},
+	} {
+		store := NewInmemStore()
+		if tt.has != nil {
+			must(t, store.Set(tt.has, []byte("kept")))
+		}
+		var s StableStore = unwritableStable{store, tt.writeErr}
+		if tt.readErr != nil {
+			s = failingStable{store, string(tt.has), tt.readErr}
+		}
+		own, refusal := checkKeys(s)
+		if _, hides := own.(threeKeyStore); hides != tt.refuses || (refusal != nil) != tt.refuses {
+			t.Errorf("%s: got a %T, %v", tt.name, own, refusal)
+		}
+		if rec, _ := store.Get(tt.has); tt.has != nil && string(rec) != "kept" {
+			t.Errorf("%s: the probe has left %q", tt.name, rec)
+		}
+	}
+}
+
+// lateStable fails its first Get.
+type lateStable struct {
+	StableStore
+	reads int
+}
+
+func (s *lateStable) Get(key []byte) ([]byte, error) {
+	if s.reads++; s.reads == 1 {
+		return nil, errInjected
+	}
+	return s.StableStore.Get(key)
+}
+
+// An error that comes and goes does not mean that a key is missing: the server would forget its vote.
+func TestFailureIsNoMissingKey(t *testing.T) {
+	store := NewInmemStore()
+	must(t, saveHardState(store, hardState{3, serverRef{"a", "A"}}))
+	s := inPlainWords(&lateStable{StableStore: failingStable{store, "LastVoteCand", errInjected}})
+	if h, err := loadHardState(s); !errors.Is(err, errInjected) {
+		t.Errorf("loaded %s, %v", stateText(h), err)
+	}
 }

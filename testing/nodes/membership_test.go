@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -373,3 +374,22 @@ func TestNodeChangeWithBusyFSM(t *testing.T) {
 type configurable struct{ *journal }
 
 func (configurable) StoreConfiguration(uint64, raft.Configuration) {}
+
+// A survivor that has a term and no entry is recovered without an FSM too, and others can join it.
+func TestNodeRecoveredFromATerm(t *testing.T) {
+	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
+		n := c.nodes[0]
+		n.stop()
+		n.wipe()
+		if err := errors.Join(n.disk.SetUint64([]byte("CurrentTerm"), 3),
+			raft.RecoverCluster(n.conf, nil, n.logs, n.disk, n.snaps, c.net.Join(n.addr), c.configuration())); err != nil {
+			t.Fatal(err)
+		}
+		n.start()
+		c.leader().apply("a")
+		second := c.add()
+		second.start()
+		c.must(n.AddVoter(second.id, second.addr, 0, 0))
+		c.expect("a")
+	})
+}
