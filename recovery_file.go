@@ -70,9 +70,13 @@ func readServers[T any](path, form string, server func(T) Server) (Configuration
 			return Configuration{}, at(begins[i]+offsetOf(err, 0), fmt.Errorf("%w: each server is %s", err, form))
 		}
 		if name := mistypedSuffrage(e); name != "" {
-			return Configuration{}, at(begins[i], fmt.Errorf("%q means nothing, and the server would get a vote: write \"non_voter\"", name))
+			return Configuration{}, at(begins[i], fmt.Errorf("%q means nothing, and the server would get a vote: write \"non_voter\": true", name))
 		}
 		c.Servers = append(c.Servers, server(v))
+	}
+	// hashicorp/raft ignores what follows the array. That stays so, unless it looks like more servers.
+	if more := bytes.IndexAny(text[d.InputOffset():], `{"`); more >= 0 {
+		return Configuration{}, at(d.InputOffset()+int64(more), errors.New("this follows the closing ] and would be left out: put all servers in one array"))
 	}
 	if err := checkNewConfiguration(c); err != nil {
 		if i := firstWrong(c.Servers); i < len(elements) {
@@ -96,18 +100,30 @@ func firstWrong(servers []Server) int {
 	return len(servers)
 }
 
-// mistypedSuffrage returns a key in a server's JSON object that is a misspelling of non_voter, or "".
+// mistypedSuffrage returns a key in a server's JSON object that is meant to deny it a vote but is not non_voter, or "".
+// That is a misspelling, or what a [Server] or a [Member] prints.
 func mistypedSuffrage(element json.RawMessage) string {
 	var fields map[string]any
 	if json.Unmarshal(element, &fields) != nil {
 		return ""
 	}
-	for name := range fields {
-		if lower := strings.ToLower(name); lower != "non_voter" && strings.ReplaceAll(strings.ReplaceAll(lower, "-", ""), "_", "") == "nonvoter" {
-			return name
+	mistyped := ""
+	for name, value := range fields {
+		switch key, text := plainWord(name), plainWord(fmt.Sprint(value)); {
+		case strings.EqualFold(name, "non_voter"):
+			if value == true {
+				return ""
+			}
+		case key == "nonvoter", key == "voter" && text == "false", key == "suffrage" && (text == "nonvoter" || text == "1"):
+			mistyped = max(mistyped, name)
 		}
 	}
-	return ""
+	return mistyped
+}
+
+// plainWord returns s in lower case and without separators.
+func plainWord(s string) string {
+	return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s))
 }
 
 // offsetOf returns the byte offset of a JSON decoding error, or unknown if the error has none.

@@ -126,6 +126,10 @@ func TestPeersJSONMistakes(t *testing.T) {
 		{good + "{\"id\": \"b\", \"adress\": \"b:1\"}\n]", "line 3: empty address in configuration: {Voter b }; the names are id, address and non_voter, and it has \"adress\""},
 		{good + "{\"id\": 2, \"address\": \"b:1\"}\n]", "line 3: json: cannot unmarshal number"},
 		{good + "{\"id\": \"b\", \"address\": \"b:1\", \"nonvoter\": true}\n]", "line 3: \"nonvoter\" means nothing"},
+		{good + `{"id": "b", "address": "b:1", "Suffrage": "Nonvoter"}]`, `line 3: "Suffrage" means nothing`},
+		{good + `{"id": "b", "address": "b:1", "Suffrage": 1}]`, `line 3: "Suffrage" means nothing`},
+		{good + `{"id": "b", "address": "b:1", "voter": false}]`, `line 3: "voter" means nothing`},
+		{good + `{"id": "b", "address": "b:1"}],` + "\n" + `{"id": "c", "address": "c:1"}]`, "line 4: this follows the closing ]"},
 		{"[\"a:1\"]", "each server is an object"},
 		{good, "line 3: unexpected EOF"},
 		{"[{\"id\": \"a\", \"address\": \"a:1\", \"non_voter\": true}]", "peers.json: need at least one voter"},
@@ -135,5 +139,16 @@ func TestPeersJSONMistakes(t *testing.T) {
 		if _, err := ReadConfigJSON(path); err == nil || !strings.Contains(err.Error(), tt.want) || !strings.HasPrefix(err.Error(), path) {
 			t.Errorf("%s\n%v, want %s", tt.content, err, tt.want)
 		}
+	}
+}
+
+// What does not change the meaning of a file is no mistake.
+func TestPeersJSONHarmlessExtras(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "peers.json")
+	must(t, os.WriteFile(path, []byte(`[{"id": "a", "address": "A", "voter": true, "suffrage": "Voter"},
+		{"id": "b", "address": "B", "voter": false, "non_voter": true}]
+		EOF`), 0o600))
+	if c, err := ReadConfigJSON(path); err != nil || memberText(c) != "a b-" {
+		t.Errorf("%v, %v", c, err)
 	}
 }

@@ -15,13 +15,16 @@ const (
 	shortestToken = 16
 )
 
+// withoutEncoding turns ASCII text that Windows has saved, with a byte-order mark or as UTF-16, into plain ASCII.
+var withoutEncoding = strings.NewReplacer("\xef\xbb\xbf", "", "\xff\xfe", "", "\xfe\xff", "", "\x00", "")
+
 // readToken returns the token in a file.
 func readToken(path string) (string, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return "", err
 	}
-	token := strings.TrimSpace(string(b))
+	token := strings.TrimSpace(withoutEncoding.Replace(string(b)))
 	if len(token) < shortestToken {
 		return "", fmt.Errorf("a token has %d characters at least", shortestToken)
 	}

@@ -51,6 +51,9 @@ func TestAuthorize(t *testing.T) {
 func TestReadToken(t *testing.T) {
 	for _, tt := range []struct{ content, want, err string }{
 		{"0123456789abcdef\n", "0123456789abcdef", ""},
+		{"\ufeff0123456789abcdef\r\n", "0123456789abcdef", ""},
+		{"\xff\xfe" + strings.Repeat("a\x00", 16) + "\r\x00\n\x00", "aaaaaaaaaaaaaaaa", ""},
+		{"\xfe\xff" + strings.Repeat("\x00a", 16), "aaaaaaaaaaaaaaaa", ""},
 		{"", "", "16 characters at least"},
 		{"0123456789abcde\n", "", "16 characters at least"},
 		{"0123456789 abcdef", "", "one word"},
