@@ -3,10 +3,7 @@ package raftadmin
 import (
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
-
-	"github.com/hashicorp/raft"
 )
 
 // This file words the advice in a Report.
@@ -38,18 +35,9 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 
 var suggestedCommand = regexp.MustCompile("`raftctl \\w+")
 
-const (
-	emptyServer = "stop it, or start it on an empty directory."
-	emptyGroup  = "shut this group's node down there, and call Host.Remove." // the directory holds all other groups too
-)
-
-// adaptAdvice inserts flags into every raftctl command in the advice. If group is not empty, it words the advice for
-// one of a host's many groups.
-func (r *Report) adaptAdvice(flags, group string) {
+// addFlags inserts flags into every raftctl command in the advice.
+func (r *Report) addFlags(flags string) {
 	for i, a := range r.Advice {
-		if group != "" {
-			a = strings.Replace(a, emptyServer, emptyGroup, 1)
-		}
 		r.Advice[i] = suggestedCommand.ReplaceAllStringFunc(a, func(command string) string { return command + flags })
 	}
 }
@@ -132,13 +120,14 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 		"Servers with TLS need `-tls`. A host of many groups answers only with `-group NAME`, and only for a group that it runs.")
 }
 
-// adviseNonmembers returns advice on servers that have a log but are not members. Such a server was removed, or
-// runs on its directory from before a recovery.
+// adviseNonmembers returns advice on the servers that run with a log but are not members.
 func (v *view) adviseNonmembers() (advice []string) {
-	for _, a := range v.answers {
-		if s := a.status; s != nil && s.LastIndex > 0 && !slices.ContainsFunc(v.latest.Members, func(m raft.Member) bool { return m.ID == s.ID }) {
-			advice = append(advice, fmt.Sprintf("%s at %s is no member of this cluster: %s", s.ID, a.address, emptyServer))
+	for _, a := range v.nonmembers() {
+		remedy := "stop it, or start it on an empty directory."
+		if a.status.Group != "" { // the directory holds all other groups too
+			remedy = "shut this group's node down there, and call Host.Remove."
 		}
+		advice = append(advice, fmt.Sprintf("%s at %s is no member of this cluster: %s", a.status.ID, a.address, remedy))
 	}
 	return advice
 }

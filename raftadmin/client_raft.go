@@ -17,7 +17,6 @@ type raftClient struct {
 	network *raft.NetworkTransport // makes only outgoing connections
 	trans   raft.Transport         // carries the requests: network itself, or its transport for the selected group
 	flags   string                 // the -group and -tls flags to repeat in commands suggested to the operator
-	group   string                 // the selected group; empty for a single cluster
 	servers []raft.ServerAddress
 }
 
@@ -29,7 +28,7 @@ func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: &dialer{closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: statusTimeout, Logger: hclog.NewNullLogger(),
 	})
-	c := &raftClient{network: network, trans: network, flags: opts.raftFlags(), group: opts.group}
+	c := &raftClient{network: network, trans: network, flags: opts.raftFlags()}
 	if opts.group != "" {
 		if c.trans, err = network.Group(opts.group); err != nil {
 			c.close()
@@ -46,7 +45,7 @@ func (c *raftClient) report() (Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	r := Collect(ctx, c.trans, c.servers...)
-	r.adaptAdvice(c.flags, c.group)
+	r.addFlags(c.flags)
 	return r, nil
 }
 

@@ -118,7 +118,7 @@ func (h *Handler) report(r *http.Request) Report {
 	ctx, cancel := context.WithTimeout(r.Context(), statusTimeout)
 	defer cancel()
 	report := collectFrom(ctx, h.Raft)
-	report.adaptAdvice(flagText("group", h.group), h.group)
+	report.addFlags(flagText("group", h.group))
 	return report
 }
 

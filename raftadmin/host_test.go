@@ -68,7 +68,7 @@ func TestGroups(t *testing.T) {
 	await("needs -group NAME", "status", web.URL)
 	_, err = h2.Open("other", new(rafttest.MockFSM), addresses[1])
 	must(t, err)
-	await("no member of this cluster: "+emptyGroup, append([]string{"status", "-group", "other"}, addresses...)...)
+	await("no member of this cluster: shut this group's node down", append([]string{"status", "-group", "other"}, addresses...)...)
 	_, err = h2.Open("unfounded", new(rafttest.MockFSM), addresses...)
 	must(t, err)
 	await("belongs to a cluster yet", "status", "-group", "unfounded", addresses[1])

@@ -138,6 +138,15 @@ func (v *view) isInDoubt(r *raft.Replication, a answer) bool {
 	return r.Match == 0 || r.LastContact.Duration >= v.asked(v.latest.ID, v.latest.Address).askedAfter
 }
 
+// nonmembers returns the answers of servers that have a log but are not members. Such a server was removed, or runs on
+// its directory from before a recovery.
+func (v *view) nonmembers() []answer {
+	return slices.DeleteFunc(slices.Clone(v.answers), func(a answer) bool {
+		return a.status == nil || a.status.LastIndex == 0 ||
+			slices.ContainsFunc(v.latest.Members, func(m raft.Member) bool { return m.ID == a.status.ID })
+	})
+}
+
 // asked looks up the collected status of a member by its ID, or else the error of the request to its address.
 func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 	found := answer{address: address, err: errNotAsked}
@@ -348,6 +357,8 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 		return Degraded, "Writes work. " + subject(trouble, "needs", "need") + " attention." + warning
 	case q.unknown > 0 || v.leader == nil:
 		return Degraded, "Writes work, as far as can be known."
+	case len(v.nonmembers()) > 0:
+		return Well, "All members are well."
 	default:
 		return Well, "All is well."
 	}

@@ -123,6 +123,7 @@ func TestJudge(t *testing.T) {
 		{"the leader and a follower were killed a moment ago", of(3).dead(2).dead(3), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb", nil},
 		{"a silent follower that its leader has not missed yet", of(3).silent(3, errRefused), Degraded, "Writes work, as far as can be known.", "ggu*", nil},
 		{"an election", of(3).leaderless(), Stopped, "Nothing can be written: nobody leads at the moment.", "ggg", []string{"Ask again"}},
+		{"a removed server runs", append(of(3), of(4)[3]), Well, "All members are well.", "g*g*g*", []string{"n4 at 10.0.0.4:7000 is no member of this cluster: stop it"}},
 		{"a follower of another version", of(3).silent(1, errTheirs), Well, "All is well.", "g*g*g*", nil},
 		{"a leader of another version", of(3).silent(2, errTheirs), Degraded, "Writes work, as far as can be known.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2 (the leader last)."}},
 		{"the same, and a server that does not answer here", of(3).silent(2, errTheirs).silent(3, errRefused), Degraded, "Writes work, as far as can be known.", "ggu*", []string{"Safe to restart, one at a time: n3."}},
