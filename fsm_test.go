@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 )
 
 // A log store that fails to read a committed entry is given the same timeout each time (R16).
@@ -574,6 +576,50 @@ func TestDurableFSMRefusesSnapshot(t *testing.T) {
 			s.write("e")
 			s.same(fsm)
 		})
+	}
+}
+
+// A start says that an FSM was restored only if it was.
+func TestDurableFSMIsNotReportedRestored(t *testing.T) {
+	s, n3, fsm := durableStage(t)
+	s.write("a")
+	n3.snapshot()
+	s.run(nil)
+	var log strings.Builder
+	conf := s.conf
+	s.conf = func(id ServerID) *Config {
+		c := conf(id)
+		c.Logger = hclog.New(&hclog.LoggerOptions{Output: &log})
+		return c
+	}
+	for _, isLost := range []bool{false, true} {
+		if n3.crash(); isLost {
+			fsm.flushed = diskState{}
+		}
+		log.Reset()
+		must(t, n3.start())
+		if says := strings.Contains(log.String(), "restored from snapshot"); says != isLost || (len(fsm.restored) > 0) != isLost {
+			t.Errorf("state lost: %t; restored %v, and the log says\n%s", isLost, fsm.restored, &log)
+		}
+	}
+}
+
+// An FSM that refuses a snapshot before it has applied anything has no state to go back to. The status says what to do.
+func TestFSMWithoutAWayBack(t *testing.T) {
+	s := newStage(t)
+	for _, line := range []string{"cluster 3", "cut n3", "lead n1"} {
+		s.do(strings.Fields(line))
+	}
+	n3 := s.node("n3")
+	n3.raft.fsm.fsm = &flakyFSM{failures: 1000}
+	s.write("a", "b")
+	s.node("n1").snapshot()
+	s.run(nil)
+	for _, line := range []string{"heal", "wait 1s n1", "crash n1", "wait 5s n3"} {
+		s.do(strings.Fields(line))
+	}
+	if got := n3.raft.describe(s.now).StoreError; !strings.Contains(got, "restart this server") || !strings.Contains(got, "flaky") {
+		t.Errorf("the status says %q", got)
 	}
 }
 
