@@ -174,6 +174,27 @@ func TestPauseIsBlamedOnNobody(t *testing.T) {
 			t.Errorf("after a pause a %v expects votes to take %v", g.follower.raft.state, g.follower.raft.election.voteTook)
 		}
 	})
+	t.Run("answer", func(t *testing.T) {
+		g := newIdleGroup(t)
+		asked := g.follower.clock()
+		stopAll(g)
+		n := g.follower.raft
+		n.beginStep(g.follower.clock())
+		if n.countVote(voteAnsweredEvent{campaign: &campaign{asked: asked}, resp: new(RequestVoteResponse)}); n.election.voteTook > time.Second {
+			t.Errorf("an answer that has waited out a pause took %v", n.election.voteTook)
+		}
+	})
+}
+
+// The directory of a host holds all its groups, so nobody is told to empty it for one.
+func TestGroupIsNotToldToEmptyTheDirectory(t *testing.T) {
+	n := newIdleGroup(t).leader.raft
+	for group, want := range map[string]string{"": "empty the directory", "g": "remove this group from the host"} {
+		n.conf().Group = group
+		if err := n.checkLeader(n.hard.term, serverRef{"n9", "addr-n9"}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("group %q: %v", group, err)
+		}
+	}
 }
 
 // A starved process stops for moments that are much shorter than the time between batches.

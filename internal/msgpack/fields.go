@@ -65,11 +65,11 @@ func (f *Fields) Is(name string, position uint64) bool {
 			return false
 		}
 		f.left, f.begun, f.pending = f.left-1, f.begun+1, true
-		if !f.isArray && f.d.takeKey(name) { // the usual case: the caller asks in the order of the encoding
-			f.pending, f.matched = false, true
-			return true
-		}
 		if !f.isArray {
+			if f.d.takeKey(name) { // the usual case: the caller asks in the order of the encoding
+				f.pending, f.matched = false, true
+				return true
+			}
 			f.name = f.d.key()
 		}
 	}

@@ -734,3 +734,36 @@ func TestNodeTransportWritesIntoEntries(t *testing.T) {
 		}
 	})
 }
+
+// blockingLogger holds up the caller of Info while block is open.
+type blockingLogger struct {
+	hclog.Logger
+	block *atomic.Pointer[chan struct{}]
+}
+
+func (l blockingLogger) Info(msg string, args ...any) {
+	if block := l.block.Load(); block != nil {
+		<-*block
+	}
+	l.Logger.Info(msg, args...)
+}
+
+// A leader whose logger blocks is replaced like a dead one, and follows once the logger goes on.
+func TestLeaderWithBlockedLogger(t *testing.T) {
+	prepare := func(n *node) { n.conf.Logger = blockingLogger{n.conf.Logger, new(atomic.Pointer[chan struct{}])} }
+	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
+		old, others := c.split()
+		block := make(chan struct{})
+		old.conf.Logger.(blockingLogger).block.Store(&block)
+		go old.AddNonvoter("n9", "addr-n9", 0, 0) // logs
+		select { // without polling: virtual time stands still once a heartbeat waits for the old leader's lock
+		case <-others[0].LeaderCh():
+		case <-others[1].LeaderCh():
+		case <-time.After(patience):
+			t.Error("nobody else leads")
+		}
+		close(block)
+		c.leaderOf(others...).apply("a")
+		c.expect("a")
+	})
+}
