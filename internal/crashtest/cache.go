@@ -7,37 +7,30 @@ import (
 
 // This file simulates the page cache of a [Disk] during and after a failed sync.
 
-// reach simulates the arrival of a write at the disk: it returns b, the durable content of a file, with the
-// write applied. The data is lost if an earlier failed sync left its page marked as unwritten. The write must
-// lie within one page or be a truncation.
-func (n *diskNode) reach(b []byte, w diskWrite) []byte {
+// reach simulates the arrival of a write at the disk: it applies the write to c, the durable content of a file. The
+// data is lost if an earlier failed sync left its page marked as unwritten. The write must lie within one page or be
+// a truncation.
+func (n *diskNode) reach(c *content, w diskWrite) {
 	if !w.cut && n.left[int(w.at)/cachePage].unwritten {
-		w.data = make([]byte, len(w.data))
-		if rest := b[min(len(b), int(w.at)):]; len(rest) > 0 {
-			copy(w.data, rest)
-		}
+		c.resize(max(len(c.bytes), int(w.at)+len(w.data)))
+		return
 	}
-	return w.apply(b)
+	c.apply(w)
 }
 
 // flush simulates a successful sync. It returns the unreported error of an earlier writeback, if there is one.
 func (n *diskNode) flush() error {
 	for _, w := range n.writes {
 		if len(n.left) == 0 {
-			n.durable = w.apply(n.durable) // much quicker
+			n.durable.apply(w) // much quicker
 			continue
 		}
 		for _, part := range w.sectors() {
-			n.durable = n.reach(n.durable, part)
+			n.reach(&n.durable, part)
 		}
 	}
 	n.writes = nil
-	switch size := len(n.data); { // store a change of size that an earlier, failed sync has lost
-	case size < len(n.durable):
-		n.durable = slices.Clip(n.durable[:size])
-	case size > len(n.durable):
-		n.durable = slices.Concat(n.durable, make([]byte, size-len(n.durable)))
-	}
+	n.durable.resize(len(n.data.bytes)) // store a change of size that an earlier, failed sync has lost
 	err := n.failure
 	n.failure = nil
 	return err
@@ -48,12 +41,12 @@ func (n *diskNode) failFlush(reached Choose) {
 	if n.left == nil {
 		n.left = map[int]leftPage{}
 	}
-	had := len(n.durable)
+	had := len(n.durable.bytes)
 	for _, w := range n.writes {
 		for _, part := range w.sectors() {
 			page := int(part.at) / cachePage
 			if reached(2) == 1 {
-				n.durable = n.reach(n.durable, part)
+				n.reach(&n.durable, part)
 			} else if !part.cut {
 				n.left[page] = leftPage{unwritten: n.left[page].unwritten || page*cachePage >= had}
 			}
@@ -74,11 +67,11 @@ func (n *diskNode) evict(choose Choose) {
 			continue
 		}
 		delete(n.left, page)
-		if from < len(n.data) {
-			size := min(cachePage, len(n.data)-from)
+		if from < len(n.data.bytes) {
+			size := min(cachePage, len(n.data.bytes)-from)
 			stored := make([]byte, size)
-			copy(stored, n.durable[min(from, len(n.durable)):])
-			n.data = diskWrite{at: int64(from), data: stored}.apply(n.data)
+			copy(stored, n.durable.bytes[min(from, len(n.durable.bytes)):])
+			n.data.apply(diskWrite{at: int64(from), data: stored})
 		}
 	}
 }
@@ -134,8 +127,8 @@ func (d *Disk) Reload(name string) error {
 	for _, page := range slices.Backward(pages) {
 		err := d.do("write", name, func() error {
 			delete(n.left, page)
-			if from := page * cachePage; from < len(n.data) {
-				n.durable = diskWrite{at: int64(from), data: n.data[from:min(len(n.data), from+cachePage)]}.apply(n.durable)
+			if from := page * cachePage; from < len(n.data.bytes) {
+				n.durable.apply(diskWrite{at: int64(from), data: n.data.bytes[from:min(len(n.data.bytes), from+cachePage)]})
 			}
 			return nil
 		})

@@ -58,7 +58,7 @@ var (
 
 // diskNode is a file or directory, with both its cached and its durable state.
 type diskNode struct {
-	data, durable []byte // copied on write, never modified
+	data, durable content
 	writes        []diskWrite
 	left          map[int]leftPage // the pages that a failed sync left only in the cache, by page number
 	failure       error            // error of a background writeback, which the next Sync returns
@@ -114,9 +114,9 @@ func (d *Disk) Crashes(limit int, seed uint64) []*Disk {
 func (d *Disk) Damage(path string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if n := d.find(path); n != nil && len(n.data) > 0 {
-		n.data = slices.Clone(n.data)
-		n.data[len(n.data)/2] ^= 1
+	if n := d.find(path); n != nil && len(n.data.bytes) > 0 {
+		middle := len(n.data.bytes) / 2
+		n.data.apply(diskWrite{at: int64(middle), data: []byte{n.data.bytes[middle] ^ 1}})
 	}
 }
 
@@ -141,7 +141,7 @@ func (d *Disk) String() string {
 
 func (n *diskNode) print(b *strings.Builder, path string) {
 	if n.names == nil {
-		fmt.Fprintf(b, "%s %x\n", path, n.data)
+		fmt.Fprintf(b, "%s %x\n", path, n.data.bytes)
 		return
 	}
 	fmt.Fprintln(b, path)
@@ -158,7 +158,7 @@ func (n *diskNode) crash(choose Choose, left map[*diskNode]*diskNode) *diskNode 
 	}
 	if n.names == nil {
 		data := n.crashData(choose)
-		left[n] = &diskNode{data: data, durable: data}
+		left[n] = &diskNode{data: data.share(), durable: data.share()}
 		return left[n]
 	}
 	names := maps.Clone(n.onDisk)
@@ -189,23 +189,23 @@ func chooseChanges(pending []func(map[string]*diskNode), choose Choose) (changes
 }
 
 // crashData returns the content of a file after a crash.
-func (n *diskNode) crashData(choose Choose) []byte {
+func (n *diskNode) crashData(choose Choose) content {
+	c := n.durable.share()
 	if len(n.writes) == 0 {
-		return n.durable
+		return c
 	}
-	b := n.durable
 	for _, w := range n.writes {
 		for _, part := range w.sectors() {
 			if choose(2) == 1 {
-				b = n.reach(b, part)
+				n.reach(&c, part)
 			}
 		}
 	}
-	if more := len(n.data) - len(b); more > 0 {
+	if more := len(n.data.bytes) - len(c.bytes); more > 0 {
 		sectors := (more + Sector - 1) / Sector
-		b = slices.Concat(b, make([]byte, min(more, Sector*choose(sectors+1))))
+		c.resize(len(c.bytes) + min(more, Sector*choose(sectors+1)))
 	}
-	return b
+	return c
 }
 
 // sectors splits a write at every 512-byte boundary, into the parts that a disk stores atomically.
@@ -221,19 +221,8 @@ func (w diskWrite) sectors() (parts []diskWrite) {
 	return parts
 }
 
-// apply returns the result of applying the write to b, without changing b.
-func (w diskWrite) apply(b []byte) []byte {
-	if w.cut {
-		return slices.Clip(b[:min(len(b), int(w.at))])
-	}
-	changed := make([]byte, max(len(b), int(w.at)+len(w.data)))
-	copy(changed, b)
-	copy(changed[w.at:], w.data)
-	return changed
-}
-
 func (n *diskNode) write(w diskWrite) {
-	n.data = w.apply(n.data)
+	n.data.apply(w)
 	n.writes = append(n.writes, w)
 	if w.cut { // truncation drops the later pages from the cache and frees their blocks
 		maps.DeleteFunc(n.left, func(page int, _ leftPage) bool { return page*cachePage >= int(w.at) })
@@ -330,7 +319,7 @@ func (d *Disk) ReadDir(dir string) (entries []fs.DirEntry, err error) {
 		}
 		for _, name := range slices.Sorted(maps.Keys(n.names)) {
 			inside := n.names[name]
-			entries = append(entries, fs.FileInfoToDirEntry(diskInfo{name, len(inside.data), inside.names != nil}))
+			entries = append(entries, fs.FileInfoToDirEntry(diskInfo{name, len(inside.data.bytes), inside.names != nil}))
 		}
 		return nil
 	})
@@ -348,7 +337,7 @@ func (d *Disk) Create(name string) (f vfs.File, err error) {
 			n = &diskNode{}
 			parent.rename(func(names map[string]*diskNode) { names[base] = n })
 		} else {
-			d.grow(-len(n.data))
+			d.grow(-len(n.data.bytes))
 			n.write(diskWrite{cut: true})
 		}
 		f = d.opened(name, n)
@@ -414,7 +403,7 @@ func (d *Disk) Remove(name string) error {
 		case d.isBusy(n):
 			return fmt.Errorf("remove %s: %w", name, syscall.EBUSY)
 		}
-		d.grow(-len(n.data))
+		d.grow(-len(n.data.bytes))
 		parent.rename(func(names map[string]*diskNode) { delete(names, base) })
 		return nil
 	})
@@ -465,8 +454,8 @@ func (f *diskFile) Read(p []byte) (n int, err error) {
 
 func (f *diskFile) ReadAt(p []byte, at int64) (n int, err error) {
 	err = f.disk.do("read", f.name, func() error {
-		if at < int64(len(f.node.data)) {
-			n = copy(p, f.node.data[at:])
+		if at < int64(len(f.node.data.bytes)) {
+			n = copy(p, f.node.data.bytes[at:])
 		}
 		if n < len(p) {
 			return io.EOF
@@ -484,7 +473,7 @@ func (f *diskFile) Write(p []byte) (n int, err error) {
 
 func (f *diskFile) WriteAt(p []byte, at int64) (n int, err error) {
 	err = f.disk.do("write", f.name, func() error {
-		more := max(0, int(at)+len(p)-len(f.node.data))
+		more := max(0, int(at)+len(p)-len(f.node.data.bytes))
 		n = len(p) - more + f.disk.grow(more)
 		f.node.write(diskWrite{at: at, data: slices.Clone(p[:n])})
 		if n < len(p) {
@@ -508,7 +497,7 @@ func (f *diskFile) Seek(offset int64, whence int) (int64, error) {
 
 func (f *diskFile) Stat() (info fs.FileInfo, err error) {
 	err = f.disk.do("stat", f.name, func() error {
-		info = diskInfo{filepath.Base(f.name), len(f.node.data), false}
+		info = diskInfo{filepath.Base(f.name), len(f.node.data.bytes), false}
 		return nil
 	})
 	return info, err
@@ -516,10 +505,10 @@ func (f *diskFile) Stat() (info fs.FileInfo, err error) {
 
 func (f *diskFile) Truncate(size int64) error {
 	return f.disk.do("truncate", f.name, func() error {
-		if size > int64(len(f.node.data)) {
+		if size > int64(len(f.node.data.bytes)) {
 			return errors.ErrUnsupported
 		}
-		f.disk.grow(int(size) - len(f.node.data))
+		f.disk.grow(int(size) - len(f.node.data.bytes))
 		f.node.write(diskWrite{at: size, cut: true})
 		return nil
 	})

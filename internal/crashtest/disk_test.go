@@ -167,3 +167,20 @@ func TestDiskFailedWriteback(t *testing.T) {
 		t.Errorf("the flushes return %v and %v", first, second)
 	}
 }
+
+// Copies share memory, and none sees what happens to another.
+func TestContentCopies(t *testing.T) {
+	var c content
+	c.apply(diskWrite{data: []byte("abcd")})
+	cut, written := c.share(), c.share()
+	cut.apply(diskWrite{at: 1, cut: true})
+	cut.resize(3)
+	written.apply(diskWrite{at: 1, data: []byte("x")})
+	kept := c.share()
+	c.apply(diskWrite{at: 3, data: []byte("yz")})
+	for want, got := range map[string]content{"a\x00\x00": cut, "axcd": written, "abcd": kept, "abcyz": c} {
+		if string(got.bytes) != want {
+			t.Errorf("%q, want %q", got.bytes, want)
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package crashtest
+
+import "slices"
+
+// content is the bytes of a simulated file. Its copies share memory until one of them changes, so neither a write nor
+// a simulated crash costs a copy of every file.
+type content struct {
+	bytes    []byte
+	isShared bool // another content may use the same memory
+}
+
+// share returns a copy of c.
+func (c *content) share() content {
+	c.isShared = true
+	return *c
+}
+
+// apply writes or truncates.
+func (c *content) apply(w diskWrite) {
+	if w.cut {
+		c.resize(min(len(c.bytes), int(w.at)))
+		return
+	}
+	c.unshare()
+	c.resize(max(len(c.bytes), int(w.at)+len(w.data)))
+	copy(c.bytes[w.at:], w.data)
+}
+
+// resize truncates, or extends with zeros.
+func (c *content) resize(size int) {
+	if size <= len(c.bytes) {
+		c.bytes = c.bytes[:size]
+		return
+	}
+	c.unshare()
+	c.bytes = append(c.bytes, make([]byte, size-len(c.bytes))...)
+}
+
+func (c *content) unshare() {
+	if c.isShared {
+		c.bytes, c.isShared = slices.Clone(c.bytes), false
+	}
+}
