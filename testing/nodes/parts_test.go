@@ -756,7 +756,7 @@ func TestLeaderWithBlockedLogger(t *testing.T) {
 		block := make(chan struct{})
 		old.conf.Logger.(blockingLogger).block.Store(&block)
 		go old.AddNonvoter("n9", "addr-n9", 0, 0) // logs
-		select { // without polling: virtual time stands still once a heartbeat waits for the old leader's lock
+		select {                                  // without polling: virtual time stands still once a heartbeat waits for the old leader's lock
 		case <-others[0].LeaderCh():
 		case <-others[1].LeaderCh():
 		case <-time.After(patience):
