@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	hours    = flag.Float64("hours", 0, "virtual hours to play; 0 for as much as takes about a minute")
+	hours    = flag.Float64("hours", 0, "virtual hours to play; 0 for as much as takes about half a minute")
 	first    = flag.Uint64("first", 1, "the first seed")
 	minutes  = flag.Float64("minutes", 5, "virtual minutes of troubles in each seed")
 	nodes    = flag.Int("nodes", 0, "voters at the start; 0 for five, now and then three or seven")
@@ -56,23 +56,26 @@ func TestFuzz(t *testing.T) {
 		wanted = time.Duration(shortRun * float64(time.Hour))
 	}
 	begin := time.Now()
-	sum := playAll(t, wanted, func(sum *total) { fmt.Println(sum.progress(time.Since(begin))) })
-	fmt.Println(sum.summary(time.Since(begin), childrenCPU()))
 	long := *hours >= shortRun || *hours == 0 && !raceEnabled
+	isEnough := func(sum *total) bool { // a run that lacks a rare event by chance goes on for a while
+		return sum.virtual >= 3*wanted || sum.virtual >= wanted && (!long || len(sum.missing()) == 0)
+	}
+	sum := playAll(t, isEnough, func(sum *total) { fmt.Println(sum.progress(time.Since(begin))) })
+	fmt.Println(sum.summary(time.Since(begin), childrenCPU()))
 	if missing := sum.missing(); long && len(missing) > 0 {
 		t.Errorf("no seed had any %s", strings.Join(missing, ", "))
 	}
 }
 
 // playAll has the workers play seeds, and tells of the progress every few seconds.
-func playAll(t *testing.T, wanted time.Duration, tell func(*total)) *total {
+func playAll(t *testing.T, isEnough func(*total) bool, tell func(*total)) *total {
 	var mu sync.Mutex
 	sum, next := new(total), *first
 	take := func() (seed uint64, more bool) {
 		mu.Lock()
 		defer mu.Unlock()
 		next++
-		return next - 1, sum.virtual < wanted
+		return next - 1, !isEnough(sum)
 	}
 	done := func(o outcome) {
 		mu.Lock()

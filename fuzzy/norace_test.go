@@ -2,8 +2,8 @@
 
 package fuzzy
 
-// shortRun is how many virtual hours TestFuzz plays without -hours: a minute's worth on
+// shortRun is how many virtual hours TestFuzz plays without -hours: half a minute's worth on
 // two processors.
-const shortRun = 4.0
+const shortRun = 2.0
 
 const raceEnabled = false

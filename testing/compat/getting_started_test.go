@@ -38,7 +38,7 @@ func TestGettingStarted(t *testing.T) {
 	defer cancel()
 	bash := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", script(text))
 	bash.Dir = t.TempDir()
-	bash.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-mod=mod")
+	bash.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=mod")
 	bash.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	bash.Cancel = func() error { return syscall.Kill(-bash.Process.Pid, syscall.SIGKILL) }
 	output, err := os.Create(filepath.Join(t.TempDir(), "output")) // no pipe: the servers would hold it

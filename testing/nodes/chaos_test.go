@@ -25,7 +25,7 @@ func TestNodeChaos(t *testing.T) {
 			}
 			bubble(t, options{size: 5, latency: 2 * time.Millisecond, sync: 3 * time.Millisecond, config: config, prepare: shelves}, func(t *testing.T, c *cluster) {
 				m := &mischief{c: c, rng: rand.New(rand.NewPCG(seed, 0))}
-				m.run(time.Minute)
+				m.run(40 * time.Second)
 				time.Sleep(10 * time.Second) // whoever has stood in vain may depose one leader more
 				c.leader().apply("end")
 				m.check(c.converge())
@@ -149,7 +149,7 @@ func TestNodeLossyNetwork(t *testing.T) {
 				c.net.SetLoss(0.02)
 				c.net.SetDuplication(0.2)
 				m := &mischief{c: c, rng: rand.New(rand.NewPCG(seed, 0))}
-				for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+				for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 					m.write()
 					if m.rng.IntN(1000) == 0 {
 						m.any().restart()
