@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -34,10 +35,9 @@ func TestNodeMembership(t *testing.T) {
 			{"RemoveServer again", func(id raft.ServerID, _ raft.ServerAddress) raft.IndexFuture { return lead.RemoveServer(id, 0, 0) }, ""},
 		} {
 			f := step.change(x.id, x.addr)
-			c.must(f) // by the log; the index of the configuration is known when that is applied
-			c.wait("the change to be applied", func() bool { return lead.AppliedIndex() >= f.Index() })
-			if got := lead.GetConfiguration(); got.Index() != f.Index() {
-				t.Errorf("%s: index %d, the configuration's %d", step.what, f.Index(), got.Index())
+			c.must(f)
+			if got := lead.GetConfiguration(); got.Index() != f.Index() || lead.AppliedIndex() < f.Index() {
+				t.Errorf("%s: index %d, the configuration's %d, applied %d", step.what, f.Index(), got.Index(), lead.AppliedIndex())
 			}
 			if suffrage := lead.suffrage(x.id); suffrage != step.want {
 				t.Errorf("%s: the server is %q, want %q", step.what, suffrage, step.want)
@@ -51,6 +51,39 @@ func TestNodeMembership(t *testing.T) {
 				return true
 			})
 		}
+	})
+}
+
+// heldFSM takes as long for each command as the command says.
+type heldFSM struct{ *journal }
+
+func (f heldFSM) Apply(e *raft.Log) any {
+	if d, err := time.ParseDuration(string(e.Data)); err == nil {
+		time.Sleep(d)
+	}
+	return f.journal.Apply(e)
+}
+
+// Each change can name the index that GetConfiguration gives after the one before, even with a busy FSM. A hung FSM
+// holds up no change.
+func TestNodeChainsChanges(t *testing.T) {
+	prepare := func(n *node) { n.user = func(j *journal) raft.FSM { return heldFSM{j} } }
+	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
+		lead, _ := c.split()
+		lead.apply("a")
+		for _, id := range []raft.ServerID{"x", "y", "z"} {
+			lead.Apply([]byte("20ms"), 0)
+			synctest.Wait()
+			c.must(lead.AddNonvoter(id, raft.ServerAddress(id), lead.GetConfiguration().Index(), 0))
+		}
+		hung := lead.Apply([]byte("30s"), 0)
+		synctest.Wait()
+		removal := lead.RemoveServer("x", 0, 0)
+		if c.must(removal); lead.AppliedIndex() >= removal.Index() {
+			t.Error("the change has waited for a hung FSM")
+		}
+		c.must(hung)
+		c.converge()
 	})
 }
 
