@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/hashicorp/raft/internal/handwritten"
 )
@@ -28,6 +29,8 @@ func ReadPeersJSON(path string) (Configuration, error) {
 //	  {"id": "node-a", "address": "10.0.0.1:8300"},
 //	  {"id": "node-b", "address": "10.0.0.2:8300", "non_voter": true}
 //	]
+//
+// IDs and addresses are taken as they are written, since only the service and its transport know their form.
 func ReadConfigJSON(path string) (Configuration, error) {
 	type server struct {
 		ID       ServerID      `json:"id"`
@@ -56,7 +59,8 @@ func readServers[T any](path, form string, server func(T) Server) (Configuration
 	var elements []json.RawMessage
 	d := json.NewDecoder(bytes.NewReader(text))
 	if err := d.Decode(&elements); err != nil {
-		return Configuration{}, at(offsetOf(err, int64(len(text))), err)
+		offset := offsetOf(err, int64(len(text)))
+		return Configuration{}, at(offset, explainSyntax(err, text, offset, form))
 	}
 	var c Configuration
 	begins := make([]int64, len(elements))
@@ -68,6 +72,9 @@ func readServers[T any](path, form string, server func(T) Server) (Configuration
 		var v T
 		if err := json.Unmarshal(e, &v); err != nil {
 			return Configuration{}, at(begins[i]+offsetOf(err, 0), fmt.Errorf("%w: each server is %s", err, form))
+		}
+		if name := repeatedKey(e); name != "" {
+			return Configuration{}, at(begins[i], fmt.Errorf("one server has %q twice: is a }, { missing between two servers?", name))
 		}
 		if name := mistypedSuffrage(e); name != "" {
 			return Configuration{}, at(begins[i], fmt.Errorf("%q means nothing, and the server would get a vote: write \"non_voter\": true", name))
@@ -99,6 +106,28 @@ func firstWrong(servers []Server) int {
 	}
 	return len(servers)
 }
+
+// repeatedKey returns a key that a server's JSON object has twice, or "". Decoding would keep only the last value.
+func repeatedKey(element json.RawMessage) string {
+	d := json.NewDecoder(bytes.NewReader(element))
+	if open, _ := d.Token(); open != json.Delim('{') {
+		return ""
+	}
+	for seen := map[string]bool{}; d.More(); {
+		token, _ := d.Token()
+		name, _ := token.(string)
+		if name = strings.ToLower(name); seen[name] && slices.Contains(serverKeys, name) {
+			return name
+		}
+		seen[name] = true
+		if d.Decode(new(json.RawMessage)) != nil {
+			break
+		}
+	}
+	return ""
+}
+
+var serverKeys = []string{"id", "address", "non_voter"}
 
 // mistypedSuffrage returns a key in a server's JSON object that is meant to deny it a vote but is not non_voter, or "".
 // That is a misspelling, or what a [Server] or a [Member] prints.
@@ -140,6 +169,17 @@ func offsetOf(err error, unknown int64) int64 {
 	}
 }
 
+// explainSyntax adds a likely cause to the error of a file that is no JSON array. offset is just behind the place.
+func explainSyntax(err error, text []byte, offset int64, form string) error {
+	if !errors.As(err, new(*json.SyntaxError)) {
+		return fmt.Errorf("the file must be an array in [ and ], and each server %s: %w", form, err)
+	}
+	if r, _ := utf8.DecodeRune(text[max(offset-1, 0):]); r >= utf8.RuneSelf {
+		return fmt.Errorf("%w: it has %#U; use plain quotes and spaces", err, r)
+	}
+	return err
+}
+
 // explain adds to err the unknown keys in a server's JSON object, since one of them may be a typo.
 func explain(err error, element json.RawMessage) error {
 	var fields map[string]any
@@ -148,7 +188,7 @@ func explain(err error, element json.RawMessage) error {
 	}
 	var unknown []string
 	for name := range fields {
-		if !slices.Contains([]string{"id", "address", "non_voter"}, strings.ToLower(name)) {
+		if !slices.Contains(serverKeys, strings.ToLower(name)) {
 			unknown = append(unknown, fmt.Sprintf("%q", name))
 		}
 	}

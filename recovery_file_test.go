@@ -130,8 +130,13 @@ func TestPeersJSONMistakes(t *testing.T) {
 		{good + `{"id": "b", "address": "b:1", "Suffrage": 1}]`, `line 3: "Suffrage" means nothing`},
 		{good + `{"id": "b", "address": "b:1", "voter": false}]`, `line 3: "voter" means nothing`},
 		{good + `{"id": "b", "address": "b:1"}],` + "\n" + `{"id": "c", "address": "c:1"}]`, "line 4: this follows the closing ]"},
+		{good + `{"id": "b", "address": "b:1", "id": "c", "address": "c:1"}]`, `line 3: one server has "id" twice`},
+		{good + `{“id”: “b”}]`, "it has U+201C '“'"},
+		{good + "{\"id\":\u00a0\"b\"}]", "it has U+00A0"},
+		{`{"servers": []}`, "the file must be an array"},
+		{"", "the file must be an array"},
 		{"[\"a:1\"]", "each server is an object"},
-		{good, "line 3: unexpected EOF"},
+		{good, "line 3: the file must be an array"},
 		{"[{\"id\": \"a\", \"address\": \"a:1\", \"non_voter\": true}]", "peers.json: need at least one voter"},
 	} {
 		path := filepath.Join(t.TempDir(), "peers.json")

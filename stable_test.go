@@ -484,14 +484,15 @@ func TestFailureIsNoRefusalOfKeys(t *testing.T) {
 	}
 }
 
-// lateStable fails its first Get.
+// lateStable fails the first Get of one key.
 type lateStable struct {
 	StableStore
-	reads int
+	key string
 }
 
 func (s *lateStable) Get(key []byte) ([]byte, error) {
-	if s.reads++; s.reads == 1 {
+	if string(key) == s.key {
+		s.key = ""
 		return nil, errInjected
 	}
 	return s.StableStore.Get(key)
@@ -501,8 +502,12 @@ func (s *lateStable) Get(key []byte) ([]byte, error) {
 func TestFailureIsNoMissingKey(t *testing.T) {
 	store := NewInmemStore()
 	must(t, saveHardState(store, hardState{3, serverRef{"a", "A"}}))
-	s := inPlainWords(&lateStable{StableStore: failingStable{store, "LastVoteCand", errInjected}})
+	s := inPlainWords(&lateStable{failingStable{store, "LastVoteCand", errInjected}, "NoSuchKey"})
 	if h, err := loadHardState(s); !errors.Is(err, errInjected) {
 		t.Errorf("loaded %s, %v", stateText(h), err)
+	}
+	s, _ = checkKeys(&lateStable{store, "LastVoteID"})
+	if h, err := loadHardState(s); err != nil || h.vote.id != "a" {
+		t.Errorf("after the probe: %s, %v", stateText(h), err)
 	}
 }
