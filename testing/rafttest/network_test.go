@@ -231,6 +231,7 @@ func TestNetworkDown(t *testing.T) {
 		n.Stall("a")
 		time.AfterFunc(time.Millisecond, func() { join(t, n, "a") })
 		expectOutcome(t, a, b, 3, raft.ErrTransportShutdown, time.Millisecond)
+		synctest.Wait() // join must register its cleanup before the test ends
 	})
 }
 
