@@ -315,6 +315,17 @@ func (w *world) awaitLeader() *simNode {
 	}
 }
 
+// captureLog returns the text that the nodes started from now on log at a level or above.
+func (w *world) captureLog(level hclog.Level) *strings.Builder {
+	log, conf := new(strings.Builder), w.conf
+	w.conf = func(id ServerID) *Config {
+		c := conf(id)
+		c.Logger = hclog.New(&hclog.LoggerOptions{Output: log, Level: level})
+		return c
+	}
+	return log
+}
+
 func (w *world) pass(d time.Duration) {
 	for end := w.now.Add(d); w.now.Before(end); {
 		w.tick()
@@ -440,13 +451,7 @@ func TestDistantServers(t *testing.T) {
 		w := newWorld(t, 1)
 		w.timers = true
 		w.delay = func(_, _ ServerID) time.Duration { return way }
-		var log strings.Builder
-		conf := w.conf
-		w.conf = func(id ServerID) *Config {
-			c := conf(id)
-			c.Logger = hclog.New(&hclog.LoggerOptions{Output: &log})
-			return c
-		}
+		log := w.captureLog(hclog.Info)
 		w.bootstrap("n1", "n2", "n3")
 		for _, id := range w.ids {
 			must(t, w.nodes[id].start())

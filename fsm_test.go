@@ -585,13 +585,7 @@ func TestDurableFSMIsNotReportedRestored(t *testing.T) {
 	s.write("a")
 	n3.snapshot()
 	s.run(nil)
-	var log strings.Builder
-	conf := s.conf
-	s.conf = func(id ServerID) *Config {
-		c := conf(id)
-		c.Logger = hclog.New(&hclog.LoggerOptions{Output: &log})
-		return c
-	}
+	log := s.captureLog(hclog.Info)
 	for _, isLost := range []bool{false, true} {
 		if n3.crash(); isLost {
 			fsm.flushed = diskState{}
@@ -599,7 +593,7 @@ func TestDurableFSMIsNotReportedRestored(t *testing.T) {
 		log.Reset()
 		must(t, n3.start())
 		if says := strings.Contains(log.String(), "restored from snapshot"); says != isLost || (len(fsm.restored) > 0) != isLost {
-			t.Errorf("state lost: %t; restored %v, and the log says\n%s", isLost, fsm.restored, &log)
+			t.Errorf("state lost: %t; restored %v, and the log says\n%s", isLost, fsm.restored, log)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package raft
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -111,14 +110,8 @@ func TestSettlesWhatIsCommitted(t *testing.T) {
 
 // A leader that waits for a second voter says so once, however long that takes.
 func TestSilentSecondIsReportedOnce(t *testing.T) {
-	var out bytes.Buffer
 	s := newStage(t)
-	conf := s.conf
-	s.conf = func(id ServerID) *Config {
-		c := conf(id)
-		c.Logger = hclog.New(&hclog.LoggerOptions{Output: &out, Level: hclog.Warn})
-		return c
-	}
+	out := s.captureLog(hclog.Warn)
 	for _, line := range []string{"cluster 1", "lead n1", "add n2 stopped", "change n1 add n2", "run", "wait 20s n1"} {
 		s.do(strings.Fields(line))
 	}

@@ -127,6 +127,7 @@ func repeatedKey(element json.RawMessage) string {
 	return ""
 }
 
+// serverKeys are the keys that ReadConfigJSON reads from a server's JSON object.
 var serverKeys = []string{"id", "address", "non_voter"}
 
 // mistypedSuffrage returns a key in a server's JSON object that is meant to deny it a vote but is not non_voter, or "".

@@ -82,6 +82,9 @@ func TestNodeChainsChanges(t *testing.T) {
 		if c.must(removal); lead.AppliedIndex() >= removal.Index() {
 			t.Error("the change has waited for a hung FSM")
 		}
+		if began := time.Now(); removal.Error() != nil || time.Since(began) > 0 {
+			t.Error("a completed change waits for the FSM again")
+		}
 		c.must(hung)
 		c.converge()
 	})
