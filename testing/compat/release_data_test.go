@@ -135,11 +135,7 @@ func TestReleasedData(t *testing.T) {
 			if layouts[layout] == nil {
 				t.Skip("built without", layout)
 			}
-			dir := t.TempDir()
-			archive, err := zip.OpenReader(file)
-			must(t, err)
-			defer archive.Close()
-			must(t, os.CopyFS(dir, archive))
+			dir := unpack(t, file)
 			checkEntries(t, dir, layout)
 			for turn := range 2 {
 				lead(t, dir, layout, func(node *raft.Raft, list *wordList) {
@@ -186,8 +182,32 @@ func addData(t *testing.T, name, layout string) {
 			}
 		}
 	})
-	f, err := os.Create(filepath.Join("testdata/releases", name+".zip"))
+	pack(t, dir, filepath.Join("testdata/releases", name+".zip"))
+}
+
+// pack writes a directory to a zip file. It first overwrites the files that reserve disk space with zeros, because their
+// megabytes of random bytes mean nothing and do not compress.
+func pack(t *testing.T, dir, file string) {
+	t.Helper()
+	must(t, filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
+		if err != nil || !strings.Contains(info.Name(), "reserve") {
+			return err
+		}
+		return os.WriteFile(path, make([]byte, info.Size()), 0)
+	}))
+	f, err := os.Create(file)
 	must(t, err)
 	w := zip.NewWriter(f)
 	must(t, errors.Join(w.AddFS(os.DirFS(dir)), w.Close(), f.Close()))
+}
+
+// unpack extracts a zip file into a temporary directory.
+func unpack(t *testing.T, file string) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	archive, err := zip.OpenReader(file)
+	must(t, err)
+	defer archive.Close()
+	must(t, os.CopyFS(dir, archive))
+	return dir
 }

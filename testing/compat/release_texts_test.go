@@ -50,22 +50,39 @@ func loggedTexts(t *testing.T, root string) (lines []string) {
 	return slices.Compact(lines)
 }
 
-// textsOf returns the texts that a call logs. They stand behind a method of a logger: Info("text"), or
-// failed(now, logger.Info, "text"). Metrics of raftboltdb are named by a function.
+// metricPrefixes has the functions that complete the name of a metric, each with the prefix that it adds.
+var metricPrefixes = map[string]string{"name": "raft.boltdb.", "metric": "raft.replication."}
+
+// textsOf returns the texts that a call logs, or the metric that it names. A text follows a method of a logger:
+// Info("text"), or Failed(now, logger.Info, "text").
 func textsOf(call *ast.CallExpr) (lines []string) {
-	if f, ok := call.Fun.(*ast.Ident); ok && f.Name == "name" {
-		return []string{"metric, raft.boltdb." + strings.Join(literals(call.Args), ".")}
+	if f, ok := call.Fun.(*ast.Ident); ok && metricPrefixes[f.Name] != "" {
+		return []string{"metric, " + metricPrefixes[f.Name] + strings.Join(literals(call.Args), ".")}
 	}
 	before := call.Fun
 	for _, arg := range call.Args {
 		method, ok := before.(*ast.SelectorExpr)
-		text := literals([]ast.Expr{arg})
-		if ok && text != nil && slices.Contains([]string{"Debug", "Info", "Warn", "Error"}, method.Sel.Name) {
-			lines = append(lines, "log, "+text[0])
+		if ok && slices.Contains([]string{"Debug", "Info", "Warn", "Error"}, method.Sel.Name) {
+			if text, _ := fixedStart(arg); text != "" {
+				lines = append(lines, "log, "+strings.TrimSpace(text))
+			}
 		}
 		before = arg
 	}
 	return lines
+}
+
+// fixedStart returns the text with which a sum of strings always begins, and whether that text is the whole sum.
+func fixedStart(e ast.Expr) (text string, isWhole bool) {
+	if sum, ok := e.(*ast.BinaryExpr); ok && sum.Op == token.ADD {
+		if text, isWhole = fixedStart(sum.X); !isWhole {
+			return text, false
+		}
+		more, isWhole := fixedStart(sum.Y)
+		return text + more, isWhole
+	}
+	values := literals([]ast.Expr{e})
+	return strings.Join(values, ""), values != nil
 }
 
 // literals returns the values of strings, or nil if there is anything else.
