@@ -272,6 +272,8 @@ func (r *reloads) Reload(name string) error {
 }
 
 // What released versions have stored is opened, whole, and goes on. The files are those of a store that was killed.
+// In a directory named "V-after-downgrade", version V has truncated and continued the log of a killed store of this
+// version, and has left its mark behind.
 func TestReleasedVersions(t *testing.T) {
 	versions, err := os.ReadDir("testdata")
 	if err != nil || len(versions) == 0 {

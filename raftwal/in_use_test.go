@@ -2,6 +2,7 @@ package raftwal
 
 import (
 	"errors"
+	"io/fs"
 	"path/filepath"
 	"testing"
 
@@ -10,10 +11,15 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// interrupted is a read-only file system that calls before ahead of each open of a segment and each read from one.
+// interrupted is a read-only file system that calls before ahead of each listing, open and read.
 type interrupted struct {
 	vfs.ReadOnly
 	before func()
+}
+
+func (i interrupted) ReadDir(dir string) ([]fs.DirEntry, error) {
+	i.before()
+	return i.ReadOnly.ReadDir(dir)
 }
 
 func (i interrupted) OpenReadWrite(name string) (vfs.File, error) {
@@ -43,13 +49,14 @@ func TestReadWhileInUse(t *testing.T) {
 		server  func(*Store)
 		allowed error
 	}{
-		"appends":  {func(s *Store) { fill(s, 3, 10) }, nil},
-		"rolls":    {func(s *Store) { fill(s, 20, 500) }, nil},
-		"closes":   {func(s *Store) { fill(s, 20, 500); must(t, s.Close()) }, nil},
-		"recycles": {func(s *Store) { must(t, s.DeleteRange(1, 14)); fill(s, 20, 500) }, wal.ErrChanged},
+		"appends":   {func(s *Store) { fill(s, 3, 10) }, nil},
+		"rolls":     {func(s *Store) { fill(s, 20, 500) }, nil},
+		"truncates": {func(s *Store) { fill(s, 2, 10); must(t, s.DeleteRange(16, 17)); fill(s, 1, 10) }, nil},
+		"closes":    {func(s *Store) { fill(s, 20, 500); must(t, s.Close()) }, nil},
+		"recycles":  {func(s *Store) { must(t, s.DeleteRange(1, 14)); fill(s, 20, 500) }, wal.ErrChanged},
 	} {
 		for moment, calls := 0, 0; moment <= calls; moment++ {
-			options := Options{Dir: t.TempDir(), SegmentSize: 4 << 10, NoSync: true}
+			options := Options{Dir: t.TempDir(), SegmentSize: 4 << 10}
 			s := open1(t, options)
 			fill(s, 15, 500)
 			calls = 0

@@ -137,7 +137,7 @@ func written(t testing.TB) (dir string, ends []int64) {
 	return dir, ends
 }
 
-// A damaged byte in what was acknowledged is found. If the store was not closed the last record
+// A damaged byte in what was acknowledged is found. If the mark is lost too, the last record
 // looks as if it was never finished.
 func TestDamage(t *testing.T) {
 	dir, ends := written(t)
@@ -173,13 +173,13 @@ func TestDamage(t *testing.T) {
 			ok = err == nil && (last == 8 || last == 10)
 		}
 		if !ok {
-			t.Errorf("byte %d is damaged after a crash, and the log ends with %d, %v", at, last, err)
+			t.Errorf("byte %d is damaged and the mark is lost, and the log ends with %d, %v", at, last, err)
 		}
 	}
 }
 
-// A file that is cut anywhere within its last record is that much shorter, unless the store was closed
-// after it, and one that is cut before is refused when another follows it.
+// A file that is cut anywhere within its last record is that much shorter, unless the mark
+// covers that record, and one that is cut before is refused when another follows it.
 func TestCut(t *testing.T) {
 	dir, ends := written(t)
 	name := wal.SegmentName(dir, 1)

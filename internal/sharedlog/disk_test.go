@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -60,11 +62,46 @@ func TestDamage(t *testing.T) {
 		must(t, d.Remove(name))
 		wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
 	}
-	// Without the mark of Close, a later record shows that the damaged one was acknowledged.
+	// Without the mark, a later record shows that the damaged one was acknowledged.
 	must(t, good.Remove(filepath.Join("d", wal.MarkName)))
 	last := wal.SegmentName("d", 3)
 	overwrite(t, good, last, bytes.Index(readFile(t, good, last), []byte("b/2.")), 0)
 	wantErr(t, errOf(Open("d", small(good))), ErrCorrupt)
+}
+
+// A killed log knows its last record, whether a group or the cleaning has written it.
+func TestEndIsKnownAfterKill(t *testing.T) {
+	d := crashtest.NewDisk()
+	l := open(t, "d", small(d))
+	must(t, add(storeOf(t, l, "quiet"), 100))
+	busy := storeOf(t, l, "busy")
+	for range 10 {
+		churn(t, busy, 1)
+		g := l.active()
+		zeroed, missing := d.Crash(crashtest.Everything), d.Crash(crashtest.Everything)
+		overwrite(t, zeroed, g.Name, int(g.End)-wal.HeadSize, make([]byte, wal.HeadSize)...)
+		must(t, missing.Remove(g.Name))
+		for _, damaged := range []*crashtest.Disk{zeroed, missing} {
+			if err := errOf(Open("d", small(damaged))); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), remedy) {
+				t.Fatalf("opening without the end of %s: %v", g.Name, err)
+			}
+		}
+	}
+}
+
+// The files of a released version open whole. The host was closed once, wrote more, and was killed.
+func TestReleasedVersion(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "bfce0d3"))))
+	for last := uint64(20); last < 22; last++ {
+		l := open(t, dir, Options{})
+		for _, name := range []string{"a", "b"} {
+			s := storeOf(t, l, name)
+			checkLog(t, s, last)
+			must(t, add(s, 10))
+		}
+		must(t, l.Close())
+	}
 }
 
 // An entry that is damaged while the log is open stays damaged when it is moved, and harms no other group.
