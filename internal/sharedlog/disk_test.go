@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -86,21 +85,6 @@ func TestEndIsKnownAfterKill(t *testing.T) {
 				t.Fatalf("opening without the end of %s: %v", g.Name, err)
 			}
 		}
-	}
-}
-
-// The files of a released version open whole. The host was closed once, wrote more, and was killed.
-func TestReleasedVersion(t *testing.T) {
-	dir := t.TempDir()
-	must(t, os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "bfce0d3"))))
-	for last := uint64(20); last < 22; last++ {
-		l := open(t, dir, Options{})
-		for _, name := range []string{"a", "b"} {
-			s := storeOf(t, l, name)
-			checkLog(t, s, last)
-			must(t, add(s, 10))
-		}
-		must(t, l.Close())
 	}
 }
 

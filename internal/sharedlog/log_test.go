@@ -73,6 +73,29 @@ func TestReadOnly(t *testing.T) {
 	checkLog(t, s, 3)
 }
 
+// A reader never takes the mark of a host that writes, truncates and cleans for a lost end.
+func TestReadOnlyWhileWriting(t *testing.T) {
+	dir := t.TempDir()
+	l := open(t, dir, small(&quickFS{FS: wal.OS}))
+	must(t, add(storeOf(t, l, "quiet"), 100))
+	busy := storeOf(t, l, "busy")
+	for round := range 200 {
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			wantErr(t, errors.Join(add(busy, 700), add(busy, 700), add(busy, 700), compact(busy)), nil)
+			if last, _ := busy.LastIndex(); round%3 == 0 {
+				wantErr(t, busy.DeleteRange(last, last), nil)
+			}
+		})
+		if reader, err := Open(dir, Options{ReadOnly: true, SegmentSize: minSegmentSize}); err == nil {
+			wantErr(t, reader.Close(), nil)
+		} else {
+			wantErr(t, err, wal.ErrChanged)
+		}
+		writer.Wait()
+	}
+}
+
 func TestRefusals(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, Options{})
