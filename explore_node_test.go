@@ -293,6 +293,7 @@ func (x *explorer) boot(i int) *exploredNode {
 	w.conf = func(id ServerID) *Config {
 		c := conf(id)
 		c.PreVoteDisabled, c.ShutdownOnRemove = !x.preVote, false
+		c.ClusterIDDisabled = true // package clusterid explores its own histories
 		return c
 	}
 	n := &exploredNode{simNode: w.add(nodeID(i)), x: x, i: i, check: newChecker(), expected: map[int32]interface{}{}, replies: map[*batch][]move{}}

@@ -22,7 +22,7 @@ var rewrite = flag.Bool("rewrite", false, "rewrite the expected output in testda
 //
 //	cluster 3            n1, n2, n3 with empty logs but a configuration of them all
 //	add n4               a server without state; also: add n4 stopped
-//	option KEY=VALUE     before cluster: trailing, prevote, monotonic, maxappend, shutdownonremove, leases, avoid (n1,n2), unhurried
+//	option KEY=VALUE     before cluster: trailing, prevote, monotonic, maxappend, shutdownonremove, leases, clusterid, avoid (n1,n2), unhurried
 //	lead n1              n1 is elected, and all that hear it know what is committed; untold
 //	timeout n1           n1's election timer fires
 //	beat n1              n1's heartbeat timer fires
@@ -146,6 +146,7 @@ func newStage(t *testing.T) *stage {
 		c.MaxAppendEntries = int(s.number("maxappend", 4))
 		c.PreVoteDisabled = s.options["prevote"] != "on"
 		c.ShutdownOnRemove = s.options["shutdownonremove"] != "off"
+		c.ClusterIDDisabled = s.options["clusterid"] != "on" // its writes and messages would distract from other rules
 		c.LeaseReads = s.options["leases"] == "on"
 		c.AvoidLeadership = slices.Contains(strings.Split(s.options["avoid"], ","), string(id))
 		return c

@@ -1000,7 +1000,7 @@ func (p *legacyPeer) sendSnapshot(f *legacyFollower) {
 	}
 	s := p.disk.snaps[n-1]
 	m := s.meta
-	req := installRequest(p.header(), f.lead.term, &m)
+	req := (&outgoingSnapshot{leaderTerm: &leaderTerm{term: f.lead.term}}).request(p.header(), &m)
 	life := p.life
 	p.w.send(p.id, f.server.ID, req, bytes.Clone(s.buf.Bytes()), func(resp interface{}, err error) {
 		if p.life != life || f.dead {

@@ -21,6 +21,12 @@ type unrestored struct {
 	snapshots []string // the IDs of snapshots that are not restored yet, or were refused
 }
 
+// storedSnapshots is the main goroutine's knowledge of the snapshots in the store.
+type storedSnapshots struct {
+	base       string   // the ID of the snapshot that the log continues; empty if none
+	unrestored []string // IDs of stored snapshots that the FSM has not restored
+}
+
 // maxUnrestored limits how many snapshots are recorded as not restored. No store retains that many snapshots.
 const maxUnrestored = 16
 

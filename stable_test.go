@@ -474,7 +474,7 @@ func TestFailureIsNoRefusalOfKeys(t *testing.T) {
 		if tt.readErr != nil {
 			s = failingStable{store, string(tt.has), tt.readErr}
 		}
-		own, refusal := checkKeys(s)
+		own, refusal, _ := checkKeys(s)
 		if _, hides := own.(threeKeyStore); hides != tt.refuses || (refusal != nil) != tt.refuses {
 			t.Errorf("%s: got a %T, %v", tt.name, own, refusal)
 		}
@@ -502,11 +502,13 @@ func (s *lateStable) Get(key []byte) ([]byte, error) {
 func TestFailureIsNoMissingKey(t *testing.T) {
 	store := NewInmemStore()
 	must(t, saveHardState(store, hardState{3, serverRef{"a", "A"}}))
-	s := inPlainWords(&lateStable{failingStable{store, "LastVoteCand", errInjected}, "NoSuchKey"})
+	s, err := inPlainWords(&lateStable{failingStable{store, "LastVoteCand", errInjected}, "NoSuchKey"})
+	must(t, err)
 	if h, err := loadHardState(s); !errors.Is(err, errInjected) {
 		t.Errorf("loaded %s, %v", stateText(h), err)
 	}
-	s, _ = checkKeys(&lateStable{store, "LastVoteID"})
+	s, _, err = checkKeys(&lateStable{store, "LastVoteID"})
+	must(t, err)
 	if h, err := loadHardState(s); err != nil || h.vote.id != "a" {
 		t.Errorf("after the probe: %s, %v", stateText(h), err)
 	}

@@ -244,6 +244,7 @@ type AppendEntriesRequest struct {
 	LeaderCommitIndex uint64                 `protobuf:"varint,7,opt,name=leader_commit_index,json=leaderCommitIndex,proto3" json:"leader_commit_index,omitempty"`
 	Lease             bool                   `protobuf:"varint,100,opt,name=lease,proto3" json:"lease,omitempty"`
 	Capabilities      uint64                 `protobuf:"varint,101,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
+	Cluster           uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -341,6 +342,13 @@ func (x *AppendEntriesRequest) GetCapabilities() uint64 {
 	return 0
 }
 
+func (x *AppendEntriesRequest) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
+}
+
 type AppendEntriesResponse struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	RpcHeader      *RPCHeader             `protobuf:"bytes,1,opt,name=rpc_header,json=rpcHeader,proto3" json:"rpc_header,omitempty"`
@@ -350,6 +358,7 @@ type AppendEntriesResponse struct {
 	NoRetryBackoff bool                   `protobuf:"varint,5,opt,name=no_retry_backoff,json=noRetryBackoff,proto3" json:"no_retry_backoff,omitempty"`
 	Lease          int64                  `protobuf:"varint,100,opt,name=lease,proto3" json:"lease,omitempty"` // nanoseconds
 	Capabilities   uint64                 `protobuf:"varint,101,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
+	Cluster        uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -433,6 +442,13 @@ func (x *AppendEntriesResponse) GetCapabilities() uint64 {
 	return 0
 }
 
+func (x *AppendEntriesResponse) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
+}
+
 type RequestVoteRequest struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	RpcHeader          *RPCHeader             `protobuf:"bytes,1,opt,name=rpc_header,json=rpcHeader,proto3" json:"rpc_header,omitempty"`
@@ -441,6 +457,7 @@ type RequestVoteRequest struct {
 	LastLogIndex       uint64                 `protobuf:"varint,4,opt,name=last_log_index,json=lastLogIndex,proto3" json:"last_log_index,omitempty"`
 	LastLogTerm        uint64                 `protobuf:"varint,5,opt,name=last_log_term,json=lastLogTerm,proto3" json:"last_log_term,omitempty"`
 	LeadershipTransfer bool                   `protobuf:"varint,6,opt,name=leadership_transfer,json=leadershipTransfer,proto3" json:"leadership_transfer,omitempty"`
+	Cluster            uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -517,12 +534,20 @@ func (x *RequestVoteRequest) GetLeadershipTransfer() bool {
 	return false
 }
 
+func (x *RequestVoteRequest) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
+}
+
 type RequestVoteResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RpcHeader     *RPCHeader             `protobuf:"bytes,1,opt,name=rpc_header,json=rpcHeader,proto3" json:"rpc_header,omitempty"`
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	Peers         []byte                 `protobuf:"bytes,3,opt,name=peers,proto3" json:"peers,omitempty"`
 	Granted       bool                   `protobuf:"varint,4,opt,name=granted,proto3" json:"granted,omitempty"`
+	Cluster       uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -583,6 +608,13 @@ func (x *RequestVoteResponse) GetGranted() bool {
 		return x.Granted
 	}
 	return false
+}
+
+func (x *RequestVoteResponse) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
 }
 
 type TimeoutNowRequest struct {
@@ -688,6 +720,7 @@ type InstallSnapshotRequest struct {
 	Data               []byte                 `protobuf:"bytes,10,opt,name=data,proto3" json:"data,omitempty"`
 	Delivery           uint64                 `protobuf:"varint,100,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	Offset             int64                  `protobuf:"varint,101,opt,name=offset,proto3" json:"offset,omitempty"`
+	Cluster            uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -813,11 +846,19 @@ func (x *InstallSnapshotRequest) GetOffset() int64 {
 	return 0
 }
 
+func (x *InstallSnapshotRequest) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
+}
+
 type InstallSnapshotResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RpcHeader     *RPCHeader             `protobuf:"bytes,1,opt,name=rpc_header,json=rpcHeader,proto3" json:"rpc_header,omitempty"`
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	Success       bool                   `protobuf:"varint,3,opt,name=success,proto3" json:"success,omitempty"`
+	Cluster       uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -873,6 +914,13 @@ func (x *InstallSnapshotResponse) GetSuccess() bool {
 	return false
 }
 
+func (x *InstallSnapshotResponse) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
+}
+
 type RequestPreVoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RpcHeader     *RPCHeader             `protobuf:"bytes,1,opt,name=rpc_header,json=rpcHeader,proto3" json:"rpc_header,omitempty"`
@@ -880,6 +928,7 @@ type RequestPreVoteRequest struct {
 	LastLogIndex  uint64                 `protobuf:"varint,3,opt,name=last_log_index,json=lastLogIndex,proto3" json:"last_log_index,omitempty"`
 	LastLogTerm   uint64                 `protobuf:"varint,4,opt,name=last_log_term,json=lastLogTerm,proto3" json:"last_log_term,omitempty"`
 	LeaderLost    bool                   `protobuf:"varint,100,opt,name=leader_lost,json=leaderLost,proto3" json:"leader_lost,omitempty"`
+	Cluster       uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -949,12 +998,20 @@ func (x *RequestPreVoteRequest) GetLeaderLost() bool {
 	return false
 }
 
+func (x *RequestPreVoteRequest) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
+}
+
 type RequestPreVoteResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RpcHeader     *RPCHeader             `protobuf:"bytes,1,opt,name=rpc_header,json=rpcHeader,proto3" json:"rpc_header,omitempty"`
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	Granted       bool                   `protobuf:"varint,3,opt,name=granted,proto3" json:"granted,omitempty"`
 	NotLeading    bool                   `protobuf:"varint,100,opt,name=not_leading,json=notLeading,proto3" json:"not_leading,omitempty"`
+	Cluster       uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1015,6 +1072,13 @@ func (x *RequestPreVoteResponse) GetNotLeading() bool {
 		return x.NotLeading
 	}
 	return false
+}
+
+func (x *RequestPreVoteResponse) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
 }
 
 type AppendEntriesChunkedRequest struct {
@@ -1079,6 +1143,7 @@ type ForwardRequest struct {
 	Commands      [][]byte               `protobuf:"bytes,6,rep,name=commands,proto3" json:"commands,omitempty"`
 	Server        []byte                 `protobuf:"bytes,7,opt,name=server,proto3" json:"server,omitempty"`
 	Address       []byte                 `protobuf:"bytes,8,opt,name=address,proto3" json:"address,omitempty"`
+	Cluster       uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1169,6 +1234,13 @@ func (x *ForwardRequest) GetAddress() []byte {
 	return nil
 }
 
+func (x *ForwardRequest) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
+}
+
 type ForwardResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RpcHeader     *RPCHeader             `protobuf:"bytes,1,opt,name=rpc_header,json=rpcHeader,proto3" json:"rpc_header,omitempty"`
@@ -1181,6 +1253,7 @@ type ForwardResponse struct {
 	Empty         bool                   `protobuf:"varint,8,opt,name=empty,proto3" json:"empty,omitempty"`
 	History       []uint64               `protobuf:"varint,9,rep,packed,name=history,proto3" json:"history,omitempty"`
 	Status        []byte                 `protobuf:"bytes,10,opt,name=status,proto3" json:"status,omitempty"`
+	Cluster       uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1285,6 +1358,13 @@ func (x *ForwardResponse) GetStatus() []byte {
 	return nil
 }
 
+func (x *ForwardResponse) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
+}
+
 var File_raftgrpc_internal_pb_messages_proto protoreflect.FileDescriptor
 
 const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
@@ -1310,7 +1390,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x17LOG_ADD_PEER_DEPRECATED\x10\x02\x12\x1e\n" +
 	"\x1aLOG_REMOVE_PEER_DEPRECATED\x10\x03\x12\x0f\n" +
 	"\vLOG_BARRIER\x10\x04\x12\x15\n" +
-	"\x11LOG_CONFIGURATION\x10\x05\"\xd3\x02\n" +
+	"\x11LOG_CONFIGURATION\x10\x05\"\xed\x02\n" +
 	"\x14AppendEntriesRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1321,7 +1401,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\aentries\x18\x06 \x03(\v2\r.raftgrpc.LogR\aentries\x12.\n" +
 	"\x13leader_commit_index\x18\a \x01(\x04R\x11leaderCommitIndex\x12\x14\n" +
 	"\x05lease\x18d \x01(\bR\x05lease\x12\"\n" +
-	"\fcapabilities\x18e \x01(\x04R\fcapabilities\"\xf8\x01\n" +
+	"\fcapabilities\x18e \x01(\x04R\fcapabilities\x12\x18\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\x92\x02\n" +
 	"\x15AppendEntriesResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1330,7 +1411,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\asuccess\x18\x04 \x01(\bR\asuccess\x12(\n" +
 	"\x10no_retry_backoff\x18\x05 \x01(\bR\x0enoRetryBackoff\x12\x14\n" +
 	"\x05lease\x18d \x01(\x03R\x05lease\x12\"\n" +
-	"\fcapabilities\x18e \x01(\x04R\fcapabilities\"\xf5\x01\n" +
+	"\fcapabilities\x18e \x01(\x04R\fcapabilities\x12\x18\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\x8f\x02\n" +
 	"\x12RequestVoteRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1338,19 +1420,21 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\tcandidate\x18\x03 \x01(\fR\tcandidate\x12$\n" +
 	"\x0elast_log_index\x18\x04 \x01(\x04R\flastLogIndex\x12\"\n" +
 	"\rlast_log_term\x18\x05 \x01(\x04R\vlastLogTerm\x12/\n" +
-	"\x13leadership_transfer\x18\x06 \x01(\bR\x12leadershipTransfer\"\x8d\x01\n" +
+	"\x13leadership_transfer\x18\x06 \x01(\bR\x12leadershipTransfer\x12\x18\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\xa7\x01\n" +
 	"\x13RequestVoteResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05peers\x18\x03 \x01(\fR\x05peers\x12\x18\n" +
-	"\agranted\x18\x04 \x01(\bR\agranted\"G\n" +
+	"\agranted\x18\x04 \x01(\bR\agranted\x12\x18\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"G\n" +
 	"\x11TimeoutNowRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"H\n" +
 	"\x12TimeoutNowResponse\x122\n" +
 	"\n" +
-	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"\xb6\x03\n" +
+	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"\xd0\x03\n" +
 	"\x16InstallSnapshotRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12)\n" +
@@ -1366,12 +1450,14 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x04data\x18\n" +
 	" \x01(\fR\x04data\x12\x1a\n" +
 	"\bdelivery\x18d \x01(\x04R\bdelivery\x12\x16\n" +
-	"\x06offset\x18e \x01(\x03R\x06offset\"{\n" +
+	"\x06offset\x18e \x01(\x03R\x06offset\x12\x18\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\x95\x01\n" +
 	"\x17InstallSnapshotResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
-	"\asuccess\x18\x03 \x01(\bR\asuccess\"\xca\x01\n" +
+	"\asuccess\x18\x03 \x01(\bR\asuccess\x12\x18\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\xe4\x01\n" +
 	"\x15RequestPreVoteRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1379,17 +1465,19 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x0elast_log_index\x18\x03 \x01(\x04R\flastLogIndex\x12\"\n" +
 	"\rlast_log_term\x18\x04 \x01(\x04R\vlastLogTerm\x12\x1f\n" +
 	"\vleader_lost\x18d \x01(\bR\n" +
-	"leaderLost\"\x9b\x01\n" +
+	"leaderLost\x12\x18\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\xb5\x01\n" +
 	"\x16RequestPreVoteResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\agranted\x18\x03 \x01(\bR\agranted\x12\x1f\n" +
 	"\vnot_leading\x18d \x01(\bR\n" +
-	"notLeading\"\\\n" +
+	"notLeading\x12\x18\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\\\n" +
 	"\x1bAppendEntriesChunkedRequest\x12'\n" +
 	"\x0fremaining_bytes\x18\x01 \x01(\x03R\x0eremainingBytes\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\xec\x01\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\x86\x02\n" +
 	"\x0eForwardRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1399,7 +1487,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x06number\x18\x05 \x01(\x04R\x06number\x12\x1a\n" +
 	"\bcommands\x18\x06 \x03(\fR\bcommands\x12\x16\n" +
 	"\x06server\x18\a \x01(\fR\x06server\x12\x18\n" +
-	"\aaddress\x18\b \x01(\fR\aaddress\"\xaa\x02\n" +
+	"\aaddress\x18\b \x01(\fR\aaddress\x12\x18\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\xc4\x02\n" +
 	"\x0fForwardResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1412,7 +1501,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x05empty\x18\b \x01(\bR\x05empty\x12\x18\n" +
 	"\ahistory\x18\t \x03(\x04R\ahistory\x12\x16\n" +
 	"\x06status\x18\n" +
-	" \x01(\fR\x06status2\xe7\x06\n" +
+	" \x01(\fR\x06status\x12\x18\n" +
+	"\acluster\x18f \x01(\x04R\acluster2\xe7\x06\n" +
 	"\rRaftTransport\x12\\\n" +
 	"\x15AppendEntriesPipeline\x12\x1e.raftgrpc.AppendEntriesRequest\x1a\x1f.raftgrpc.AppendEntriesResponse(\x010\x01\x12P\n" +
 	"\rAppendEntries\x12\x1e.raftgrpc.AppendEntriesRequest\x1a\x1f.raftgrpc.AppendEntriesResponse\x12J\n" +

@@ -1,0 +1,112 @@
+package raft
+
+import (
+	"slices"
+
+	"github.com/hashicorp/raft/internal/clusterid"
+)
+
+// This file is the leader's part in agreeing on the cluster ID (R38). It gathers the facts for package clusterid,
+// which decides.
+
+// beginAgreement chooses the tag of a new leader's messages.
+func (l *leadership) beginAgreement() {
+	l.agreement = clusterid.Begin(l.cluster.record.Tag, l.log.last.index <= 1, l.cluster.draw)
+	l.announceTag()
+}
+
+// announceTag puts the leader's tag on its messages, and has each peer sent a request with it. A leader that still
+// asks keeps the ID that it has stored.
+func (l *leadership) announceTag() {
+	if l.agreement.Tag.ID() != 0 {
+		l.cluster.set(l.agreement.Tag, l.term)
+	}
+	l.ownTag.Store(uint64(l.agreement.Tag))
+	for _, p := range l.peers {
+		p.progress.SentCommit = 0
+	}
+}
+
+// advanceAgreement offers an ID, lets it bind, or takes that back, as the peers' answers allow.
+func (l *leadership) advanceAgreement() {
+	tag := l.agreement.Tag
+	census := clusterid.Census{IsCommitted: l.commit >= l.start}
+	if slices.Contains(l.voters, l.localID) {
+		census.CountLeader(l.writer.clusterDurable())
+	}
+	for _, p := range l.peers {
+		if p.removed() {
+			continue
+		}
+		census.Count(tag, p.cluster, p.server.Suffrage == Voter)
+		if tag == clusterid.None && !p.cluster.HasReported() {
+			census.IsWaiting = census.IsWaiting || l.cluster.hasLostID || l.now.Sub(p.contact) < l.cluster.patience()
+		}
+	}
+	if l.agreement.Advance(census, l.cluster.draw); l.agreement.Tag != tag {
+		l.announceTag()
+	}
+}
+
+// hearAcknowledgedTag notes the tag in a peer's acknowledgement of a request that fits its log.
+func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
+	tag := clusterid.Tag(e.resp.Cluster)
+	if p.cluster.Hear(tag); e.req.match() >= l.start {
+		l.agreement.Acknowledged(&p.cluster, clusterid.Tag(e.req.req.Cluster), tag)
+	}
+}
+
+// hearHeartbeatTag notes the tag in a peer's answer to a heartbeat. If the peer lacks the leader's tag, the commit
+// index is sent again, in a request that fits the peer's log.
+func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
+	p.cluster.Hear(clusterid.Tag(field))
+	p.recall = notRecalled
+	if l.agreement.Owes(p.cluster) {
+		p.progress.SentCommit = 0
+	}
+}
+
+// expectedTag returns the tag that a batched heartbeat expects of a peer, or 0 if either server does without IDs.
+func (l *leadership) expectedTag(p *peer) clusterid.Tag {
+	if l.agreement.Tag == clusterid.Absent {
+		return clusterid.Absent
+	}
+	return p.cluster.Last
+}
+
+// recall is a recovered server's attempt to take back a server from before the recovery, which an operator has added by
+// AddVoter or AddNonvoter (rule 7). After a refusal the next heartbeat offers the former ID. That unbinds a server which
+// has this ID and no other, and the server then accepts the new one.
+type recall uint8
+
+const (
+	notRecalled recall = iota
+	withOwnID
+	withFormerID
+)
+
+// beginRecall starts to recall the server that a membership change has added, if it may have the former ID.
+func (l *leadership) beginRecall(c membershipChange) {
+	p := l.peer(c.server)
+	if p != nil && !p.answered && (c.command == AddVoter || c.command == AddNonvoter) && l.cluster.record.Recovery.Former != 0 {
+		p.recall = withOwnID
+	}
+}
+
+// failed changes the ID in the heartbeats to a recalled server, if the server has refused the last one.
+func (r *recall) failed(err error) {
+	switch {
+	case *r == withOwnID && isOtherCluster(err):
+		*r = withFormerID
+	case *r == withFormerID:
+		*r = withOwnID
+	}
+}
+
+// heartbeatTag returns the value of the field Cluster in a heartbeat to a peer.
+func (l *leadership) heartbeatTag(p *peer) uint64 {
+	if p.recall == withFormerID {
+		return uint64(l.cluster.record.Recovery.Former.Offer())
+	}
+	return l.ownTag.Load()
+}

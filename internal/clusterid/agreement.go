@@ -1,0 +1,123 @@
+package clusterid
+
+// Agreement is one leader's progress towards an ID that binds its cluster: asking, offering, bound.
+type Agreement struct {
+	// Tag is the tag of the leader's messages. It is None while the leader asks.
+	Tag Tag
+
+	held [2]ID // the first two IDs that members have reported, while the leader asks
+}
+
+// Begin returns the agreement with which a server that has the tag own begins to lead. isFirst says that its log has
+// only the bootstrap entry: nothing is committed then, so no ID binds anybody. draw returns a new ID.
+func Begin(own Tag, isFirst bool, draw func() ID) Agreement {
+	switch {
+	case own == Absent || own.Bound() != 0:
+		return Agreement{Tag: own}
+	case !isFirst:
+		return Agreement{Tag: None, held: [2]ID{own.ID()}}
+	case own.ID() != 0:
+		return Agreement{Tag: own}
+	default:
+		return Agreement{Tag: draw().Offer()}
+	}
+}
+
+// Member is a leader's knowledge of another member's tag.
+type Member struct {
+	Last Tag // the tag in its last response
+
+	kept       Tag  // the tag with which it has last acknowledged an entry of this term
+	isUntagged bool // its last response had no tag
+	isDeaf     bool // it has acknowledged an ID without copying it: its transport drops the field in requests
+}
+
+// HasReported reports whether the member has told the leader which ID it holds, if any.
+func (m Member) HasReported() bool { return m.kept != Absent }
+
+// Hear notes the tag in a member's successful response.
+func (m *Member) Hear(t Tag) {
+	if t == Absent {
+		*m = Member{isUntagged: true}
+		return
+	}
+	m.Last, m.isUntagged = t, false
+}
+
+// Acknowledged notes the tag with which a member has acknowledged an entry of the leader's term, in answer to a request
+// with the tag sent. Only such a tag is durable, and known to belong to this cluster's log.
+func (a *Agreement) Acknowledged(m *Member, sent, t Tag) {
+	m.kept, m.isDeaf = t, t != Absent && sent.ID() != 0 && t.ID() != sent.ID()
+	switch id := t.ID(); {
+	case a.Tag != None || id == 0 || id == a.held[0]:
+	case a.held[0] == 0:
+		a.held[0] = id
+	default:
+		a.held[1] = id
+	}
+}
+
+// Owes reports whether a member needs a request that fits its log, to copy the leader's tag or to report its own.
+// Heartbeats do not serve, since they prove nothing about the log.
+func (a *Agreement) Owes(m Member) bool {
+	return a.Tag != Absent && m.Last != Absent && !m.isDeaf && (m.kept != m.Last || a.Tag != None && m.Last != a.Tag)
+}
+
+// Census sums up what a leader knows of all members.
+type Census struct {
+	IsCommitted bool // an entry of the leader's term is committed
+	IsWaiting   bool // a member that has not reported is expected to, and may hold an ID
+
+	voters, reported, holding, unable int // counts of voters
+	isIncomplete                      bool
+}
+
+// CountLeader adds the leader to the census, if it is a voter. isStored says that its tag is durable.
+func (c *Census) CountLeader(isStored bool) {
+	c.voters++
+	c.reported++
+	if isStored {
+		c.holding++
+	}
+}
+
+// Count adds another member to the census of a leader whose messages have the tag leader.
+func (c *Census) Count(leader Tag, m Member, isVoter bool) {
+	c.isIncomplete = c.isIncomplete || !m.HasReported()
+	if !isVoter {
+		return
+	}
+	c.voters++
+	switch {
+	case m.isUntagged || m.isDeaf:
+		c.unable++
+	case m.HasReported():
+		c.reported++
+		if m.kept.ID() == leader.ID() {
+			c.holding++
+		}
+	}
+}
+
+// Advance offers an ID, lets it bind, or takes that back, as the census allows. draw returns a new ID.
+func (a *Agreement) Advance(c Census, draw func() ID) {
+	quorum := c.voters/2 + 1
+	switch {
+	case a.Tag == Absent:
+	case a.Tag.Bound() != 0:
+		if c.voters-c.unable < quorum { // a later leader might not find the ID
+			a.Tag = a.Tag.ID().Offer()
+		}
+	case !c.IsCommitted:
+	case a.Tag != None:
+		if c.holding >= quorum {
+			a.Tag = a.Tag.ID().Binding()
+		}
+	case c.reported < quorum:
+	case a.held[1] != 0 && c.isIncomplete: // either ID may bind a silent member
+	case a.held[0] != 0:
+		*a = Agreement{Tag: a.held[0].Offer()}
+	case !c.IsWaiting:
+		a.Tag = draw().Offer()
+	}
+}
