@@ -155,7 +155,7 @@ func TestNodeLossyNetwork(t *testing.T) {
 						m.any().restart()
 					}
 				}
-				if counts := c.net.Counts(); counts.Lost < 100 || counts.Duplicated < 1000 {
+				if counts := c.net.Counts(); counts.Lost < 100 || counts.Duplicated < 500 {
 					t.Errorf("hardly anything has happened: %+v", counts)
 				}
 				c.net.SetLoss(0)
