@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/clusterid"
 )
 
 // plainStable is a StableStore without SetAll that fails after so many writes.
@@ -511,5 +513,60 @@ func TestFailureIsNoMissingKey(t *testing.T) {
 	must(t, err)
 	if h, err := loadHardState(s); err != nil || h.vote.id != "a" {
 		t.Errorf("after the probe: %s, %v", stateText(h), err)
+	}
+}
+
+// outageStable fails a run of calls, from the given one on.
+type outageStable struct {
+	StableStore
+	calls, from, length int
+}
+
+func (s *outageStable) check() error {
+	if s.calls++; s.calls > s.from && s.calls <= s.from+s.length {
+		return errInjected
+	}
+	return nil
+}
+
+func (s *outageStable) Get(key []byte) ([]byte, error) {
+	if err := s.check(); err != nil {
+		return nil, err
+	}
+	return s.StableStore.Get(key)
+}
+
+func (s *outageStable) GetUint64(key []byte) (uint64, error) {
+	if err := s.check(); err != nil {
+		return 0, err
+	}
+	return s.StableStore.GetUint64(key)
+}
+
+func (s *outageStable) Set(key, value []byte) error {
+	if err := s.check(); err != nil {
+		return err
+	}
+	return s.StableStore.Set(key, value)
+}
+
+// An outage of any length, at any moment of the start, either fails the start or hides nothing.
+func TestOutageAtStartHidesNoKey(t *testing.T) {
+	const id = clusterid.ID(10)
+	for from := range 20 {
+		for length := range 20 {
+			w := newWorld(t, 1)
+			n, store := w.add("n1"), NewInmemStore()
+			must(t, (&admission{Number: 1, Since: 5}).save(store))
+			must(t, store.Set(keyCluster, clusterid.Record{Tag: id.Binding()}.Encode()))
+			n.stable = &outageStable{StableStore: store, from: from, length: length}
+			if err := n.start(); err != nil {
+				if length == 0 || !errors.Is(err, errInjected) {
+					t.Errorf("%d failures after %d calls: %v", length, from, err)
+				}
+			} else if n.raft.admission.Load() == nil || n.raft.tag().Bound() != id {
+				t.Errorf("%d failures after %d calls: started with the admission %v and the tag %d", length, from, n.raft.admission.Load(), n.raft.tag())
+			}
+		}
 	}
 }

@@ -74,6 +74,7 @@ func TestCopyNumbers(t *testing.T) {
 	must(t, src.SetUint64([]byte("CurrentTerm"), 7))
 	must(t, src.SetUint64([]byte("own"), 8))
 	must(t, src.Set([]byte("LastVoteCand"), []byte("addr")))
+	must(t, src.Set([]byte("Cluster"), []byte("id")))
 	keys := []string{"own", "behind"}
 	s := open1(t, Options{Dir: t.TempDir()})
 	must(t, CopyStore(s, src, keys[:1]...))
@@ -84,6 +85,9 @@ func TestCopyNumbers(t *testing.T) {
 		}
 		if cand, err := store.Get([]byte("LastVoteCand")); string(cand) != "addr" || err != nil {
 			t.Errorf("%T: vote for %q, %v", store, cand, err)
+		}
+		if id, err := store.Get([]byte("Cluster")); string(id) != "id" || err != nil {
+			t.Errorf("%T: cluster ID %q, %v", store, id, err)
 		}
 		if term, _ := store.GetUint64([]byte("LastVoteTerm")); term != 0 {
 			t.Errorf("%T has a number that nobody set", store)

@@ -53,6 +53,7 @@ type node struct {
 	user  func(*journal) raft.FSM             // what NewRaft gets for the journal, nil: the journal
 	wire  func(raft.Transport) raft.Transport // what goes between, nil: nothing
 	up    bool
+	isOld bool // the server behaves like a version without cluster IDs
 }
 
 // bubble runs a test on a cluster that has been bootstrapped, and ends all its nodes.
@@ -144,7 +145,11 @@ func (n *node) tryStart() (err error) {
 	if n.wire != nil {
 		trans = n.wire(trans)
 	}
-	n.Raft, err = raft.NewRaft(n.conf, fsm, n.logs, n.disk, n.snaps, trans)
+	var stable raft.StableStore = n.disk
+	if n.isOld {
+		stable = withoutClusterKey{n.disk}
+	}
+	n.Raft, err = raft.NewRaft(n.conf, fsm, n.logs, stable, n.snaps, trans)
 	n.up = err == nil
 	return err
 }
