@@ -30,3 +30,6 @@ func Group(dir, name string) string {
 	}
 	return filepath.Join(dir, "groups", escaped.String())
 }
+
+// Snapshots returns the directory that holds the snapshots, given the result of [Group].
+func Snapshots(groupDir string) string { return filepath.Join(groupDir, "snapshots") }

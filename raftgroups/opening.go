@@ -1,0 +1,64 @@
+package raftgroups
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file stores how a group was last opened, so that a restart needs only its name. A host must never found a group
+// alone just because the list was left out: the group may exist elsewhere, and would then have two leaders.
+
+// opening holds the arguments of Open or Join.
+type opening struct {
+	others []string // the addresses of the other hosts
+	mode   joinMode
+}
+
+// joinMode says how a replica gets into its group. The numbers are stored.
+type joinMode uint64
+
+const (
+	mayFound   joinMode = iota // Open with a list
+	onlyJoins                  // Join
+	asksToJoin                 // Join, and the host has yet to get the leader to add it
+	asBefore                   // Open without a list; never stored
+)
+
+// The StableStore keys of an opening. The addresses are separated by newlines.
+var (
+	keyJoin     = []byte("Join")
+	keyJoinMode = []byte("JoinMode")
+)
+
+var errNoJoin = errors.New("this host does not have the group: pass the addresses of its hosts, this one included")
+
+// keep stores an opening, and returns the one that applies.
+func (r replica) keep(o opening) (opening, error) {
+	list, listErr := r.text(keyJoin)
+	mode, modeErr := r.number(keyJoinMode)
+	term, termErr := r.number(keyTerm)
+	if err := errors.Join(listErr, modeErr, termErr); err != nil {
+		return o, err
+	}
+	switch {
+	case o.mode == asBefore && r.store.IsEmpty():
+		return o, errNoJoin
+	case o.mode == asBefore:
+		return opening{strings.FieldsFunc(list, func(c rune) bool { return c == '\n' }), joinMode(mode)}, nil
+	case o.mode == asksToJoin && (r.store.IsEmpty() || joinMode(mode) == onlyJoins && term == 0):
+		o.mode = onlyJoins // the node has never been a member, and asks by itself
+	}
+	others := strings.Join(o.others, "\n")
+	values := []raft.StableValue{{Key: keyJoin, Bytes: append([]byte{}, others...)}, {Key: keyJoinMode, Number: uint64(o.mode)}}
+	if r.store.IsEmpty() {
+		values = append(values, raft.StableValue{Key: keyBase, Bytes: []byte(noBase)})
+	} else if others == list && o.mode == joinMode(mode) {
+		return o, nil
+	}
+	return o, r.store.SetAll(values)
+}
+
+// stopAsking stores that the leader has added the host. If the host is taken out later, a restart must not bring it back.
+func (r replica) stopAsking() error { return r.store.SetUint64(keyJoinMode, uint64(onlyJoins)) }

@@ -1,0 +1,99 @@
+package raftgroups
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file removes a replica atomically. The snapshots can't be deleted in one step, so a mark in the shared log
+// decides: a replica without it is whole, and one with it is never started again.
+
+// keyRemoved is the StableStore key of the mark. Its value is the log's last index plus 1, which makes the mark void if
+// an earlier release, which ignores it, has gone on to store entries.
+var keyRemoved = []byte("Removed")
+
+// Remove deletes this host's log, vote and snapshots of a group, whose node must be shut down. Unless the whole group is
+// to be deleted, remove the host from its members first: to a group that still counts on it, this is a lost disk.
+//
+// After a crash during Remove the replica is either whole, and listed by [Host.Groups], or gone. After an error call
+// Remove again.
+func (h *Host) Remove(group string) error {
+	err := h.reserve(group, func() error {
+		// On a full disk the deletion has to make room first. If that is interrupted, checkWhole refuses the remains.
+		if err := h.withReplica(group, replica.markRemoved); err != nil && !vfs.IsFull(err) {
+			return err
+		}
+		return h.erase(group)
+	})
+	if err != nil {
+		return fmt.Errorf("raftgroups: remove %q: %w", group, err)
+	}
+	return nil
+}
+
+// erase deletes a group's snapshots, and then its log with the mark.
+func (h *Host) erase(group string) error {
+	dir := hostdir.Group(h.config.Dir, group)
+	if err := h.files.RemoveAll(dir); err != nil {
+		return err
+	}
+	if err := h.files.SyncDir(filepath.Dir(dir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return h.log.Remove(group)
+}
+
+// finishRemovals erases the replicas whose removal a crash has interrupted. One that resists must not keep the other
+// groups down.
+func (h *Host) finishRemovals() {
+	for _, group := range h.Groups() {
+		if err := h.finishRemoval(group); err != nil {
+			h.groupLogger(group).Error("a removed group is still stored: call Remove again", "error", err)
+		}
+	}
+}
+
+// finishRemoval erases a replica if it has the mark.
+func (h *Host) finishRemoval(group string) error {
+	isMarked := false
+	err := h.withReplica(group, func(r replica) error {
+		mark, markErr := r.number(keyRemoved)
+		last, lastErr := r.store.LastIndex()
+		if err := errors.Join(markErr, lastErr); err != nil {
+			return err
+		}
+		if isMarked = mark == last+1; isMarked || mark == 0 {
+			return nil
+		}
+		return r.store.SetUint64(keyRemoved, 0) // a void mark must not fit the log again later
+	})
+	if err != nil || !isMarked {
+		return err
+	}
+	if err := h.erase(group); err != nil {
+		return fmt.Errorf("finishing an earlier Remove: %w", err)
+	}
+	return nil
+}
+
+func (r replica) markRemoved() error {
+	last, err := r.store.LastIndex()
+	if err != nil || r.store.IsEmpty() {
+		return err
+	}
+	return r.store.SetUint64(keyRemoved, last+1)
+}
+
+// withReplica calls use with the stored state of a group that does not run.
+func (h *Host) withReplica(group string, use func(replica) error) error {
+	store, err := h.log.Store(group)
+	if err != nil {
+		return err
+	}
+	return errors.Join(use(replica{store, h.files, hostdir.Group(h.config.Dir, group)}), store.Close())
+}

@@ -1,0 +1,144 @@
+package raftgroups
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"strings"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/sharedlog"
+	"github.com/hashicorp/raft/internal/snapdir"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file checks that a replica's log and snapshots belong together. They are stored apart, and the Remove of earlier
+// releases deletes the snapshots first. A replica that has lost a snapshot must not vote: it has forgotten entries that
+// it has acknowledged.
+
+// replica is the stored state of one group on a host.
+type replica struct {
+	store *sharedlog.Store
+	files vfs.FS
+	dir   string
+}
+
+// HalfRemovedError says that a replica can't be started, because a snapshot is gone whose entries its log does not
+// have. [Host.Remove] deletes the rest.
+type HalfRemovedError struct {
+	Dir string // the directory in which the snapshot is missing
+}
+
+func (e *HalfRemovedError) Error() string {
+	return fmt.Sprintf("a snapshot is missing in %s, and the log does not have its entries, as after a crash during Remove: "+
+		"call Remove, and then Join if this host is to have the group; only if no other host has the data restore its files from a copy", e.Dir)
+}
+
+var (
+	// keyBase is the StableStore key of the ID of the snapshot that took the place of the log when that was last
+	// emptied, or of noBase. Earlier releases do not write it.
+	keyBase = []byte("EmptiedFor")
+
+	// These are keys of package raft. The first line of keyReceived is the ID of a snapshot that the log has continued.
+	keyTerm     = []byte("CurrentTerm")
+	keyReceived = []byte("UnrestoredSnapshot")
+)
+
+const noBase = "none"
+
+// text returns a stable value, or "" if there is none.
+func (r replica) text(key []byte) (string, error) {
+	value, err := r.store.Get(key)
+	if errors.Is(err, sharedlog.ErrKeyNotFound) {
+		return "", nil
+	}
+	return string(value), err
+}
+
+// number returns a stable value, or 0 if there is none.
+func (r replica) number(key []byte) (uint64, error) {
+	value, err := r.store.GetUint64(key)
+	if errors.Is(err, sharedlog.ErrKeyNotFound) {
+		return 0, nil
+	}
+	return value, err
+}
+
+// position is the last entry of a snapshot.
+type position struct{ term, index uint64 }
+
+// positionOf reads the position in the ID of a snapshot. It returns zero for any other text.
+func positionOf(id string) (p position) {
+	var msec int64
+	if _, err := fmt.Sscanf(id, "%d-%d-%d", &p.term, &p.index, &msec); err != nil || id != snapdir.NewID(p.term, p.index, msec) {
+		return position{}
+	}
+	return p
+}
+
+func (p position) isBefore(q position) bool {
+	return cmp.Or(cmp.Compare(p.term, q.term), cmp.Compare(p.index, q.index)) < 0
+}
+
+// newestSnapshot returns the ID of the newest snapshot that ends at or before an index, or noBase. It goes by the names
+// alone, because the node reports damaged snapshots.
+func (r replica) newestSnapshot(upTo uint64) (string, error) {
+	entries, err := r.files.ReadDir(hostdir.Snapshots(r.dir))
+	id := noBase
+	for _, e := range entries {
+		if p := positionOf(e.Name()); p.index <= upTo && positionOf(id).isBefore(p) {
+			id = e.Name()
+		}
+	}
+	return id, err
+}
+
+// noteBase stores which snapshot takes the place of a log that is about to be emptied.
+func (r replica) noteBase(last uint64) error {
+	id, err := r.newestSnapshot(last)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return r.store.Set(keyBase, []byte(id))
+}
+
+// checkWhole returns a HalfRemovedError if the replica has lost a snapshot that it needs. A log that begins with the
+// first entry needs none.
+func (r replica) checkWhole(conf *raft.Config) error {
+	first, err := r.store.FirstIndex()
+	if err != nil || first == 1 {
+		return err
+	}
+	id, err := r.newestSnapshot(math.MaxUint64)
+	hasDir := !errors.Is(err, fs.ErrNotExist)
+	if err != nil && hasDir {
+		return err
+	}
+	newest := positionOf(id)
+	isLost := newest.index+1 < first
+	if first == 0 {
+		if isLost, err = r.hasLostBase(newest, hasDir, conf); err != nil {
+			return err
+		}
+	}
+	if isLost {
+		return &HalfRemovedError{r.dir}
+	}
+	return nil
+}
+
+// hasLostBase reports whether a replica with an empty log has lost the snapshot that stood for its entries.
+func (r replica) hasLostBase(newest position, hasDir bool, conf *raft.Config) (bool, error) {
+	base, baseErr := r.text(keyBase)
+	received, receivedErr := r.text(keyReceived)
+	term, termErr := r.number(keyTerm)
+	received, _, _ = strings.Cut(received, "\n")
+	// A founder may have voted before its first entry, and its group may need that vote again. If an earlier release has
+	// stored the replica, a founder differs only in that it has its directory, and that a snapshot of its own empties
+	// the log only without TrailingLogs.
+	isSuspect := term > 1 && newest == position{} && (!hasDir || base == "" && conf.TrailingLogs == 0)
+	return isSuspect || newest.isBefore(positionOf(base)) || newest.isBefore(positionOf(received)), errors.Join(baseErr, receivedErr, termErr)
+}
