@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -31,6 +32,7 @@ type cluster struct {
 	config  Config // the template for all hosts
 	network pipenet.Network[raft.ServerAddress]
 	hosts   map[string]*machine
+	sent    atomic.Int64 // the bytes that the hosts have written to connections that they dialed
 }
 
 // machine is a host with the parts that survive its restart.
@@ -71,20 +73,26 @@ func must(t testing.TB, err error) {
 // start starts hosts, with the groups that they have stored.
 func (c *cluster) start(ids ...string) {
 	for _, id := range ids {
-		m := &machine{drive: crashtest.NewDisk(), fsms: map[string]*counter{}, stream: blackhole.Wrap(c.network.Listen(raft.ServerAddress(id)))}
+		drive := crashtest.NewDisk()
 		if old := c.hosts[id]; old != nil {
-			m.drive = old.drive.Restart()
+			drive = old.drive.Restart()
 		}
-		config := c.config
-		config.ID, config.Stream = id, m.stream
-		var err error
-		m.Host, err = open(config, hookedDisk{m.drive, m})
-		must(c, err)
-		c.hosts[id] = m
-		for _, group := range m.Groups() {
+		for _, group := range c.boot(id, drive).Groups() {
 			c.open(id, group)
 		}
 	}
+}
+
+// boot starts a host on a disk, and opens no group.
+func (c *cluster) boot(id string, drive *crashtest.Disk) *machine {
+	m := &machine{drive: drive, fsms: map[string]*counter{}, stream: blackhole.Wrap(c.network.Listen(raft.ServerAddress(id)))}
+	config := c.config
+	config.ID, config.Stream = id, countedStream{m.stream, &c.sent}
+	var err error
+	m.Host, err = open(config, hookedDisk{m.drive, m})
+	must(c, err)
+	c.hosts[id] = m
+	return m
 }
 
 // kill ends a host without a transfer of leadership.
@@ -164,6 +172,30 @@ func (c *cluster) await(what string, within time.Duration, holds func() bool) {
 			c.Fatalf("no %s within %v", what, within)
 		}
 	}
+}
+
+// countedStream counts the bytes that are written to the connections that it dials.
+type countedStream struct {
+	raft.StreamLayer
+	sent *atomic.Int64
+}
+
+type countedConn struct {
+	net.Conn
+	sent *atomic.Int64
+}
+
+func (s countedStream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	conn, err := s.StreamLayer.Dial(to, timeout)
+	if err != nil {
+		return nil, err
+	}
+	return countedConn{conn, s.sent}, nil
+}
+
+func (c countedConn) Write(p []byte) (int, error) {
+	c.sent.Add(int64(len(p)))
+	return c.Conn.Write(p)
 }
 
 // hookedDisk calls a machine's onSync, if it has one, before each sync of a file.

@@ -24,7 +24,6 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftadmin"
@@ -45,7 +44,9 @@ type service struct {
 // start opens the stored shards, or all at the first start of a founding host, and returns the routes.
 func (s *service) start() (http.Handler, error) {
 	names := s.host.Groups()
+	var founders []string // a stored shard is opened without a list
 	if len(names) == 0 && slices.Contains(s.hosts, s.host.Address()) {
+		founders = s.hosts
 		for i := range shards {
 			names = append(names, strconv.Itoa(i))
 		}
@@ -53,7 +54,7 @@ func (s *service) start() (http.Handler, error) {
 	errs := make([]error, len(names))
 	var opened sync.WaitGroup
 	for i, name := range names {
-		opened.Go(func() { _, errs[i] = s.open(name) })
+		opened.Go(func() { errs[i] = s.open(s.host.Open, name, founders) })
 	}
 	opened.Wait()
 	mux := http.NewServeMux()
@@ -65,13 +66,14 @@ func (s *service) start() (http.Handler, error) {
 	return mux, errors.Join(errs...)
 }
 
-func (s *service) open(shard string) (*raftnode.Node, error) {
+// open starts a shard with the host's Open or Join.
+func (s *service) open(start func(string, raft.FSM, ...string) (*raftnode.Node, error), shard string, hosts []string) error {
 	t := &table{values: map[string][]byte{}}
-	node, err := s.host.Open(shard, t, append([]string{s.host.Address()}, s.hosts...)...)
+	_, err := start(shard, t, hosts...)
 	if err == nil {
 		s.tables.Store(shard, t)
 	}
-	return node, err
+	return err
 }
 
 func (s *service) find(shard string) (*raftnode.Node, *table, error) {
@@ -100,18 +102,21 @@ func (s *service) get(r *http.Request) ([]byte, error) {
 	return t.get(r.PathValue("key")), err
 }
 
-// join adds this host to a shard, and returns when it has caught up and votes.
+// join adds this host to a shard, and returns when the leader has made it a voter.
 func (s *service) join(r *http.Request) ([]byte, error) {
-	if i, _ := strconv.Atoi(r.PathValue("shard")); strconv.Itoa(max(i, 0)%shards) != r.PathValue("shard") {
+	shard := r.PathValue("shard")
+	if i, _ := strconv.Atoi(shard); strconv.Itoa(max(i, 0)%shards) != shard {
 		return nil, fmt.Errorf("the shards are 0 to %d", shards-1)
 	}
-	node, err := s.open(r.PathValue("shard"))
-	votes := func(m raft.Member) bool { return m.Voter && string(m.Address) == s.host.Address() }
-	for err == nil && !slices.ContainsFunc(node.Status().Members, votes) {
-		time.Sleep(100 * time.Millisecond)
-		err = r.Context().Err()
+	if old := s.host.Node(shard); old != nil { // it may have been taken out while this host was down
+		if err := old.Shutdown(r.Context()); err != nil {
+			return nil, err
+		}
 	}
-	return nil, err
+	if err := s.open(s.host.Join, shard, s.hosts); err != nil {
+		return nil, err
+	}
+	return nil, s.host.WaitJoined(r.Context(), shard)
 }
 
 // leave takes this host out of a shard, and deletes its copy.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -80,6 +81,21 @@ func TestMoveUnderLoad(t *testing.T) {
 		}
 		if len(keys) < 10 {
 			t.Errorf("only %d writes during the moves", len(keys))
+		}
+
+		// A host that was taken out and still has its copy is a voter, to the leader, when the call returns.
+		call("d", "PUT", "/shards/"+shard, "", http.StatusOK)
+		if err := errors.Join(hosts["d"].Node(shard).Shutdown(t.Context()), hosts[stays].Node(shard).HaveServerRemoved(t.Context(), "d")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute) // the leader gives up telling d
+		if _, err := (&service{host: hosts["d"], hosts: founders}).start(); err != nil {
+			t.Fatal(err)
+		}
+		call("d", "PUT", "/shards/"+shard, "", http.StatusOK)
+		leader := hosts[string(hosts[stays].Node(shard).Status().Leader.ID)].Node(shard).Status()
+		if !slices.ContainsFunc(leader.Members, func(m raft.Member) bool { return m.ID == "d" && m.Voter }) {
+			t.Errorf("the leader has the members %+v", leader.Members)
 		}
 		call("d", "PUT", "/shards/100", "", http.StatusServiceUnavailable)
 	})

@@ -1,0 +1,240 @@
+package raftgroups
+
+import (
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/hostdir"
+)
+
+func (c *cluster) keepTrailing(entries uint64) {
+	c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = entries }
+}
+
+// foundWithSnapshots founds a group on a alone, with three commands and two snapshots, and shuts it down.
+func (c *cluster) foundWithSnapshots() (group string) {
+	group = c.found(1, "a")[0]
+	for range 2 {
+		c.write("a", time.Second, group)
+		must(c, c.hosts["a"].Node(group).Snapshot().Error())
+	}
+	time.Sleep(time.Second) // the log is compacted
+	must(c, c.hosts["a"].Node(group).Shutdown(c.Context()))
+	return group
+}
+
+// expectCount opens a group on a, and checks that its next command has a number.
+func (c *cluster) expectCount(want int64, group string, join ...string) {
+	c.Helper()
+	c.open("a", group, join...)
+	if c.write("a", time.Minute, group); c.hosts["a"].fsms[group].Load() != want {
+		c.Errorf("the group counts %d commands, not %d", c.hosts["a"].fsms[group].Load(), want)
+	}
+}
+
+// After a crash at any step of Remove the replica is whole, or nothing of it is left.
+func TestRemoveIsAtomic(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.keepTrailing(0)
+		group, m := c.foundWithSnapshots(), c.hosts["a"]
+		var disks []*crashtest.Disk
+		m.drive.Before = func(string, string) error {
+			disks = append(disks, m.drive.Crashes(crashtest.Limit(3), uint64(len(disks)))...)
+			return nil
+		}
+		must(c, m.Remove(group))
+		m.drive.Before = func(string, string) error { return nil }
+		whole := 0
+		for _, disk := range append(disks, m.drive.Crash(crashtest.Nothing)) {
+			c.kill("a")
+			if len(c.boot("a", disk).Groups()) > 0 {
+				whole++
+				c.expectCount(4, group)
+			} else if left, _ := disk.ReadDir("/data/groups"); len(left) > 0 {
+				c.Fatalf("the log is gone, and %s is left", left[0].Name())
+			} else {
+				c.expectCount(1, group, "a")
+			}
+		}
+		if whole == 0 || whole > len(disks) {
+			c.Errorf("%d of %d replicas were whole", whole, len(disks)+1)
+		}
+	})
+}
+
+// failRemoval makes a call of Remove on a fail before it deletes a file, and returns the switch for that failure.
+func (c *cluster) failRemoval(group string) (fails *atomic.Bool) {
+	fails = new(atomic.Bool)
+	fails.Store(true)
+	c.hosts["a"].drive.Before = func(op, path string) error {
+		if fails.Load() && strings.Contains(path, "groups") {
+			return syscall.EACCES
+		}
+		return nil
+	}
+	if err := c.hosts["a"].Remove(group); !errors.Is(err, syscall.EACCES) {
+		c.Fatalf("Remove: %v", err)
+	}
+	return fails
+}
+
+func TestReplicaIsNotStartedAfterAFailedRemove(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		group := c.foundWithSnapshots()
+		fails := c.failRemoval(group)
+		c.kill("a")
+		m := c.boot("a", c.hosts["a"].drive)
+		if _, err := m.Open(group, new(counter)); !errors.Is(err, syscall.EACCES) {
+			c.Fatalf("Open while the files resist: %v", err)
+		}
+		fails.Store(false)
+		if _, err := m.Open(group, new(counter)); !errors.Is(err, errNoJoin) || len(m.Groups()) > 0 {
+			c.Errorf("Open: %v; the host has %q", err, m.Groups())
+		}
+	})
+}
+
+// An earlier release ignores the mark of a removal. The entries that it stores afterwards are kept.
+func TestMarkOfARemovalIsVoidAfterMoreEntries(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		group := c.foundWithSnapshots()
+		c.failRemoval(group).Store(false)
+		must(c, c.hosts["a"].withReplica(group, func(r replica) error {
+			last, _ := r.store.LastIndex()
+			term, _ := r.number(keyTerm)
+			return r.store.StoreLog(&raft.Log{Index: last + 1, Term: term})
+		}))
+		c.expectCount(5, group)
+	})
+}
+
+// forgetBase makes a replica look as if an earlier release had stored it.
+func (c *cluster) forgetBase(id, group string) {
+	must(c, c.hosts[id].withReplica(group, func(r replica) error { return r.store.Set(keyBase, nil) }))
+}
+
+// Each of these deletes a part of a group's directory, as the Remove of earlier releases does before the log.
+var losses = map[string]func(drive *crashtest.Disk, dir string) error{
+	"directory": (*crashtest.Disk).RemoveAll,
+	"snapshots": func(drive *crashtest.Disk, dir string) error {
+		return errors.Join(drive.RemoveAll(hostdir.Snapshots(dir)), drive.Mkdir(hostdir.Snapshots(dir)))
+	},
+	"newest": func(drive *crashtest.Disk, dir string) error {
+		all, err := drive.ReadDir(hostdir.Snapshots(dir))
+		return errors.Join(err, drive.RemoveAll(filepath.Join(hostdir.Snapshots(dir), all[len(all)-1].Name())))
+	},
+}
+
+// expectHalfRemoved checks that a host refuses a replica, as often as it is asked, until Remove has deleted the rest.
+func (c *cluster) expectHalfRemoved(id, group string) {
+	c.Helper()
+	m := c.hosts[id]
+	_, openErr := m.Open(group, new(counter))
+	_, joinErr := m.Join(group, new(counter), abc...)
+	for _, err := range []error{openErr, joinErr} {
+		if !errors.As(err, new(*HalfRemovedError)) {
+			c.Fatalf("the start of a half-removed replica: %v", err)
+		}
+	}
+	if must(c, m.Remove(group)); slices.Contains(m.Groups(), group) {
+		c.Error("Remove has left the group")
+	}
+}
+
+func TestHalfRemovedReplica(t *testing.T) {
+	for name, test := range map[string]struct {
+		trailing uint64
+		loss     string
+		isOld    bool // an earlier release has stored the replica
+		isWhole  bool
+	}{
+		"empty log, no directory":            {0, "directory", false, false},
+		"empty log, no snapshots":            {0, "snapshots", false, false},
+		"empty log, older snapshot":          {0, "newest", false, false},
+		"empty old log, no directory":        {0, "directory", true, false},
+		"empty old log, no snapshots":        {0, "snapshots", true, false},
+		"compacted log, no directory":        {1, "directory", true, false},
+		"compacted log, no snapshots":        {1, "snapshots", true, false},
+		"log that joins the older snapshot":  {1, "newest", true, true},
+		"log from the start, no directory":   {100, "directory", true, true},
+		"log from the start, older snapshot": {100, "newest", true, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(c *cluster) {
+				c.keepTrailing(test.trailing)
+				group := c.foundWithSnapshots()
+				if test.isOld {
+					c.forgetBase("a", group)
+				}
+				must(c, losses[test.loss](c.hosts["a"].drive, hostdir.Group("/data", group)))
+				if test.isWhole {
+					c.expectCount(4, group)
+				} else {
+					c.expectHalfRemoved("a", group)
+				}
+			})
+		})
+	}
+}
+
+// A snapshot from the leader empties the log, whatever TrailingLogs says.
+func TestHalfRemovedReplicaThatHadReceivedASnapshot(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.keepTrailing(1)
+		group := c.found(1, abc...)[0]
+		c.lead("a", group)
+		c.kill("c")
+		for range 5 {
+			c.write("a", time.Second, group)
+		}
+		time.Sleep(time.Minute)
+		must(c, c.hosts["a"].Node(group).Snapshot().Error())
+		time.Sleep(time.Second)
+		c.start("c")
+		c.await("a restore", time.Minute, func() bool { return c.hosts["c"].fsms[group].Load() == 6 })
+		time.Sleep(time.Second)
+		must(c, c.hosts["c"].Node(group).Shutdown(c.Context()))
+		c.forgetBase("c", group)
+		must(c, losses["snapshots"](c.hosts["c"].drive, hostdir.Group("/data", group)))
+		c.expectHalfRemoved("c", group)
+		c.join("c", group, abc...)
+		must(c, c.waitJoined("c", group, time.Minute))
+	})
+}
+
+// A replica without entries and snapshots opens if it never had any, also a founder that has voted.
+func TestReplicaWithoutEntriesIsNotHalfRemoved(t *testing.T) {
+	for name, test := range map[string]struct {
+		trailing, term uint64
+		isOld, hasDir  bool
+	}{
+		"no directory yet":                {0, 0, true, false},
+		"has voted":                       {0, 2, false, true},
+		"has voted in an earlier release": {trailingLogs, 2, true, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(c *cluster) {
+				c.keepTrailing(test.trailing)
+				c.start("a")
+				m := c.hosts["a"]
+				must(c, c.open("a", "g", abc...).Shutdown(c.Context()))
+				must(c, m.withReplica("g", func(r replica) error { return r.store.SetUint64(keyTerm, test.term) }))
+				if test.isOld {
+					c.forgetBase("a", "g")
+				}
+				if !test.hasDir {
+					must(c, m.drive.RemoveAll("/data/groups"))
+				}
+				c.open("a", "g")
+			})
+		})
+	}
+}
