@@ -236,7 +236,7 @@ func TestBadJoin(t *testing.T) {
 		if _, err := m.Join("g", new(counter), "a"); err == nil || len(m.Groups()) > 0 {
 			c.Errorf("Join without another host: %v; the host has %q", err, m.Groups())
 		}
-		if err := m.WaitJoined(c.Context(), "g"); err == nil {
+		if err := c.waitJoined("a", "g", time.Second); err == nil {
 			c.Error("WaitJoined succeeds for an unknown group")
 		}
 		c.join("a", "g", "nowhere")

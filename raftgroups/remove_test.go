@@ -19,15 +19,22 @@ func (c *cluster) keepTrailing(entries uint64) {
 	c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = entries }
 }
 
-// foundWithSnapshots founds a group on a alone, with three commands and two snapshots, and shuts it down.
+// foundWithSnapshots founds a group on a alone, with three commands and two snapshots, and shuts it down. The log is
+// compacted some time after the snapshots, as on a leader that sends one.
 func (c *cluster) foundWithSnapshots() (group string) {
 	group = c.found(1, "a")[0]
+	node := c.hosts["a"].Node(group)
+	usual := node.ReloadableConfig()
+	patient := usual
+	patient.TrailingLogs = 100
+	must(c, node.ReloadConfig(patient))
 	for range 2 {
 		c.write("a", time.Second, group)
-		must(c, c.hosts["a"].Node(group).Snapshot().Error())
+		must(c, node.Snapshot().Error())
 	}
-	time.Sleep(time.Second) // the log is compacted
-	must(c, c.hosts["a"].Node(group).Shutdown(c.Context()))
+	must(c, node.ReloadConfig(usual))
+	time.Sleep(3 * usual.SnapshotInterval)
+	must(c, node.Shutdown(c.Context()))
 	return group
 }
 

@@ -39,10 +39,11 @@ func (e *HalfRemovedError) Error() string {
 
 var (
 	// keyBase is the StableStore key of the ID of the snapshot that took the place of the log when that was last
-	// emptied, or of noBase. Earlier releases do not write it.
+	// emptied, or of noBase. Earlier releases do not write it, and package raft misses a compaction that comes late.
 	keyBase = []byte("EmptiedFor")
 
-	// These are keys of package raft. The first line of keyReceived is the ID of a snapshot that the log has continued.
+	// These are keys of package raft. The first line of keyReceived is the ID of the last snapshot that was received,
+	// or that emptied the log at once.
 	keyTerm     = []byte("CurrentTerm")
 	keyReceived = []byte("UnrestoredSnapshot")
 )
