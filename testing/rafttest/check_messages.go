@@ -24,7 +24,7 @@ type exchange struct {
 }
 
 // exchanges returns sample requests, with their responses, for testing a transport: at least two of each type,
-// and a heartbeat.
+// and heartbeats.
 func exchanges() []exchange {
 	var all []exchange
 	for _, seed := range []uint64{1 << 40, math.MaxUint64 - 100} {
@@ -38,7 +38,12 @@ func exchanges() []exchange {
 		data := pattern(100_000, 1)
 		all = append(all, fullInstall(data, seed, 0), fullInstall(data, seed, 7))
 	}
-	return append(all, exchange{request: heartbeat(5), response: &raft.AppendEntriesResponse{Term: 5, Success: true}})
+	for _, cluster := range []uint64{0, 1, math.MaxUint64 - 1, math.MaxUint64} { // the lowest bit has a meaning of its own
+		beat := heartbeat(5)
+		beat.Cluster = cluster
+		all = append(all, exchange{request: beat, response: &raft.AppendEntriesResponse{Term: 5, Success: true, Cluster: cluster}})
+	}
+	return all
 }
 
 // fullAppendEntries returns a sample AppendEntries request with entries and with every field set.
@@ -66,7 +71,7 @@ func fullInstall(data []byte, seed uint64, arrived int64) exchange {
 	if arrived == 0 {
 		req.Delivery = 0
 	}
-	return exchange{request: req, response: &raft.InstallSnapshotResponse{Term: 5, Success: true}, data: data}
+	return exchange{request: req, response: &raft.InstallSnapshotResponse{Term: 5, Success: true, Cluster: seed + 1}, data: data}
 }
 
 // heartbeat returns a sample AppendEntries request without entries, log position or commit index.
@@ -148,20 +153,23 @@ func junkResponse(request any) any {
 
 // diff describes how a received message differs from the one sent, or returns "" if they agree. A transport
 // without [raft.WithForwarding] may have been written for hashicorp/raft, so it may drop the fields that this
-// library has added: servers work without them.
+// library has added: servers work without them. Any transport may drop the field Cluster.
 func (n *transportProbe) diff(got, want any) string {
-	if _, ok := n.trans[0].(raft.WithForwarding); !ok && got != nil && reflect.TypeOf(got) == reflect.TypeOf(want) {
-		want = withoutMissing(reflect.ValueOf(got).Elem(), reflect.ValueOf(want).Elem())
+	_, forwards := n.trans[0].(raft.WithForwarding)
+	if got != nil && reflect.TypeOf(got) == reflect.TypeOf(want) && !reflect.ValueOf(got).IsNil() {
+		want = withoutMissing(reflect.ValueOf(got).Elem(), reflect.ValueOf(want).Elem(), func(f reflect.StructField) bool {
+			return f.Name == "Cluster" || !forwards && strings.Contains(f.Tag.Get("codec"), "omitempty")
+		})
 	}
 	return diffMessage(got, want)
 }
 
 // withoutMissing returns a copy of want in which the optional fields that are zero in got are zero too.
-func withoutMissing(got, want reflect.Value) any {
+func withoutMissing(got, want reflect.Value, isOptional func(reflect.StructField) bool) any {
 	less := reflect.New(want.Type())
 	less.Elem().Set(want)
 	for i := range want.NumField() {
-		if strings.Contains(want.Type().Field(i).Tag.Get("codec"), "omitempty") && got.Field(i).IsZero() {
+		if isOptional(want.Type().Field(i)) && got.Field(i).IsZero() {
 			less.Elem().Field(i).SetZero()
 		}
 	}

@@ -20,6 +20,9 @@ import (
 // response: a minute in most checks, to tolerate a slow machine, and a fraction of a second in checks with an
 // unresponsive peer. The suite closes the transports that implement [raft.WithClose].
 //
+// A transport may drop the field Cluster of the messages, which leaves its servers without the protection of a
+// [raft.ClusterID]. It must not change that field.
+//
 // The checks use a transport as a server does. They receive requests from Consumer, or through the heartbeat
 // handler once one is set. Pipelines are optional: see [raft.ErrPipelineReplicationNotSupported].
 func CheckTransport(t *testing.T, open func(n int, timeout time.Duration) ([]raft.Transport, error), options ...CheckOption) {
