@@ -99,6 +99,14 @@ func (c *cluster) members() []*process {
 	return c.procs
 }
 
+// setMembers changes the servers that clients, waits and checks deal with. The cluster's
+// configuration stays as it is.
+func (c *cluster) setMembers(members []*process) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.procs = members
+}
+
 // add lays out a server that is in no configuration yet, with the flags and the
 // library of another. From now on it counts as a member.
 func (c *cluster) add(ctx context.Context, like *process) (*process, error) {

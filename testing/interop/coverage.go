@@ -85,8 +85,10 @@ func (c *coverage) entry(want []cell, x cell) string {
 	}
 }
 
-// short is a library's name without what all peers' names begin with.
-func short(name string) string { return strings.TrimPrefix(name, peerPrefix) }
+// short is a library's name without its prefix.
+func short(name string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(name, peerPrefix), releasePrefix)
+}
 
 // writeColumns writes lines as columns, the first aligned to the left and the
 // others to the right. A line is written in one piece.

@@ -11,9 +11,30 @@ func TestMatrix(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	m := matrix{releases: releases[:1], short: true, parallel: 3, options: options{
-		peers: defaultPeers(), clients: 4, pace: 5 * time.Millisecond, seed: uint64(time.Now().UnixNano()), out: t.Output(),
-	}}
+	runShort(t, matrix{releases: releases[:1]})
+}
+
+// TestClusterID upgrades clusters of the newest release of hashicorp/raft, and of this library.
+func TestClusterID(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
+	t.Run(releases[0], func(t *testing.T) {
+		t.Parallel()
+		runShort(t, matrix{earlier: releases[:1]})
+	})
+	t.Run(ownReleases[0], func(t *testing.T) {
+		t.Parallel()
+		if err := checkRelease(t.Context(), defaultPeers(), ownReleases[0]); err != nil {
+			t.Skip(err)
+		}
+		runShort(t, matrix{earlier: ownReleases[:1]})
+	})
+}
+
+func runShort(t *testing.T, m matrix) {
+	m.short, m.parallel = true, 3
+	m.options = options{peers: defaultPeers(), clients: 4, pace: 5 * time.Millisecond, seed: uint64(time.Now().UnixNano()), out: t.Output()}
 	if err := m.run(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,7 @@
 //	go run . -all
 //	go run . -duration 10m -mix ours,ours,upstream-1.8.0
 //
-// Names in -mix are directories of peers/. See README.md.
+// Names in -mix are directories of peers/, or release-COMMIT. See README.md.
 package main
 
 import (
@@ -25,6 +25,7 @@ func main() {
 	var (
 		all       = flag.Bool("all", false, "run the matrix: every scenario in both directions with every release; -mix, -upgrade, -no-prevote and -dir don't count")
 		against   = flag.String("releases", strings.Join(releases, ","), "with -all, the releases")
+		idsOnly   = flag.Bool("ids", false, "run only the part of the matrix in which upgrades must lead to one cluster ID")
 		parallel  = flag.Int("parallel", 2, "with -all, clusters at a time")
 		mix       = flag.String("mix", "ours,upstream-1.8.0,upstream-1.8.0", "library of each server")
 		upgradeTo = flag.String("upgrade", "", "change all servers to this library and back, instead of the tour")
@@ -42,9 +43,20 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var err error
-	if *all {
+	if *all || *idsOnly {
 		o.dir = ""
-		err = matrix{releases: split(*against), parallel: *parallel, options: o}.run(ctx)
+		m := matrix{releases: split(*against), earlier: split(*against), parallel: *parallel, options: o}
+		for _, name := range ownReleases {
+			if err := checkRelease(ctx, o.peers, name); err != nil {
+				fmt.Println("SKIPPED:", err)
+				continue
+			}
+			m.earlier = append(m.earlier, name)
+		}
+		if *idsOnly {
+			m.releases, m.short = nil, true
+		}
+		err = m.run(ctx)
 	} else {
 		o.mix, o.noPreVote = split(*mix), split(*noPreVote)
 		if *upgradeTo != "" {

@@ -189,6 +189,11 @@ func (n *node) status() control.Status {
 	st.Last = n.raft.LastIndex()
 	st.Snapshot = number(n.raft.Stats()["last_snapshot_index"])
 	n.machine.describe(&st)
+	if n.lib.ClusterID != nil {
+		if id := n.lib.ClusterID(n.raft); id != 0 {
+			st.Cluster = fmt.Sprintf("%016x", id)
+		}
+	}
 	if f := n.raft.GetConfiguration(); f.Error() == nil {
 		for _, s := range f.Configuration().Servers {
 			st.Servers = append(st.Servers, control.Server{

@@ -49,6 +49,8 @@ type Library struct {
 	Propose func(*raft.Raft, context.Context, []byte) (response any, index uint64, err error)
 	// NoEffect is what errors match that promise that a call has no effect; nil if the library has none.
 	NoEffect error
+	// ClusterID returns the ID that binds a server; nil if the library has no cluster IDs.
+	ClusterID func(*raft.Raft) uint64
 }
 
 // node is a running server.

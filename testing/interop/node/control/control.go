@@ -84,4 +84,5 @@ type Status struct {
 	Snapshot    uint64 // index of the newest snapshot
 	Installs    int    // snapshots restored since the node started
 	Servers     []Server
+	Cluster     string // the ID that binds the node; empty if none
 }

@@ -14,5 +14,6 @@ func main() {
 		Configure:      func(c *raft.Config) { c.LeaseReads = true }, // the others must put up with what it sends
 		Propose:        (*raft.Raft).Propose,
 		NoEffect:       raft.ErrNoEffect,
+		ClusterID:      func(r *raft.Raft) uint64 { return uint64(r.Status().Cluster) },
 	})
 }
