@@ -1,10 +1,12 @@
 package raftadmin
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/archive"
@@ -33,14 +35,27 @@ func (c *command) inspectArchive(path string) (isWhole bool) {
 		return false
 	}
 	fmt.Fprintf(c.out, "%s is a whole backup, up to entry %d, of term %d: %d bytes.\n", path, meta.Index, meta.Term, meta.Size)
+	if !meta.Time.IsZero() {
+		fmt.Fprintf(c.out, "made    %s UTC\n", meta.Time.UTC().Format(time.DateTime))
+	}
+	fmt.Fprintf(c.out, "cluster %s\n", cmp.Or(meta.Cluster, "its ID is not known"))
+	if meta.Group != "" {
+		fmt.Fprintf(c.out, "group   %s\n", quote(meta.Group))
+	}
 	for _, s := range meta.Configuration.Servers {
 		fmt.Fprintf(c.out, "member  %s  %s  %v\n", s.ID, s.Address, s.Suffrage)
 	}
 	return true
 }
 
+// backupMeta is the content of a backup's meta.json.
+type backupMeta struct {
+	raft.SnapshotMeta
+	archive.Origin
+}
+
 // readArchive reads a backup to its end, which verifies the checksums, and returns its metadata.
-func readArchive(path string) (meta raft.SnapshotMeta, err error) {
+func readArchive(path string) (meta backupMeta, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return meta, err
@@ -58,6 +73,9 @@ func readArchive(path string) (meta raft.SnapshotMeta, err error) {
 	}
 	if meta.Size != state.Size {
 		return meta, fmt.Errorf("its state has %d bytes, and should have %d", state.Size, meta.Size)
+	}
+	if meta.Time.IsZero() && state.Packed.Unix() > 0 {
+		meta.Time = state.Packed
 	}
 	return meta, nil
 }

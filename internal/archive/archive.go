@@ -29,6 +29,14 @@ const (
 // allows for a configuration with very many servers.
 const maxMeta = 64 << 20
 
+// Origin says where and when a backup was made. Its fields follow those of the snapshot in meta.json, where other readers
+// ignore them; raft-snapshot would refuse a file of their own.
+type Origin struct {
+	Cluster string    `json:",omitempty"` // the cluster's ID in hexadecimal, if it had one
+	Group   string    `json:",omitempty"`
+	Time    time.Time `json:",omitzero"`
+}
+
 // Write writes a backup archive to w: a snapshot's metadata, its state, and the checksums of both. state must
 // yield exactly size bytes.
 func Write(w io.Writer, meta []byte, state io.Reader, size int64) error {
@@ -105,6 +113,9 @@ type Reader struct {
 	Meta []byte // the content of meta.json
 	Size int64  // the length of the state
 
+	// Packed is the time of the state's file in the archive. It dates a backup that has no Origin.
+	Packed time.Time
+
 	unzipped io.Reader
 	files    *tar.Reader
 	stateSum hash.Hash
@@ -128,7 +139,7 @@ func NewReader(archive io.Reader) (*Reader, error) {
 	if state == nil || r.Meta == nil {
 		return nil, errIncomplete
 	}
-	r.Size = state.Size
+	r.Size, r.Packed = state.Size, state.ModTime
 	return r, nil
 }
 

@@ -8,6 +8,7 @@ require (
 	github.com/hashicorp/go-metrics v0.6.1
 	github.com/hashicorp/raft v1.8.0
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
+	github.com/hashicorp/raft-snapshot v1.0.4
 	github.com/hashicorp/raft-wal v0.4.0
 	github.com/hashicorp/raft/testing/internal/child v0.0.0
 	golang.org/x/tools v0.52.0
@@ -32,6 +33,9 @@ require (
 	golang.org/x/sync v0.24.0 // indirect
 	golang.org/x/sys v0.49.0 // indirect
 )
+
+// raft-snapshot predates pruned module graphs. Through this version it would add some 1,800 lines to go.sum.
+exclude github.com/hashicorp/raft v1.0.1
 
 replace github.com/hashicorp/raft => ../..
 
