@@ -20,6 +20,11 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		s := &servers[i]
 		switch {
 		case s.isFull(): // covered by adviseSpace
+		case s.defect == foreign:
+			advice = append(advice, v.adviseForeignMember(s))
+		case s.defect == rejecting:
+			advice = append(advice, fmt.Sprintf("%s at %s rejects the leader's entries, and its log says why. If this lasts, it has another history: "+
+				"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latest, "there")))
 		case s.Level == Bad && s.Status == nil && v.leader != nil: // the leader can't reach the server either
 			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, quote(s.ID), quote(v.leader.Address)))
 		case s.Level == Bad && s.Status != nil && s.Restart:
@@ -30,7 +35,18 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 			advice = append(advice, fmt.Sprintf("See to %s: %s.", s.ID, s.State))
 		}
 	}
-	return append(advice, v.adviseRestart(servers))
+	return advice
+}
+
+// adviseForeignMember says how to replace a member whose address leads to another cluster.
+func (v *view) adviseForeignMember(s *Server) string {
+	advice := fmt.Sprintf("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`",
+		s.ID, quote(s.ID), quote(v.latest.Leader.Address))
+	if v.foreignAt(s.Address) != nil { // covered by adviseOtherCluster
+		return advice
+	}
+	return fmt.Sprintf("The server at %s %s: keep its files, which may be the only copy of that cluster's writes. %s %s",
+		s.Address, otherCluster, adviseLockOut(s.ID), advice)
 }
 
 var suggestedCommand = regexp.MustCompile("`raftctl \\w+")
@@ -58,9 +74,12 @@ func adviseSpace(servers []Server) (advice []string) {
 // which loses data, only if the running voters can't become a majority.
 func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 	var down []string
+	hasStranger := false
 	for _, s := range servers {
 		switch {
 		case !s.Voter || s.active || s.Level == Unknown || s.isFull():
+		case s.defect == foreign:
+			down, hasStranger = append(down, "the real "+string(s.ID)), true
 		case s.Level == Bad && s.Status == nil:
 			down = append(down, string(s.ID))
 		default:
@@ -75,7 +94,11 @@ func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 		advice = append(advice, fmt.Sprintf("Start %s: with %d of %d voters writes go on, and nothing is lost.", which, q.need, q.voters))
 	}
 	if q.voters-len(down) < q.need {
-		advice = append(advice, "Only if their disks are lost for good: stop all servers, and `raftctl recover DIR...` says which one has most.")
+		condition := "Only if their disks are lost for good"
+		if hasStranger {
+			condition += ", and the other cluster is no recovery of this one"
+		}
+		advice = append(advice, condition+": stop all servers, and `raftctl recover DIR...` says which one has most.")
 	}
 	return advice
 }
@@ -120,14 +143,10 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 		"Servers with TLS need `-tls`. A host of many groups answers only with `-group NAME`, and only for a group that it runs.")
 }
 
-// adviseNonmembers returns advice on the servers that run with a log but are not members.
+// adviseNonmembers returns advice on the servers that were removed and still run.
 func (v *view) adviseNonmembers() (advice []string) {
 	for _, a := range v.nonmembers() {
-		remedy := "stop it, or start it on an empty directory."
-		if a.status.Group != "" { // the directory holds all other groups too
-			remedy = "shut this group's node down there, and call Host.Remove."
-		}
-		advice = append(advice, fmt.Sprintf("%s at %s is no member of this cluster: %s", a.status.ID, a.address, remedy))
+		advice = append(advice, fmt.Sprintf("%s at %s is no member of this cluster: %s, or add it again.", a.status.ID, a.address, stopAt(a.status, "there")))
 	}
 	return advice
 }

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/handwritten"
@@ -14,8 +15,9 @@ import (
 
 // client is raftctl's connection to a running cluster.
 type client interface {
-	// report returns the current state of the cluster.
-	report() (Report, error)
+	// report returns the current state of the cluster. Of several URLs it ignores those that take longer than patience,
+	// unless all do.
+	report(patience time.Duration) (Report, error)
 
 	// apply carries out a change of the members or the leader, and waits for it to finish. r is the result of the
 	// preceding call of report.

@@ -9,7 +9,9 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
+	"time"
 )
 
 // httpClient reaches a cluster through the [Handler] of a server. It serves clusters that use another transport,
@@ -17,6 +19,7 @@ import (
 type httpClient struct {
 	http     *http.Client
 	token    string
+	flags    string // the -group and -tls flags to repeat in commands suggested to the operator
 	handlers []*url.URL
 	chosen   *url.URL // the URL that delivered the latest status report; changes are sent there
 }
@@ -30,7 +33,7 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &httpClient{http: &http.Client{
+	c := &httpClient{flags: opts.raftFlags(), http: &http.Client{
 		Transport: transport,
 		// After a redirect, the 200 of a login page would pass for a successful change.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -51,10 +54,13 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	return c, nil
 }
 
-// report fetches the cluster's status from all URLs at once, so that a hung server delays nothing, and returns
-// the first that succeeds.
-func (c *httpClient) report() (Report, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*statusTimeout) // a handler itself may wait for statusTimeout
+// urlTimeout is how long a handler has to deliver its report. The handler itself may wait for statusTimeout.
+const urlTimeout = 2 * statusTimeout
+
+// report fetches the cluster's status from all URLs at once, and returns the first report unless the reports together
+// show a conflict.
+func (c *httpClient) report(patience time.Duration) (Report, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), urlTimeout)
 	defer cancel()
 	type result struct {
 		handler *url.URL
@@ -68,16 +74,66 @@ func (c *httpClient) report() (Report, error) {
 			results <- result{handler, report, err}
 		}()
 	}
+	deadline := time.Now().Add(patience)
+	var reports []Report
 	var failures []error
 	for range c.handlers {
 		r := <-results
-		if r.err == nil {
-			c.chosen = r.handler
-			return r.report, nil
+		if r.err != nil {
+			failures = append(failures, r.err)
+			continue
 		}
-		failures = append(failures, r.err)
+		if len(reports) == 0 {
+			defer time.AfterFunc(time.Until(deadline), cancel).Stop()
+		}
+		if len(reports) == 0 || len(reports[0].Servers) == 0 { // a server that waits to join knows no members
+			c.chosen, reports = r.handler, slices.Insert(reports, 0, r.report)
+		} else {
+			reports = append(reports, r.report)
+		}
 	}
-	return Report{}, errors.Join(failures...)
+	if len(reports) == 0 {
+		return Report{}, errors.Join(failures...)
+	}
+	if all := judge(answersIn(reports), reports[0].At); all.Conflict != "" {
+		all.addFlags(c.flags)
+		return all, nil
+	}
+	return reports[max(0, slices.IndexFunc(reports, func(r Report) bool { return r.Conflict != "" }))], nil
+}
+
+// answersIn returns the answers from which handlers have made their reports. Judging them together shows whether the
+// handlers belong to one cluster, which no single handler can know.
+func answersIn(reports []Report) (all []answer) {
+	add := func(a answer) {
+		a.askedAfter = statusTimeout // each handler has waited until its answers agreed
+		i := slices.IndexFunc(all, func(b answer) bool {
+			return a.status != nil && b.status != nil && a.address == b.address && a.status.Cluster == b.status.Cluster &&
+				a.status.Leader.Since.Equal(b.status.Leader.Since)
+		})
+		if i < 0 {
+			all = append(all, a)
+		} else if a.isNamed {
+			all[i].isNamed = true
+		}
+	}
+	for _, r := range reports {
+		isOfStranger := false
+		for _, s := range r.Strangers {
+			if s.Status != nil {
+				add(answer{address: s.Address, status: s.Status, isNamed: s.Named})
+				isOfStranger = isOfStranger || s.Named
+			}
+		}
+		for _, s := range r.Servers {
+			if s.Status != nil {
+				add(answer{address: s.Address, status: s.Status, isNamed: !isOfStranger})
+			} else {
+				add(answer{address: s.Address, err: errors.New(s.Error)})
+			}
+		}
+	}
+	return all
 }
 
 func (c *httpClient) fetchReport(ctx context.Context, handler *url.URL) (r Report, err error) {

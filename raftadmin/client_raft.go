@@ -41,7 +41,7 @@ func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
 	return c, nil
 }
 
-func (c *raftClient) report() (Report, error) {
+func (c *raftClient) report(time.Duration) (Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	r := Collect(ctx, c.trans, c.servers...)

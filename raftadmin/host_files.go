@@ -77,13 +77,17 @@ func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 		return false, err
 	}
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "GROUP\tTERM\tLAST ENTRY\tSNAPSHOTS\tMEMBERS")
+	fmt.Fprintln(t, "GROUP\tTERM\tLAST ENTRY\tSNAPSHOTS\tMEMBERS\tCLUSTER")
 	for _, g := range groups {
 		var members []string
 		for _, s := range g.plan.Configuration.Servers {
 			members = append(members, string(s.ID))
 		}
-		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%s\n", quote(g.group), g.term, max(g.last, g.plan.LastIndex), len(g.whole), strings.Join(members, " "))
+		cluster := "-"
+		if g.plan.Cluster != 0 {
+			cluster = g.plan.Cluster.String()
+		}
+		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%s\t%s\n", quote(g.group), g.term, max(g.last, g.plan.LastIndex), len(g.whole), strings.Join(members, " "), cluster)
 	}
 	return len(host.problems) == 0, t.Flush()
 }

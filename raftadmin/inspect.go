@@ -75,6 +75,7 @@ func (l *inspection) write(w io.Writer, path string) error {
 	line := func(name, format string, args ...any) { fmt.Fprintf(t, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	if l.isOpen {
 		line("server", "%s", cmp.Or(string(l.id), "its ID is not in its files"))
+		line("cluster", "%s", l.describeCluster())
 		line("term", "%d, %s", l.term, l.describeVote())
 	}
 	for i, s := range l.plan.Configuration.Servers {
@@ -103,6 +104,21 @@ func at(t time.Time) string {
 		return ""
 	}
 	return ", the last one from " + t.UTC().Format(time.DateTime) + " UTC"
+}
+
+// describeCluster returns the cluster's ID, and its origin if a recovery of this server has drawn it.
+func (l *inspection) describeCluster() string {
+	p := &l.plan
+	switch {
+	case p.Cluster == 0:
+		return "its ID is not known"
+	case p.RecoveryTerm == 0:
+		return p.Cluster.String()
+	case p.FormerCluster == 0:
+		return fmt.Sprintf("%v, since the recovery in term %d", p.Cluster, p.RecoveryTerm)
+	default:
+		return fmt.Sprintf("%v, since the recovery in term %d; before that %v", p.Cluster, p.RecoveryTerm, p.FormerCluster)
+	}
 }
 
 func (l *inspection) describeVote() string {

@@ -18,6 +18,7 @@ type answer struct {
 	address raft.ServerAddress // the address that was asked
 	status  *raft.Status       // nil if the request failed
 	err     error              // matches errors.ErrUnsupported if the server runs but can't report its status
+	isNamed bool               // the collection has started at this server
 
 	// askedAfter is the time from the start of the collection to the request. A LastContact in status that is
 	// shorter proves that the contacted server was still alive during the collection.
@@ -28,10 +29,12 @@ type answer struct {
 // up-to-date one.
 type view struct {
 	now     time.Time
-	answers []answer
-	latest  *raft.Status // the most up-to-date status, which determines the members and the leader
-	leader  *raft.Status // the leader's status; nil if there is no leader or it has not reported one
-	last    uint64       // the leader's last index or, without the leader's status, the highest of any server
+	answers []answer       // without those of other clusters
+	others  []*side        // the other clusters that have answered
+	cluster raft.ClusterID // 0 if no server has reported it
+	latest  *raft.Status   // the most up-to-date status, which determines the members and the leader
+	leader  *raft.Status   // the leader's status; nil if there is no leader or it has not reported one
+	last    uint64         // the leader's last index or, without the leader's status, the highest of any server
 }
 
 const (
@@ -50,15 +53,18 @@ const (
 // leader can't reach it either: a server that is behind a firewall or runs an older version may work perfectly.
 func judge(answers []answer, now time.Time) Report {
 	v := newView(answers, now)
-	r := Report{At: now}
+	r := Report{At: now, Cluster: v.cluster}
 	if v.latest == nil {
 		r.Health, r.Summary = Stopped, "It is not known whether writes work: no server reports its status."
 		r.Advice = adviseWithoutStatus(answers)
 		return r
 	}
+	found := v.findStrangers()
+	r.Conflict = conflictOf(found)
 	if len(v.latest.Members) == 0 {
 		r.Health, r.Summary = Stopped, "Nothing can be written: no server that answers belongs to a cluster yet."
 		r.Advice = []string{"To found a cluster, start all of its servers with the same list of addresses. Their logs say what they wait for."}
+		r.addFindings(found)
 		return r
 	}
 	for _, m := range v.latest.Members {
@@ -66,22 +72,27 @@ func judge(answers []answer, now time.Time) Report {
 	}
 	q := quorumOf(r.Servers)
 	for i := range r.Servers {
-		r.Servers[i].Restart = v.hasLeader() && q.mayStop(&r.Servers[i])
+		r.Servers[i].Restart = v.hasLeader() && r.Conflict == "" && q.mayStop(&r.Servers[i])
 	}
 	r.Leader = v.describeLeader()
 	r.Health, r.Summary = v.summarize(r.Servers, q)
 	r.Advice = slices.Concat(v.adviseNonmembers(), adviseSpace(r.Servers), v.advise(r.Servers, q))
+	if q.active+q.unknown >= q.need && v.hasLeader() && r.Conflict == "" {
+		r.Advice = append(r.Advice, v.adviseRestart(r.Servers))
+	}
+	r.addFindings(found)
 	return r
 }
 
 func newView(answers []answer, now time.Time) *view {
-	v := &view{now: now, answers: answers}
-	for _, a := range answers {
+	v := &view{now: now}
+	v.answers, v.others = splitByCluster(answers)
+	for _, a := range v.answers {
 		s := a.status
 		if s == nil {
 			continue
 		}
-		v.last = max(v.last, s.LastIndex)
+		v.last, v.cluster = max(v.last, s.LastIndex), max(v.cluster, s.Cluster)
 		if s.Role == raft.RoleLeader && (v.leader == nil || s.Term > v.leader.Term) {
 			v.leader = s
 		}
@@ -119,14 +130,23 @@ func (v *view) hasLeader() bool {
 }
 
 // isSettled reports whether the answers agree on a leader and on which servers are alive. They don't during an
-// election, nor just after a server has died: it does not answer, but the others have not noticed yet.
+// election, nor just after a server has died: it does not answer, but the others have not noticed yet. A second leader
+// and a follower that takes no entries are normal for a moment after an election, so they count only if they last.
 func (v *view) isSettled() bool {
+	if slices.ContainsFunc(v.answers, func(a answer) bool { return a.status != nil && (v.isRival(a.status) || v.isTwin(a)) }) {
+		return false
+	}
 	if v.leader == nil {
 		return v.latest == nil || len(v.latest.Members) == 0 || v.hasLeader()
 	}
 	return !slices.ContainsFunc(v.leader.Members, func(m raft.Member) bool {
-		return v.isInDoubt(m.Replication, v.asked(m.ID, m.Address))
+		return v.isInDoubt(m.Replication, v.asked(m.ID, m.Address)) || isRejecting(m.Replication)
 	})
+}
+
+// isRejecting reports whether a member answers its leader, which still looks for an entry that the member accepts.
+func isRejecting(r *raft.Replication) bool {
+	return r != nil && r.Phase == phaseProbing && r.Behind > 0
 }
 
 // isInDoubt reports whether a member has answered neither us nor its leader during the collection, although the
@@ -138,24 +158,29 @@ func (v *view) isInDoubt(r *raft.Replication, a answer) bool {
 	return r.Match == 0 || r.LastContact.Duration >= v.asked(v.latest.ID, v.latest.Address).askedAfter
 }
 
-// nonmembers returns the answers of servers that have a log but are not members. Such a server was removed, or runs on
-// its directory from before a recovery.
+// nonmembers returns the answers of servers that were removed from the cluster and still run.
 func (v *view) nonmembers() []answer {
 	return slices.DeleteFunc(slices.Clone(v.answers), func(a answer) bool {
-		return a.status == nil || a.status.LastIndex == 0 ||
-			slices.ContainsFunc(v.latest.Members, func(m raft.Member) bool { return m.ID == a.status.ID })
+		s := a.status
+		return s == nil || s.LastIndex == 0 || v.member(s.ID) != nil || !v.wasRemoved(s) || v.isRival(s)
 	})
 }
 
-// asked looks up the collected status of a member by its ID, or else the error of the request to its address.
+// asked looks up the collected status of a member by its ID, or else the reason why its address has given none.
 func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 	found := answer{address: address, err: errNotAsked}
+	if v.foreignAt(address) != nil {
+		found.err = errors.New("the server there " + otherCluster)
+	}
 	for _, a := range v.answers {
 		switch {
-		case a.status != nil && a.status.ID == id:
+		case a.status != nil && a.status.ID == id && !v.isTwin(a):
 			return a
-		case a.status == nil && a.address == address:
+		case a.address != address:
+		case a.status == nil:
 			found = a
+		default:
+			found.err = fmt.Errorf("%s has taken its address", a.status.ID)
 		}
 	}
 	return found
@@ -181,18 +206,34 @@ func (v *view) server(m raft.Member) Server {
 		s.Behind = &behind
 	}
 	s.Level, s.State = v.state(&s, m.Replication, a)
+	switch r := m.Replication; {
+	case a.status == nil && v.foreignAt(m.Address) != nil:
+		s.Level, s.State, s.defect = Bad, v.foreignAt(m.Address).state(), foreign
+	case isRefused(r):
+		s.Level, s.State, s.defect = Bad, otherCluster+", says the leader", foreign
+	case s.Level == Bad:
+	case isRejecting(r):
+		s.Level, s.State, s.defect = Bad, "rejects the leader's entries", rejecting
+	case s.Level == Good && r != nil && r.Phase == phaseInstalling && r.Behind > 0:
+		s.Level, s.State = Warning, "waits for a snapshot"
+	}
 	isInstalling := m.Replication != nil && m.Replication.SnapshotSize > 0
 	if isInstalling {
 		s.Progress = float64(m.Replication.SnapshotSent) / float64(m.Replication.SnapshotSize)
 	} else if s.isBehind() {
 		s.Progress = 1 - float64(*s.Behind)/float64(max(v.last, *s.Behind))
 	}
-	s.active = s.Level == Good || s.Level == Warning && !isInstalling && !s.isBehind()
+	needsSnapshot := isInstalling || m.Replication != nil && m.Replication.Phase == phaseInstalling
+	s.active = s.Level == Good || s.Level == Warning && !needsSnapshot && !s.isBehind()
 	return s
 }
 
-// phaseUnreachable is the phase of a server that does not answer its leader.
-const phaseUnreachable = "unreachable"
+// Values of raft.Replication.Phase.
+const (
+	phaseProbing     = "probing"
+	phaseInstalling  = "installing"
+	phaseUnreachable = "unreachable"
+)
 
 func (s *Server) isBehind() bool { return s.Behind != nil && *s.Behind > farBehind }
 

@@ -17,6 +17,9 @@ import (
 // statusTimeout is how long servers have to report their status. It lets raftctl status finish within 2 s.
 const statusTimeout = 1500 * time.Millisecond
 
+// statusPatience is how long raftctl status waits for all URLs, if one of them has answered.
+const statusPatience = statusTimeout + 300*time.Millisecond
+
 // Main runs raftctl with the arguments that follow the program's name and returns the exit status, which is 2 if
 // the command fails or writes don't work. A service calls Main(os.Args[2:]) to offer raftctl as a subcommand.
 func Main(args []string) (exit int) {
@@ -110,7 +113,7 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	defer client.close()
-	r, err := client.report()
+	r, err := client.report(statusPatience)
 	if err != nil {
 		return 2, err
 	}

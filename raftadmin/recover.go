@@ -47,7 +47,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	defer client.close()
-	if alive := findAlive(client.trans, r.plan.Configuration.Servers); len(alive) > 0 {
+	if alive := findAlive(client.trans, &r.plan); len(alive) > 0 {
 		return 2, fmt.Errorf("nothing is changed: %s. Two clusters would go on from the same data. "+
 			"If most servers can run again start them, else stop those that do", strings.Join(alive, "; "))
 	}
@@ -55,10 +55,12 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if opts.group != "" {
-		fmt.Fprintf(c.out, "%s leads the group alone at its next start. Its other hosts must not open their old copy: use Host.Remove or an empty directory.\n", r.self.ID)
+		fmt.Fprintf(c.out, "%s leads the group alone at its next start. Its other hosts must not open their old copy. "+
+			"Copy their files, which alone may have the lost writes, then call Host.Remove and Host.Join there.\n", r.self.ID)
 		return 0, nil
 	}
-	fmt.Fprintf(c.out, "%s leads alone at its next start. Start the others on empty directories only, never on what they had.\n", r.self.ID)
+	fmt.Fprintf(c.out, "%s leads alone at its next start. Start the others on empty directories only, never on what they had. "+
+		"Keep their old directories, which alone may have the lost writes.\n", r.self.ID)
 	return 0, nil
 }
 
@@ -104,6 +106,9 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 	most := slices.MaxFunc(all, func(a, b recovery) int {
 		return cmp.Or(cmp.Compare(a.plan.LastTerm, b.plan.LastTerm), cmp.Compare(a.plan.LastIndex, b.plan.LastIndex))
 	})
+	if err := checkOneHistory(all, &most); err != nil {
+		return nil, err
+	}
 	if err := most.identify(id); err != nil {
 		return nil, err
 	}
@@ -165,12 +170,13 @@ func (c *command) describeLoss(most *recovery, all []recovery) error {
 
 // findAlive describes the members that are still running. A server that accepts connections counts as running
 // even if it does not answer, because it may only be paused.
-func findAlive(trans raft.Transport, members []raft.Server) (alive []string) {
+func findAlive(trans raft.Transport, plan *raft.RecoveryPlan) (alive []string) {
+	members := plan.Configuration.Servers
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	answers := make(chan string)
 	for _, s := range members {
-		go func() { answers <- describeLife(ctx, trans, s) }()
+		go func() { answers <- describeLife(ctx, trans, s, plan) }()
 	}
 	for range members {
 		if a := <-answers; a != "" {
@@ -182,11 +188,16 @@ func findAlive(trans raft.Transport, members []raft.Server) (alive []string) {
 }
 
 // describeLife probes a member's address and returns a phrase saying that a process still runs there. It
-// returns "" if the member is down or has no data.
-func describeLife(ctx context.Context, trans raft.Transport, s raft.Server) string {
+// returns "" if the member is down or has no data, or if an unrelated cluster has taken its address.
+func describeLife(ctx context.Context, trans raft.Transport, s raft.Server, plan *raft.RecoveryPlan) string {
 	status, err := raft.AskStatus(ctx, trans, s.Address)
+	isForeign := err == nil && status.Cluster != 0 && plan.Cluster != 0 && status.Cluster != plan.Cluster
 	switch {
 	case err == nil && status.LastIndex == 0:
+		return ""
+	case err == nil && status.Term >= plan.LastTerm+recoveryLeap:
+		return fmt.Sprintf("%s runs at %s, and seems to have been recovered already", status.ID, s.Address)
+	case isForeign:
 		return ""
 	case err == nil, errors.Is(err, errors.ErrUnsupported):
 		return fmt.Sprintf("%s runs at %s", s.ID, s.Address)

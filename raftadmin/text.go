@@ -42,12 +42,18 @@ func (r *Report) Write(w io.Writer) error {
 			fmt.Fprintln(&b, strings.ReplaceAll(a, "`", ""))
 		}
 	}
+	if r.Cluster != 0 {
+		fmt.Fprintf(&b, "\nThe cluster's ID is %v.\n", r.Cluster)
+	}
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
 // mayRestart returns nil if the server may be restarted now, or else the reason why not.
 func (r *Report) mayRestart(id raft.ServerID) error {
+	if r.Conflict != "" {
+		return fmt.Errorf("restart no server now: %s", r.Conflict)
+	}
 	if err := r.checkMember(id); err != nil {
 		return err
 	}

@@ -75,3 +75,11 @@ func TestLogLevels(t *testing.T) {
 		t.Errorf("off is level %v, error %v", c.logLevel, err)
 	}
 }
+
+func TestClusterIDDisabledFlag(t *testing.T) {
+	for args, want := range map[string]bool{"-data d": false, "-data d -cluster-id-disabled": true} {
+		if c, err := parseConfig(strings.Fields(args), io.Discard); err != nil || c.raft.ClusterIDDisabled != want {
+			t.Errorf("%s: ClusterIDDisabled is %v, error %v", args, c.raft.ClusterIDDisabled, err)
+		}
+	}
+}

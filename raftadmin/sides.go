@@ -1,0 +1,124 @@
+package raftadmin
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file sorts the servers' answers by cluster, and chooses the cluster that a report is about.
+
+// side holds the answers of the servers of one cluster.
+type side struct {
+	cluster raft.ClusterID // 0 if none of the servers has an ID
+	answers []answer       // each has a status
+}
+
+// splitByCluster returns the answers about the cluster that the operator means, and the other clusters that have
+// answered. Failed requests and servers that have never been in a cluster count as the former's.
+//
+// The order of the answers plays no part, because the first address may be the wrong one.
+func splitByCluster(answers []answer) (own []answer, others []*side) {
+	var placed []answer
+	for _, a := range answers {
+		if a.status == nil || a.status.Cluster == 0 && len(a.status.Members) == 0 {
+			own = append(own, a)
+		} else {
+			placed = append(placed, a)
+		}
+	}
+	if len(placed) == 0 {
+		return own, nil
+	}
+	sides := sidesOf(placed)
+	slices.SortStableFunc(sides, func(a, b *side) int { return slices.Compare(b.rank(placed), a.rank(placed)) })
+	return append(sides[0].answers, own...), sides[1:]
+}
+
+// sidesOf groups answers by cluster ID. A server without an ID joins a side with which it has a member in common,
+// preferably one with its leader.
+func sidesOf(answers []answer) (sides []*side) {
+	slices.SortStableFunc(answers, func(a, b answer) int { // servers with an ID come first
+		return cmp.Or(cmp.Compare(b.status.Cluster, a.status.Cluster), cmp.Compare(a.address, b.address))
+	})
+	for _, a := range answers {
+		i := slices.IndexFunc(sides, func(s *side) bool { return s.admits(a.status) && hasSameLeader(a.status, s.latest()) })
+		if i < 0 {
+			i = slices.IndexFunc(sides, func(s *side) bool { return s.admits(a.status) })
+		}
+		if i < 0 {
+			i, sides = len(sides), append(sides, &side{cluster: a.status.Cluster})
+		}
+		sides[i].answers = append(sides[i].answers, a)
+	}
+	return sides
+}
+
+// admits reports whether a server can be of this side's cluster.
+func (s *side) admits(status *raft.Status) bool {
+	if status.Cluster != 0 {
+		return status.Cluster == s.cluster
+	}
+	return slices.ContainsFunc(s.answers, func(a answer) bool {
+		return slices.ContainsFunc(status.Members, func(m raft.Member) bool { return lists(a.status, m.ID, m.Address) })
+	})
+}
+
+// lists reports whether a server's configuration has a member with the ID at the address.
+func lists(s *raft.Status, id raft.ServerID, address raft.ServerAddress) bool {
+	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == id && m.Address == address })
+}
+
+func hasSameLeader(a, b *raft.Status) bool {
+	return a.Leader.ID == b.Leader.ID && a.Leader.Address == b.Leader.Address && a.Leader.Term == b.Leader.Term
+}
+
+// rank returns the side's claim to be the cluster that the operator means, the weightiest reason first.
+func (s *side) rank(all []answer) []int {
+	number := map[bool]int{true: 1}
+	return []int{number[s.isNamed() || s.isListed(all)], number[s.works()], len(s.answers), number[s.isNamed()]}
+}
+
+func (s *side) isNamed() bool {
+	return slices.ContainsFunc(s.answers, func(a answer) bool { return a.isNamed })
+}
+
+// isListed reports whether the named servers list most of this side's addresses. A neighbouring cluster that has only
+// taken over one address is not meant, however large it is.
+func (s *side) isListed(all []answer) bool {
+	members, listed := s.latest().Members, 0
+	for _, m := range members {
+		if slices.ContainsFunc(all, func(a answer) bool {
+			return a.isNamed && slices.ContainsFunc(a.status.Members, func(n raft.Member) bool { return n.Address == m.Address })
+		}) {
+			listed++
+		}
+	}
+	return 2*listed > len(members)
+}
+
+// works reports whether the side has a leader, or enough voters to elect one.
+func (s *side) works() bool {
+	voters, present := 0, 0
+	for _, m := range s.latest().Members {
+		if m.Voter {
+			voters++
+			if slices.ContainsFunc(s.answers, func(a answer) bool { return a.status.ID == m.ID }) {
+				present++
+			}
+		}
+	}
+	return 2*present > voters || s.latest().Leader.ID != ""
+}
+
+// latest returns the side's most up-to-date status.
+func (s *side) latest() *raft.Status {
+	latest := s.answers[0].status
+	for _, a := range s.answers {
+		if isNewer(a.status, latest) {
+			latest = a.status
+		}
+	}
+	return latest
+}

@@ -1,0 +1,194 @@
+package raftadmin
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file finds the servers that answer and must not be taken for members, and words the advice on them. Any of them
+// may have the only copy of acknowledged writes, so the advice never is to empty one.
+
+// otherCluster is in the text of every error by which a server refuses another cluster.
+const otherCluster = "belongs to another cluster"
+
+// finding is a reason to distrust one or more servers.
+type finding struct {
+	answers []answer
+	state   string // the reason in a few words, as they follow a server's ID
+	advice  string
+	isRival bool // the server leads beside the cluster's leader
+}
+
+// findStrangers returns the findings about other clusters, second leaders, servers with a member's ID, and servers that
+// seem to be from before a recovery.
+func (v *view) findStrangers() (found []finding) {
+	for _, s := range v.others {
+		found = append(found, finding{answers: s.answers, state: s.state(), advice: v.adviseOtherCluster(s)})
+	}
+	for _, a := range v.answers {
+		s, f := a.status, finding{answers: []answer{a}}
+		switch {
+		case s == nil:
+			continue
+		case v.isRival(s):
+			f.state, f.isRival = "leads too", true
+			f.advice = fmt.Sprintf("Two servers lead: %s at %s in term %d, and %s at %s in term %d. If this lasts, each may have writes that the other lacks: "+
+				"stop the one that clients should not use, with its followers, and keep their files.",
+				v.latest.Leader.ID, v.latest.Leader.Address, v.latest.Leader.Term, s.ID, a.address, s.Term)
+		case v.isTwin(a):
+			f.state = "has the ID of another server"
+			f.advice = fmt.Sprintf("Two servers have the same ID, %s: the member at %s, and another at %s. Both would vote: %s, and keep its files.",
+				s.ID, v.member(s.ID).Address, a.address, stopAt(s, "at "+string(a.address)))
+		case s.LastIndex > 0 && v.member(s.ID) == nil && !v.wasRemoved(s):
+			f.state = "is no member"
+			f.advice = fmt.Sprintf("%s at %s is no member of this cluster: %s, and keep its files. It may be from before a recovery, and have the only copy of some writes.",
+				s.ID, a.address, stopAt(s, "there"))
+		default:
+			continue
+		}
+		found = append(found, f)
+	}
+	return found
+}
+
+// member returns the member with an ID, or nil.
+func (v *view) member(id raft.ServerID) *raft.Member {
+	if i := slices.IndexFunc(v.latest.Members, func(m raft.Member) bool { return m.ID == id }); i >= 0 {
+		return &v.latest.Members[i]
+	}
+	return nil
+}
+
+// isRival reports whether a server leads although the cluster follows another.
+func (v *view) isRival(s *raft.Status) bool {
+	l := v.latest
+	return s.Role == raft.RoleLeader && (!hasSameLeader(s, l) || l.Role == raft.RoleLeader && !s.Leader.Since.Equal(l.Leader.Since))
+}
+
+// isTwin reports whether a server has a member's ID, while that member runs at its configured address. A member that has
+// moved, or advertises another address than the configured one, is no twin.
+func (v *view) isTwin(a answer) bool {
+	s := a.status
+	m := v.member(s.ID)
+	if m == nil || m.Address == s.Address || m.Address == a.address {
+		return false
+	}
+	for _, b := range v.answers {
+		if b.status != nil && b.status.ID == s.ID && b.address == m.Address {
+			return b.status.Address != s.Address
+		}
+	}
+	return s.Leader.ID == "" && m.Replication != nil && m.Replication.Phase != phaseUnreachable // the leader is heard by another
+}
+
+// wasRemoved reports whether a server that is no member is known to share the cluster's history.
+func (v *view) wasRemoved(s *raft.Status) bool {
+	if s.Cluster == v.cluster && (s.Cluster != 0 || s.Role == raft.RoleRemoved) {
+		return true
+	}
+	return hasSameLeader(s, v.latest)
+}
+
+// foreignAt returns the other cluster that has answered at an address, or nil.
+func (v *view) foreignAt(address raft.ServerAddress) *side {
+	for _, s := range v.others {
+		if slices.ContainsFunc(s.answers, func(a answer) bool { return a.address == address }) {
+			return s
+		}
+	}
+	return nil
+}
+
+// isRefused reports whether the leader and a member refuse each other for their cluster IDs.
+func isRefused(r *raft.Replication) bool {
+	return r != nil && r.Phase == phaseUnreachable && strings.Contains(r.LastError, otherCluster)
+}
+
+func (s *side) state() string { return otherCluster + inParentheses(s.cluster) }
+
+func inParentheses(id raft.ClusterID) string {
+	if id == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" (ID %v)", id)
+}
+
+// locate returns "ID at ADDRESS" for each server, once.
+func locate(answers []answer) (names []string) {
+	for _, a := range answers {
+		names = append(names, fmt.Sprintf("%s at %s", a.status.ID, a.address))
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// stopAt returns the advice to stop a server. place says which one, such as "there".
+func stopAt(s *raft.Status, place string) string {
+	if s.Group != "" { // the process runs other groups too
+		return "shut this group's node down " + place
+	}
+	return "stop it " + place
+}
+
+// adviseOtherCluster returns the advice on the servers of another cluster.
+func (v *view) adviseOtherCluster(s *side) string {
+	advice := subject(locate(s.answers), "belongs", "belong") + " to another cluster" + inParentheses(s.cluster)
+	if s.works() {
+		return advice + ", which works too. Check the addresses. If one of the two clusters is a recovery of the other, stop the servers from before the recovery. " +
+			"Otherwise such a server is no member of this cluster: " + stopAt(s.latest(), "there") + " only if it should not run at all. " +
+			"Keep all files: each cluster may have the only copy of some writes."
+	}
+	advice += ". If the address is right, " + stopAt(s.latest(), "there") + ", and keep its files: they may be the only copy of that cluster's writes."
+	for _, a := range s.answers {
+		if m := v.member(a.status.ID); m != nil && m.Address == a.address && s.cluster != 0 {
+			return advice + " " + adviseLockOut(m.ID)
+		}
+	}
+	return advice
+}
+
+// adviseLockOut returns the way out of the one refusal that can be wrong.
+func adviseLockOut(id raft.ServerID) string {
+	return fmt.Sprintf("If %s is the right server, and was down while its cluster drew a new ID, copy its files and start it once with ClusterIDDisabled: "+
+		"the leader then overwrites its data.", id)
+}
+
+// addFindings adds the findings to a report on the members.
+func (r *Report) addFindings(found []finding) {
+	var advice []string
+	var all []answer
+	for _, f := range found {
+		advice, all = append(advice, f.advice), append(all, f.answers...)
+		for _, a := range f.answers {
+			r.Strangers = append(r.Strangers, Stranger{Address: a.address, State: f.state, Named: a.isNamed, Status: a.status})
+		}
+	}
+	if len(found) == 0 {
+		return
+	}
+	if r.Health == Well {
+		r.Health, r.Summary = Degraded, "Writes work."
+	}
+	if len(found) == 1 && len(all) == 1 {
+		r.Summary += fmt.Sprintf(" %s %s.", locate(all)[0], found[0].state)
+	} else {
+		r.Summary += " " + subject(locate(all), "is", "are") + " not of this cluster."
+	}
+	r.Advice = append(advice, r.Advice...)
+}
+
+// conflictOf returns the finding that makes it unsafe to change the cluster or to restart a server, or "". A stranger
+// that is merely found at a member's address is none, or that member could not be removed.
+func conflictOf(found []finding) string {
+	for _, f := range found {
+		for _, a := range f.answers {
+			if a.isNamed || f.isRival {
+				return fmt.Sprintf("%s at %s %s", a.status.ID, a.address, f.state)
+			}
+		}
+	}
+	return ""
+}
