@@ -133,7 +133,10 @@ func keep(dir string, o outcome) (string, error) {
 	for _, f := range o.Failures {
 		fmt.Fprintf(&b, "%s: %s\n", f.Property, f.Detail)
 	}
-	fmt.Fprintf(&b, "\n%v\n\n%s", &o.Counts, o.Story)
+	if o.Events == nil {
+		fmt.Fprintf(&b, "\n%v\n", &o.Counts)
+	}
+	fmt.Fprintf(&b, "\n%s", o.Story)
 	name := fmt.Sprintf("%s/seed-%d.txt", dir, o.Seed)
 	return name, os.WriteFile(name, []byte(b.String()), 0o666)
 }

@@ -23,7 +23,7 @@ var (
 	workers  = flag.Int("workers", 2, "processes that play at the same time")
 	failures = flag.String("failures", "failures", "the directory for what is known of failures")
 	seed     = flag.Uint64("seed", 0, "play this seed alone, and show what happens")
-	isPlayer = flag.Bool("player", false, "for the processes that TestFuzz starts")
+	isPlayer = flag.Bool("player", false, "for the processes that TestFuzz and TestIdentity start")
 	nodeLogs = flag.Bool("nodelogs", false, "with -seed: show the logs of the nodes, too")
 )
 
@@ -60,15 +60,16 @@ func TestFuzz(t *testing.T) {
 	isEnough := func(sum *total) bool { // a run that lacks a rare event by chance goes on for a while
 		return sum.virtual >= 3*wanted || sum.virtual >= wanted && (!long || len(sum.missing()) == 0)
 	}
-	sum := playAll(t, isEnough, func(sum *total) { fmt.Println(sum.progress(time.Since(begin))) })
+	sum := playAll(t, "", *failures, isEnough, func(sum *total) { fmt.Println(sum.progress(time.Since(begin))) })
 	fmt.Println(sum.summary(time.Since(begin), childrenCPU()))
 	if missing := sum.missing(); long && len(missing) > 0 {
 		t.Errorf("no seed had any %s", strings.Join(missing, ", "))
 	}
 }
 
-// playAll has the workers play seeds, and tells of the progress every few seconds.
-func playAll(t *testing.T, isEnough func(*total) bool, tell func(*total)) *total {
+// playAll has the workers play seeds, and tells of the progress every few seconds. kind is a key of historyKinds, or
+// empty for the seeds of TestFuzz. Failures are kept in dir.
+func playAll(t *testing.T, kind, dir string, isEnough func(*total) bool, tell func(*total)) *total {
 	var mu sync.Mutex
 	sum, next := new(total), *first
 	take := func() (seed uint64, more bool) {
@@ -82,7 +83,7 @@ func playAll(t *testing.T, isEnough func(*total) bool, tell func(*total)) *total
 		defer mu.Unlock()
 		sum.add(o)
 		if len(o.Failures) > 0 {
-			file, err := keep(*failures, o)
+			file, err := keep(dir, o)
 			t.Errorf("seed %d: %s: %s\n%s %v", o.Seed, o.Failures[0].Property, o.Failures[0].Detail, file, err)
 			fmt.Printf("seed %d FAILED: %s (%s)\n", o.Seed, o.Failures[0].Property, file)
 		}
@@ -94,7 +95,7 @@ func playAll(t *testing.T, isEnough func(*total) bool, tell func(*total)) *total
 		defer close(all)
 		var group sync.WaitGroup
 		for range *workers {
-			group.Go(func() { work(take, done) })
+			group.Go(func() { work(kind, take, done) })
 		}
 		group.Wait()
 	}()
@@ -111,13 +112,16 @@ func playAll(t *testing.T, isEnough func(*total) bool, tell func(*total)) *total
 }
 
 // work plays seeds in a process of its own.
-func work(take func() (uint64, bool), done func(outcome)) {
+func work(kind string, take func() (uint64, bool), done func(outcome)) {
 	p := &player{command: func() *exec.Cmd {
-		cmd := exec.Command(os.Args[0], "-test.run=^TestPlayer$", "-test.timeout=0", "-player",
+		cmd := exec.Command(os.Args[0], "-test.run=^TestPlayer$", "-test.timeout=0", "-player", "-kind="+kind,
 			fmt.Sprintf("-groups=%v", *groups), fmt.Sprintf("-minutes=%v", *minutes), fmt.Sprintf("-nodes=%v", *nodes))
 		// A simulated cluster does one thing after the other, so more than one
 		// processor mostly makes goroutines wait for locks.
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
+		if kind != "" {
+			cmd.Env = append(cmd.Env, "GOGC=800") // a history keeps little, and would collect garbage all the time
+		}
 		return cmd
 	}}
 	for seed, more := take(); more; seed, more = take() {
@@ -132,7 +136,13 @@ func TestPlayer(t *testing.T) {
 		t.Skip("no test by itself: TestFuzz starts processes that run it, with -player")
 	}
 	err := serve(os.Stdin, os.Stdout, func(seed uint64) (o outcome) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { o = run(t, seed, settings{virtual: span(), nodes: *nodes, groups: *groups}) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if *kind != "" {
+				o = playHistory(t, *kind, seed, historySettings{})
+			} else {
+				o = run(t, seed, settings{virtual: span(), nodes: *nodes, groups: *groups})
+			}
+		})
 		return o
 	})
 	if err != nil {

@@ -20,8 +20,9 @@ type outcome struct {
 	Virtual  time.Duration
 	Counts   rafttest.SimulateCounts
 	Searches searches
-	Failures []failure // nothing: all is well
-	Story    string    // of a failure
+	Events   map[event]int // of a history that tests the cluster ID
+	Failures []failure     // nothing: all is well
+	Story    string        // of a failure
 }
 
 // settings are what a seed does not say. Of all but virtual the zero value will do.

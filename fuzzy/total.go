@@ -17,6 +17,7 @@ type total struct {
 	virtual  time.Duration
 	counts   rafttest.SimulateCounts
 	searches searches
+	events   map[event]int
 	broken   map[string]int // failures by property
 	logs     int            // histories that were checked by the order of the log
 }
@@ -26,6 +27,12 @@ func (t *total) add(o outcome) {
 	t.virtual += o.Virtual
 	t.counts.Add(&o.Counts)
 	t.searches.add(o.Searches)
+	if t.events == nil {
+		t.events = map[event]int{}
+	}
+	for e, n := range o.Events {
+		t.events[e] += n
+	}
 	if len(o.Failures) == 0 {
 		t.logs++
 		return

@@ -1,0 +1,182 @@
+package fuzzy
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file plays a group that is deleted and founded again under its name, while some hosts keep old replicas.
+
+const (
+	groupFounded  event = "founding of a group"
+	minorityStays event = "deletion that leaves a minority"
+	majorityStays event = "deletion that leaves a majority"
+	leaderStays   event = "deletion that leaves the leader running"
+	rejoined      event = "Join after Remove"
+	staleJoined   event = "Join with the replica of a deleted group"
+	idled         event = "wait with batched heartbeats"
+)
+
+var groupEvents = []event{groupFounded, minorityStays, majorityStays, leaderStays, rejoined, staleJoined, idled, crashed, restarted, isolated, healed, acknowledgedWrite}
+
+// namesakes is a history of groups with one name.
+type namesakes struct {
+	*fleet
+	lineages []*lineage // the last one is in use, and the others are deleted
+}
+
+func playGroups(h *history) {
+	dir, err := scratchDir()
+	if !h.succeeds(err, "MkdirTemp", "the hosts") {
+		return
+	}
+	defer os.RemoveAll(dir)
+	n := &namesakes{fleet: &fleet{history: h, dir: dir}}
+	n.network.Buffered = true
+	for i := range 5 {
+		n.hosts = append(n.hosts, &host{name: fmt.Sprint("h", i+1)})
+	}
+	defer func() {
+		for _, host := range n.hosts {
+			n.kill(host)
+		}
+	}()
+	n.found()
+	for range 1 + h.rng.IntN(2) {
+		if !n.settleCurrent() {
+			return
+		}
+		h.takeSteps(h.rng.IntN(2), n.work, n.crash, n.partition, n.idle)
+		n.delete()
+		n.found()
+		h.takeSteps(3, n.work, n.crash, n.restart, n.partition, n.heal, n.heal, n.idle, n.rejoin, n.joinWithOldReplica)
+	}
+	n.heal()
+	n.idle()
+	if n.settleCurrent() {
+		n.checkDeleted()
+	}
+}
+
+func (n *namesakes) current() *lineage { return n.lineages[len(n.lineages)-1] }
+
+func (n *namesakes) settleCurrent() bool {
+	hosts := n.hostsOf(n.current())
+	n.repair(hosts)
+	return !n.hasFailed() && n.settle(running(hosts))
+}
+
+// found founds the group on the first three hosts without a replica. So it shares hosts with its predecessor.
+func (n *namesakes) found() {
+	l := &lineage{name: fmt.Sprint("g", len(n.lineages)+1)}
+	n.lineages = append(n.lineages, l)
+	hosts := n.hostsOf(nil)[:3]
+	n.note(groupFounded, l, hosts)
+	n.repair(hosts)
+	for _, h := range hosts {
+		if h.process != nil {
+			n.open(h, l, h.process.Open, addresses(hosts)...)
+		}
+	}
+}
+
+// delete removes the group from some of its hosts. One or two hosts miss that, as long as three hosts are left free.
+func (n *namesakes) delete() {
+	hosts := n.hostsOf(n.current())
+	n.rng.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+	stay := min(1+n.rng.IntN(2), len(n.hostsOf(nil))+len(hosts)-3)
+	for _, h := range hosts[stay:] {
+		n.remove(h)
+	}
+	switch stay {
+	case 1:
+		n.note(minorityStays, hosts[:stay])
+	case 2:
+		n.note(majorityStays, hosts[:stay])
+	}
+	if leader := leaderAmong(running(hosts[:stay])); leader != nil {
+		n.note(leaderStays, leader)
+	}
+}
+
+// rejoin replaces a member's replica by an empty one, which joins the group. The history waits until the member votes
+// again: a replica without an ID would also join a successor of the group.
+func (n *namesakes) rejoin() {
+	if !n.settleCurrent() {
+		return
+	}
+	hosts := n.hostsOf(n.current())
+	h := pick(n.history, hosts)
+	n.note(rejoined, h)
+	n.remove(h)
+	n.open(h, n.current(), h.process.Join, addresses(hosts)...)
+	n.await(func() error {
+		if leader := leaderAmong(running(hosts)); leader == nil || h.run.LastIndex() < leader.LastIndex() || len(votersOf(leader.Raft)) < len(hosts) {
+			return fmt.Errorf("%s has not joined", h)
+		}
+		return nil
+	})
+}
+
+// joinWithOldReplica asks the current group to take in a host that has a replica of a deleted one. The replica must stay
+// what it is.
+func (n *namesakes) joinWithOldReplica() {
+	h := n.victim()
+	if h.stored == n.current() || h.process == nil {
+		return
+	}
+	n.note(staleJoined, h)
+	n.closeReplica(h)
+	n.open(h, h.stored, h.process.Join, addresses(n.hostsOf(n.current()))...)
+}
+
+// work writes to every group. A deleted group without a majority can commit only with the help of a namesake.
+func (n *namesakes) work() {
+	for _, l := range n.lineages {
+		hosts := n.hostsOf(l)
+		if len(hosts) != 1 {
+			n.writeBeside(running(hosts))
+		} else if r := hosts[0].run; r != nil {
+			n.calls.Go(func() {
+				if n.write(r) == nil {
+					n.fail(foreignAnswer, "%s, the last replica of %s, has committed a write", r, l)
+				}
+			})
+		}
+	}
+}
+
+// idle lets the groups rest until their heartbeats are batched, and a leader without followers has stepped down.
+func (n *namesakes) idle() {
+	n.note(idled)
+	time.Sleep(3 * electionTimeout)
+}
+
+// checkDeleted checks the replicas that have missed a deletion: a majority goes on as a group, and a minority has no
+// leader. No two groups have one ID.
+func (n *namesakes) checkDeleted() {
+	var ids []raft.ClusterID
+	for _, l := range n.lineages {
+		left := running(n.hostsOf(l))
+		if len(left) == 0 {
+			continue
+		}
+		st := left[0].Status()
+		if st.Cluster != 0 && slices.Contains(ids, st.Cluster) {
+			n.fail(foreignAnswer, "%s of %s has the ID %v of a namesake", left[0], l, st.Cluster)
+		}
+		ids = append(ids, st.Cluster)
+		switch {
+		case len(votersOf(left[0].Raft)) != 3:
+			n.fail(foreignAnswer, "%s of %s has the members %+v", left[0], l, st.Members)
+		case len(left) == 1 && st.Leader.ID != "":
+			n.fail(foreignAnswer, "%s, the last replica of %s, has the leader %s", left[0], l, st.Leader.ID)
+		case len(left) > 1 && l != n.current():
+			n.settle(left)
+		}
+	}
+}

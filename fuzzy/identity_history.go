@@ -1,0 +1,190 @@
+package fuzzy
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file has the frame of the short histories that test the cluster ID: their random steps, and their record.
+
+const (
+	// electionTimeout is also the heartbeat timeout and the lease of every server in a history.
+	electionTimeout = time.Second
+
+	// settleTimeout is how long a cluster without faults may take to reach a state.
+	settleTimeout = 90 * electionTimeout
+)
+
+// The properties that a history checks.
+const (
+	foreignCommand = "an FSM has applied another cluster's command"
+	foreignAnswer  = "a server has taken part in another cluster"
+	lostWrite      = "an acknowledged write is lost"
+	refusedMember  = "a member is refused"
+	unsettled      = "a cluster does not settle"
+	failedCall     = "a call has failed"
+)
+
+// event is a kind of thing that happens in a history. A run must go through all events of its kind of history.
+type event string
+
+// historyKind is a family of histories, one for each seed.
+type historyKind struct {
+	play   func(*history)
+	events []event
+	cost   int // relative to the cheapest kind; a run divides its number of histories by it
+}
+
+var historyKinds = map[string]historyKind{
+	"strangers": {playStrangers, strangerEvents, 1},
+	"groups":    {playGroups, groupEvents, 5},
+	"members":   {playMembers, memberEvents, 1},
+}
+
+// sabotage is a fault that is planted in a history, to show that the checks find it.
+type sabotage int
+
+const (
+	noSabotage sabotage = iota
+	withoutIDs          // every server has ClusterIDDisabled
+	mutatedIDs          // a restart changes the ID on a server's disk
+)
+
+// historySettings are the choices that a seed does not make. The zero value will do.
+type historySettings struct {
+	sabotage sabotage
+	logger   hclog.Logger // receives the servers' logs
+}
+
+// history is one seed being played. One goroutine takes its steps; any goroutine may record.
+type history struct {
+	historySettings
+	rng   *rand.Rand // for the goroutine that takes the steps
+	began time.Time
+	calls sync.WaitGroup // the calls that run beside the steps
+
+	mu       sync.Mutex
+	story    strings.Builder
+	events   map[event]int
+	failures []failure
+	commands int // the number of commands that have been proposed
+}
+
+// playHistory plays one seed in virtual time.
+func playHistory(t *testing.T, kind string, seed uint64, set historySettings) outcome {
+	o := outcome{Seed: seed}
+	if set.logger == nil {
+		set.logger = hclog.NewNullLogger()
+	}
+	synctest.Test(t, func(*testing.T) {
+		h := &history{historySettings: set, rng: rand.New(rand.NewPCG(seed, 38)), began: time.Now(), events: map[event]int{}}
+		historyKinds[kind].play(h)
+		h.calls.Wait()
+		o.Virtual = time.Since(h.began)
+		time.Sleep(time.Hour) // messages and connections of stopped servers time out
+		if o.Events, o.Failures = h.events, h.failures; len(o.Failures) > 0 {
+			o.Story = h.story.String()
+		}
+	})
+	return o
+}
+
+// configure gives a server the settings of all histories.
+func (h *history) configure(conf *raft.Config) {
+	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = electionTimeout, electionTimeout, electionTimeout
+	conf.TrailingLogs, conf.ShutdownOnRemove, conf.NoLegacyTelemetry = 1, false, true
+	conf.ClusterIDDisabled = h.sabotage == withoutIDs
+}
+
+// tell adds a line to the story.
+func (h *history) tell(format string, args ...any) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	fmt.Fprintf(&h.story, "%8.3f %s\n", time.Since(h.began).Seconds(), fmt.Sprintf(format, args...))
+}
+
+// count counts an event that is too frequent for the story.
+func (h *history) count(e event) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.events[e]++
+}
+
+// note counts an event and tells it, with the servers or clusters that it concerns.
+func (h *history) note(e event, subjects ...any) {
+	h.count(e)
+	h.tell("%s: %v", e, subjects)
+}
+
+// fail records the first violation of a property.
+func (h *history) fail(property, format string, args ...any) {
+	f := failure{property, fmt.Sprintf(format, args...)}
+	h.mu.Lock()
+	isFirst := !slices.ContainsFunc(h.failures, func(old failure) bool { return old.Property == property })
+	if isFirst {
+		h.failures = append(h.failures, f)
+	}
+	h.mu.Unlock()
+	if isFirst {
+		h.tell("FAILED: %s: %s", f.Property, f.Detail)
+	}
+}
+
+// succeeds reports whether a call that must work has returned no error, and otherwise fails the history.
+func (h *history) succeeds(err error, call string, subject any) bool {
+	if err != nil {
+		h.fail(failedCall, "%s of %v: %v", call, subject, err)
+	}
+	return err == nil
+}
+
+func (h *history) hasFailed() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.failures) > 0
+}
+
+// await polls until obstacle returns nil, and reports whether that has happened before any failure.
+func (h *history) await(obstacle func() error) bool {
+	for deadline := time.Now().Add(settleTimeout); !h.hasFailed(); time.Sleep(electionTimeout / 5) {
+		err := obstacle()
+		if err == nil {
+			return true
+		}
+		if time.Now().After(deadline) {
+			h.fail(unsettled, "after %v: %v", settleTimeout, err)
+		}
+	}
+	return false
+}
+
+// pauses are the times between two steps: none, part of a round trip, a few round trips, and an election.
+var pauses = []time.Duration{0, 3 * time.Millisecond, 30 * time.Millisecond, electionTimeout / 3, 2 * electionTimeout}
+
+// takeSteps takes n steps at random, unless the history fails. between runs before the pause after each.
+func (h *history) takeSteps(n int, between func(), steps ...func()) {
+	for ; n > 0 && !h.hasFailed(); n-- {
+		pick(h, steps)()
+		between()
+		time.Sleep(pick(h, pauses))
+	}
+}
+
+func (h *history) oneIn(n int) bool { return h.rng.IntN(n) == 0 }
+
+func pick[T any](h *history, from []T) T { return from[h.rng.IntN(len(from))] }
+
+// filter returns a new slice with the elements that keep accepts.
+func filter[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(x T) bool { return !keep(x) })
+}

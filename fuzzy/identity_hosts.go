@@ -1,0 +1,174 @@
+package fuzzy
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/blackhole"
+	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// This file starts, kills and disconnects the hosts of a history. They are real hosts of raftgroups, with real files.
+
+// groupName is the name of every group in a history.
+const groupName = "tenant"
+
+// fleet is the hosts of a history, and the network between them.
+type fleet struct {
+	*history
+	dir     string
+	network pipenet.Network[raft.ServerAddress]
+	hosts   []*host
+}
+
+// host is a machine. Its name is its server ID and its address.
+type host struct {
+	name    string
+	process *raftgroups.Host // nil while the host is down
+	stream  *blackhole.Stream
+	stored  *lineage // the group of which the host has a replica; nil if none
+	run     *replica // nil unless that replica runs
+}
+
+func (h *host) String() string { return h.name }
+
+// scratchDir makes a directory for the hosts' files. It prefers memory, where an fsync costs nothing.
+func scratchDir() (string, error) {
+	if dir, err := os.MkdirTemp("/dev/shm", "raft-fuzzy-"); err == nil {
+		return dir, nil
+	}
+	return os.MkdirTemp("", "raft-fuzzy-")
+}
+
+// start starts a host that is down, with the replica that it stores.
+func (f *fleet) start(h *host) {
+	if h.process != nil {
+		return
+	}
+	h.stream = blackhole.Wrap(f.network.Listen(raft.ServerAddress(h.name)))
+	process, err := raftgroups.Open(raftgroups.Config{
+		ID: h.name, Dir: filepath.Join(f.dir, h.name), Stream: h.stream, Silence: electionTimeout, Logger: slog.New(slog.DiscardHandler),
+		Tune: func(_ string, conf *raft.Config) {
+			f.configure(conf)
+			conf.Logger = f.logger.Named(h.name)
+		},
+	})
+	if !f.succeeds(err, "raftgroups.Open", h) {
+		return
+	}
+	if h.process = process; h.stored != nil {
+		f.open(h, h.stored, process.Open)
+	}
+}
+
+// open starts a host's replica of a group by the host's Open or Join. Open needs a list only to found the group.
+func (f *fleet) open(h *host, l *lineage, how func(string, raft.FSM, ...string) (*raftnode.Node, error), list ...string) {
+	fsm := new(rafttest.MockFSM)
+	node, err := how(groupName, fsm, list...)
+	if f.succeeds(err, "Open or Join", h) {
+		h.stored, h.run = l, &replica{node.Raft, h.name, l, fsm}
+	}
+}
+
+// noTime returns a context that is done, so that a shutdown transfers no leadership.
+func noTime() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}
+
+// closeReplica stops a host's replica, if it runs.
+func (f *fleet) closeReplica(h *host) {
+	if h.run == nil {
+		return
+	}
+	if node := h.process.Node(groupName); node != nil {
+		f.succeeds(node.Shutdown(noTime()), "Shutdown", h)
+	}
+	f.checkCommands(h.run)
+	h.run = nil
+}
+
+// remove deletes a host's replica.
+func (f *fleet) remove(h *host) {
+	if f.start(h); h.process != nil {
+		f.closeReplica(h)
+		f.succeeds(h.process.Remove(groupName), "Remove", h)
+	}
+	h.stored = nil
+}
+
+// kill ends a host without a word to the others, if it runs.
+func (f *fleet) kill(h *host) {
+	if h.process == nil {
+		return
+	}
+	h.stream.SetCut(true)
+	f.closeReplica(h)
+	f.succeeds(h.process.Close(noTime()), "Close", h)
+	h.process = nil
+}
+
+func (f *fleet) hostsOf(l *lineage) []*host {
+	return filter(f.hosts, func(h *host) bool { return h.stored == l })
+}
+
+// running returns the replicas that run on some hosts.
+func running(hosts []*host) (up []*replica) {
+	for _, h := range hosts {
+		if h.run != nil {
+			up = append(up, h.run)
+		}
+	}
+	return up
+}
+
+func addresses(hosts []*host) (all []string) {
+	for _, h := range hosts {
+		all = append(all, h.name)
+	}
+	return all
+}
+
+// repair starts and connects some hosts.
+func (f *fleet) repair(hosts []*host) {
+	for _, h := range hosts {
+		f.start(h)
+		h.stream.SetCut(false)
+	}
+}
+
+// victim returns a random host that has a replica.
+func (f *fleet) victim() *host {
+	return pick(f.history, filter(f.hosts, func(h *host) bool { return h.stored != nil }))
+}
+
+func (f *fleet) crash() {
+	h := f.victim()
+	f.note(crashed, h)
+	f.kill(h)
+}
+
+func (f *fleet) restart() {
+	h := f.victim()
+	f.note(restarted, h)
+	f.kill(h)
+	f.start(h)
+}
+
+func (f *fleet) partition() {
+	h := f.victim()
+	f.note(isolated, h)
+	h.stream.SetCut(true)
+}
+
+func (f *fleet) heal() {
+	f.note(healed)
+	f.repair(filter(f.hosts, func(h *host) bool { return h.stored != nil }))
+}

@@ -1,0 +1,142 @@
+package fuzzy
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// This file writes to the clusters of a history, and checks their FSMs.
+
+const acknowledgedWrite event = "acknowledged write"
+
+// lineage is a cluster as the history knows it, whatever its servers believe. A founding or a recovery begins one.
+type lineage struct {
+	name     string
+	parent   *lineage // the cluster that was recovered; nil after a founding
+	forkedAt int      // the number of the last command before the recovery
+	kept     [][]byte // the commands that must never be lost; guarded by history.mu
+}
+
+func (l *lineage) String() string { return l.name }
+
+// owns reports whether a command was proposed to this cluster, or to its parent before the recovery.
+func (l *lineage) owns(command []byte) bool {
+	name, digits, _ := strings.Cut(string(command), " ")
+	number, _ := strconv.Atoi(digits)
+	return name == l.name || l.parent != nil && number <= l.forkedAt && l.parent.owns(command)
+}
+
+// replica is one run of a server, from its start to its crash.
+type replica struct {
+	*raft.Raft
+	name    string
+	lineage *lineage
+	fsm     *rafttest.MockFSM
+}
+
+func (r *replica) String() string { return r.name }
+
+// fork returns the lineage that begins with the recovery of a stopped replica.
+func (h *history) fork(survivor *replica) *lineage {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return &lineage{name: survivor.lineage.name + "'", parent: survivor.lineage, forkedAt: h.commands, kept: survivor.fsm.Logs()}
+}
+
+// write proposes a new command through a replica, which need not lead.
+func (h *history) write(r *replica) error {
+	h.mu.Lock()
+	h.commands++
+	command := fmt.Appendf(nil, "%s %d", r.lineage, h.commands)
+	h.mu.Unlock()
+	ctx, cancel := context.WithTimeout(context.Background(), 2*electionTimeout)
+	defer cancel()
+	if _, _, err := r.Propose(ctx, command); err != nil {
+		return fmt.Errorf("a write through %s: %w", r, err)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.events[acknowledgedWrite]++
+	r.lineage.kept = append(r.lineage.kept, command)
+	return nil
+}
+
+// writeBeside starts a write through one of the replicas, if there is any. The write may fail.
+func (h *history) writeBeside(replicas []*replica) {
+	if len(replicas) > 0 {
+		r := pick(h, replicas)
+		h.calls.Go(func() { _ = h.write(r) })
+	}
+}
+
+// checkCommands fails the history if a replica's FSM has a command of another cluster.
+func (h *history) checkCommands(r *replica) {
+	for _, command := range r.fsm.Logs() {
+		if !r.lineage.owns(command) {
+			h.fail(foreignCommand, "%s of cluster %s has applied %q", r, r.lineage, command)
+		}
+	}
+}
+
+// settle waits until all replicas of a cluster have taken a write, applied the same commands and got one ID. It then
+// checks that no acknowledged write is missing, and reports whether the history is without failures.
+func (h *history) settle(replicas []*replica) bool {
+	h.mu.Lock()
+	kept := slices.Clone(replicas[0].lineage.kept)
+	h.mu.Unlock()
+	if !h.await(func() error { return h.write(pick(h, replicas)) }) || !h.await(func() error { return h.disagreement(replicas) }) {
+		for _, r := range replicas {
+			h.tell("%s: %+v", r, r.Status())
+		}
+		return false
+	}
+	applied := replicas[0].fsm.Logs()
+	for _, command := range kept {
+		if !slices.ContainsFunc(applied, func(c []byte) bool { return bytes.Equal(c, command) }) {
+			h.fail(lostWrite, "%s lacks %q", replicas[0], command)
+		}
+	}
+	h.tell("settled: %v with the ID %v", replicas, replicas[0].Status().Cluster)
+	return !h.hasFailed()
+}
+
+// disagreement returns an error unless the replicas have the same commands and the same ID, and have applied their logs.
+func (h *history) disagreement(replicas []*replica) error {
+	first := replicas[0]
+	id, commands := first.Status().Cluster, first.fsm.Logs()
+	for _, r := range replicas {
+		switch st := r.Status(); {
+		case st.AppliedIndex < st.LastIndex || !slices.EqualFunc(r.fsm.Logs(), commands, bytes.Equal):
+			return fmt.Errorf("%s has applied %q up to index %d of %d, and %s %q", r, r.fsm.Logs(), st.AppliedIndex, st.LastIndex, first, commands)
+		case st.Cluster != id || id == 0 && h.sabotage != withoutIDs:
+			return fmt.Errorf("%s has the ID %v, and %s %v", r, st.Cluster, first, id)
+		}
+	}
+	return nil
+}
+
+// leaderAmong returns the replica that leads the highest term, or nil if none leads.
+func leaderAmong(replicas []*replica) (leader *replica) {
+	for _, r := range replicas {
+		if r.State() == raft.Leader && (leader == nil || r.CurrentTerm() > leader.CurrentTerm()) {
+			leader = r
+		}
+	}
+	return leader
+}
+
+func votersOf(r *raft.Raft) (voters []raft.ServerID) {
+	for _, member := range r.Status().Members {
+		if member.Voter {
+			voters = append(voters, member.ID)
+		}
+	}
+	return voters
+}

@@ -1,0 +1,118 @@
+package fuzzy
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/clusterid"
+)
+
+// This file judges the refusals within one cluster. It excepts one lock-out: under an older version the holders of an ID
+// have become a minority, and a leader draws another ID while all of them are silent or removed.
+
+const (
+	abandonedID event = "excepted: new ID while all holders of the old one are away"
+	lockedOut   event = "excepted: lock-out, ended by ClusterIDDisabled"
+)
+
+// leadersPatience is how long a leader waits for a silent member before it draws an ID.
+const leadersPatience = 10 * electionTimeout
+
+// lockOuts is the judge of a history with one cluster.
+type lockOuts struct {
+	*history
+
+	mu        sync.Mutex
+	drives    map[raft.ServerID]*drive // the disk with which each server has last been in a call
+	heard     map[contact]time.Time    // the last acknowledgement
+	seen      map[clusterid.ID]bool    // the IDs that requests have carried
+	abandoned map[clusterid.ID]bool    // the IDs whose holders may be locked out
+	wasMixed  bool                     // a server has run an older version, or has dropped the field
+	isPending bool                     // an excepted refusal has happened since the last call of take
+}
+
+type contact struct {
+	leader   *transport
+	follower *drive
+}
+
+func newLockOuts(h *history) *lockOuts {
+	return &lockOuts{
+		history: h, drives: map[raft.ServerID]*drive{}, heard: map[contact]time.Time{},
+		seen: map[clusterid.ID]bool{}, abandoned: map[clusterid.ID]bool{},
+	}
+}
+
+// admits admits every request, and looks at the cluster when a request carries a new ID.
+func (l *lockOuts) admits(c *call) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.drives[c.to.id] = c.to.drive
+	l.wasMixed = l.wasMixed || c.from.version != version{} || c.to.version != version{}
+	id := tagIn(c.request).ID()
+	if id == 0 || l.seen[id] {
+		return true
+	}
+	l.tell("%s sends the new ID %v", c.from, raft.ClusterID(id))
+	for old := range l.seen {
+		if l.wasMixed && l.isOutOfReach(old, c.from) {
+			l.abandoned[old] = true
+			l.note(abandonedID, raft.ClusterID(old))
+		}
+	}
+	l.seen[id] = true
+	return true
+}
+
+// isOutOfReach reports whether a leader can't learn an ID: its holders are no majority of the voters, and each of them is
+// removed or has been silent throughout the leader's patience.
+func (l *lockOuts) isOutOfReach(id clusterid.ID, leader *transport) bool {
+	r := leader.owner.Load()
+	if r == nil || r.State() != raft.Leader {
+		return false
+	}
+	voters, holding := votersOf(r), 0
+	for _, member := range r.Status().Members {
+		d := l.drives[member.ID]
+		if d == nil || d == leader.drive || d.record().Tag.ID() != id {
+			continue
+		}
+		if time.Since(l.heard[contact{leader, d}]) < leadersPatience {
+			return false
+		}
+		if slices.Contains(voters, member.ID) {
+			holding++
+		}
+	}
+	return 2*holding <= len(voters)
+}
+
+func (l *lockOuts) answered(c *call) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, isAppend := c.request.(*raft.AppendEntriesRequest); isAppend && c.isAccepted() {
+		l.heard[contact{c.from, c.to.drive}] = time.Now()
+	}
+	if !c.isRefused() {
+		return
+	}
+	sender, receiver := tagIn(c.request), c.to.drive.record().Tag
+	if l.abandoned[sender.ID()] || l.abandoned[receiver.ID()] {
+		l.isPending = true
+		return
+	}
+	l.fail(refusedMember, "%T of %s (tag %x) to %s (tag %x): %v", c.request, c.from, sender, c.to, receiver, c.err)
+}
+
+// take reports whether an excepted lock-out has happened since the last call.
+func (l *lockOuts) take() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	was := l.isPending
+	if l.isPending = false; was {
+		l.note(lockedOut)
+	}
+	return was
+}

@@ -1,0 +1,263 @@
+package fuzzy
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file plays one cluster whose members, versions and transports change. No member may be refused.
+
+const (
+	upgraded     event = "upgrade"
+	downgraded   event = "downgrade"
+	fieldDropped event = "transport that drops the field"
+	removed      event = "removal"
+	demoted      event = "demotion"
+	added        event = "AddVoter"
+	newServer    event = "new server"
+	newDisk      event = "new disk"
+	dwindled     event = "replacement of all holders of the ID but one"
+	waited       event = "wait beyond a leader's patience"
+)
+
+var memberEvents = append([]event{upgraded, downgraded, fieldDropped, removed, demoted, added, newServer, newDisk, dwindled, waited, abandonedID, lockedOut}, serverEvents...)
+
+// maxServers bounds the servers of a history, removed ones included.
+const maxServers = 7
+
+// members is a history of one cluster.
+type members struct {
+	*site
+	lineage  *lineage
+	lockOuts *lockOuts
+}
+
+func playMembers(h *history) {
+	m := &members{site: newSite(h), lineage: &lineage{name: "a"}}
+	m.lockOuts = newLockOuts(h)
+	m.judge = m.lockOuts
+	defer m.stopAll()
+	size, steps := pick(h, []int{3, 3, 4, 5}), 14
+	if h.oneIn(5) {
+		m.found(m.lineage, size, func() version { return version{} })
+		if !h.settle(replicas(m.servers)) {
+			return
+		}
+		m.dwindle()
+		steps = 3
+	} else {
+		m.foundMixed(size)
+	}
+	remove, renew := func() { m.remove(m.victim()) }, func() { m.renew(m.victim()) }
+	h.takeSteps(steps, func() { h.writeBeside(replicas(m.servers)) },
+		m.changeVersion, m.changeVersion, m.changeVersion, m.changeAllVersions, m.changeAllVersions, remove, m.addVoter, renew, renew,
+		m.crash, m.restart, m.partition, m.heal, m.snapshot, m.wait)
+	for _, srv := range m.servers {
+		if srv.version != (version{}) {
+			m.run(srv, version{})
+			time.Sleep(pick(h, pauses))
+		}
+	}
+	m.repair()
+	if h.await(m.gather) {
+		h.settle(replicas(m.servers))
+	}
+}
+
+// foundMixed founds the cluster with random versions, mostly the same. It usually waits for the first write.
+func (m *members) foundMixed(size int) {
+	common := m.drawVersion()
+	m.found(m.lineage, size, func() version {
+		if m.oneIn(4) {
+			return m.drawVersion()
+		}
+		return common
+	})
+	if !m.oneIn(4) {
+		m.await(func() error { return m.write(pick(m.history, replicas(m.servers))) })
+	}
+}
+
+func (m *members) drawVersion() version {
+	return pick(m.history, []version{
+		{}, {}, {}, {}, {isOld: true}, {isOld: true}, {isOld: true},
+		{dropsRequests: true, dropsResponses: true}, {dropsRequests: m.oneIn(2), dropsResponses: m.oneIn(2)},
+	})
+}
+
+// run restarts a server with a version.
+func (m *members) run(srv *server, v version) {
+	e := restarted
+	switch {
+	case v.dropsRequests || v.dropsResponses:
+		e = fieldDropped
+	case v.isOld && !srv.isOld:
+		e = downgraded
+	case !v.isOld && srv.isOld:
+		e = upgraded
+	}
+	m.note(e, srv, fmt.Sprintf("%+v", v))
+	srv.version = v
+	m.start(srv)
+}
+
+func (m *members) changeVersion() { m.run(m.victim(), m.drawVersion()) }
+
+// changeAllVersions gives all servers that run the same version.
+func (m *members) changeAllVersions() {
+	v := m.drawVersion()
+	for _, srv := range m.servers {
+		if srv.isUp && srv.version != v {
+			m.run(srv, v)
+		}
+	}
+}
+
+// wait sometimes lets so much time pass that a leader stops waiting for silent members.
+func (m *members) wait() {
+	if m.oneIn(3) {
+		m.note(waited)
+		time.Sleep(leadersPatience + 3*electionTimeout)
+	}
+}
+
+// dwindle plays the history that is most dangerous for an ID, which random steps rarely reach. Under an older version all
+// members but one are replaced, and the new ones are upgraded first. The last holder is down, or runs the older version
+// too, or comes back at some moment.
+func (m *members) dwindle() {
+	keeper := pick(m.history, m.servers)
+	others := filter(m.servers, func(srv *server) bool { return srv != keeper })
+	m.note(dwindled, keeper)
+	for _, srv := range others {
+		m.run(srv, version{isOld: true})
+	}
+	if m.oneIn(2) {
+		m.run(keeper, version{isOld: true})
+	} else {
+		m.stop(keeper)
+	}
+	for _, srv := range others {
+		if m.renew(srv); srv.list == nil {
+			m.remove(srv)
+		} else {
+			time.Sleep(2 * electionTimeout) // the leader admits and promotes the server
+		}
+	}
+	if m.oneIn(2) {
+		m.stop(keeper)
+	}
+	for _, srv := range m.servers {
+		if srv != keeper {
+			m.run(srv, version{})
+		}
+	}
+	if m.oneIn(3) {
+		time.Sleep(pick(m.history, pauses))
+	} else {
+		time.Sleep(leadersPatience + 3*electionTimeout)
+	}
+}
+
+// leader waits for about one election. It returns the leader and its voters, or nil.
+func (m *members) leader() (leader *replica, voters []raft.ServerID) {
+	for range 10 {
+		if leader = leaderAmong(replicas(m.servers)); leader != nil {
+			return leader, votersOf(leader.Raft)
+		}
+		time.Sleep(electionTimeout / 4)
+	}
+	return nil, nil
+}
+
+// change notes a membership change if it succeeds.
+func (m *members) change(e event, srv *server, f raft.Future) {
+	if err := f.Error(); err != nil {
+		m.tell("%s of %s has failed: %v", e, srv, err)
+		return
+	}
+	m.note(e, srv)
+}
+
+// remove takes the vote of a server, but leaves at least two voters. It waits while a voter has an empty disk, since the
+// rest might be no majority.
+func (m *members) remove(srv *server) {
+	switch leader, voters := m.leader(); {
+	case len(voters) < 3:
+	case slices.ContainsFunc(m.servers, func(v *server) bool { return slices.Contains(voters, v.id) && !v.hasLog() }):
+	case m.oneIn(4):
+		m.change(demoted, srv, leader.DemoteVoter(srv.id, 0, electionTimeout))
+	default:
+		m.change(removed, srv, leader.RemoveServer(srv.id, 0, electionTimeout))
+	}
+}
+
+// outsiders returns the servers that need AddVoter to vote. An empty server with JoinCluster asks by itself.
+func (m *members) outsiders(voters []raft.ServerID) []*server {
+	return filter(m.servers, func(srv *server) bool { return !slices.Contains(voters, srv.id) && (srv.list == nil || srv.hasLog()) })
+}
+
+func (m *members) addVoter() {
+	leader, voters := m.leader()
+	if outsiders := m.outsiders(voters); leader != nil && len(outsiders) > 0 {
+		srv := pick(m.history, outsiders)
+		m.change(added, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout))
+	}
+}
+
+// renew brings an empty disk into the cluster. With JoinCluster srv gets it, if the other voters can do without that
+// server. Otherwise a new server does, because a former voter on an empty disk could vote twice.
+func (m *members) renew(srv *server) {
+	switch leader, voters := m.leader(); {
+	case leader == nil:
+	case srv.list == nil && len(m.servers) < maxServers:
+		n := len(m.servers) + 1
+		fresh := m.add(m.lineage, raft.ServerID(fmt.Sprint("n", n)), place{addr: raft.ServerAddress(fmt.Sprint(m.lineage.name, n))})
+		fresh.version = srv.version
+		m.note(newServer, fresh)
+		m.start(fresh)
+		m.change(added, fresh, leader.AddVoter(fresh.id, fresh.addr, 0, electionTimeout))
+	case srv.list != nil && len(voters) >= 3 && m.areCurrent(leader, voters):
+		m.stop(srv)
+		srv.drive = m.emptyDrive(m.lineage, srv.id)
+		m.note(newDisk, srv)
+		m.start(srv)
+	}
+}
+
+// areCurrent reports whether the leader has committed its configuration, and all voters have that on their disks.
+func (m *members) areCurrent(leader *replica, voters []raft.ServerID) bool {
+	if leader.Barrier(electionTimeout).Error() != nil || !slices.Equal(voters, votersOf(leader.Raft)) {
+		return false
+	}
+	return !slices.ContainsFunc(m.servers, func(srv *server) bool {
+		return slices.Contains(voters, srv.id) && (!srv.hasLog() || !slices.Equal(voters, votersOf(srv.run.Raft)))
+	})
+}
+
+// gather works towards a cluster in which all servers are voters and agree, and returns an error until then. After an
+// excepted lock-out it takes the documented way out.
+func (m *members) gather() error {
+	if m.lockOuts.take() {
+		for _, v := range []version{{isIDDisabled: true}, {}} {
+			for _, srv := range m.servers {
+				m.run(srv, v)
+			}
+			time.Sleep(electionTimeout / 10) // the start writes to the disk
+		}
+	}
+	leader, voters := m.leader()
+	if leader == nil {
+		return errors.New("no server leads")
+	}
+	for _, srv := range m.outsiders(voters) {
+		m.change(added, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout))
+	}
+	if len(voters) < len(m.servers) {
+		return fmt.Errorf("the voters are %v", voters)
+	}
+	return m.disagreement(replicas(m.servers))
+}

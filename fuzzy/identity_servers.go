@@ -1,0 +1,268 @@
+package fuzzy
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/clusterid"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// This file starts, crashes and disconnects the single servers of a history, on the disks and network of rafttest.
+
+const (
+	bootstrapped  event = "founding by BootstrapCluster"
+	joined        event = "founding by JoinCluster"
+	crashed       event = "crash"
+	restarted     event = "restart"
+	isolated      event = "partition"
+	healed        event = "end of the partitions"
+	snapshotTaken event = "snapshot"
+	snapshotSent  event = "installed snapshot"
+)
+
+var serverEvents = []event{bootstrapped, joined, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite}
+
+// site is the servers of a history, and the network between them.
+type site struct {
+	*history
+	network *rafttest.Network
+	servers []*server
+	disks   int      // the number of disks so far
+	routes  sync.Map // from a raft.ServerAddress to the *transport that the address leads to
+
+	// judge decides on the requests between the servers. It is set before the first server starts.
+	judge judge
+}
+
+// place is the part of a server's settings that stays with its machine when disks are swapped.
+type place struct {
+	addr raft.ServerAddress
+	list []raft.ServerAddress // the argument of JoinCluster; nil in a cluster that does without
+}
+
+// version is the software that a server runs.
+type version struct {
+	isOld          bool // its StableStore refuses the key of the cluster ID
+	dropsRequests  bool // its transport drops the field Cluster in the requests from and to it
+	dropsResponses bool
+	isIDDisabled   bool
+}
+
+// server is a server ID with its data.
+type server struct {
+	id raft.ServerID
+	*drive
+	place
+	version
+	run       *replica // the latest run; nil before the first
+	transport *transport
+	isUp      bool
+}
+
+// drive is a disk with the data of one cluster.
+type drive struct {
+	name    string // is also the address on the rafttest.Network, so that a request never reaches another disk than meant
+	lineage *lineage
+	disk    *rafttest.Disk
+	store   *raft.InmemStore // the durable content
+	snaps   *raft.InmemSnapshotStore
+	isBound atomic.Bool // an ID has bound the server durably, and so must protect it
+}
+
+func (d *drive) String() string { return d.name }
+
+var keyCluster = []byte("Cluster")
+
+// record returns the durable record of the cluster ID, which is zero if there is none.
+func (d *drive) record() clusterid.Record {
+	value, _ := d.store.Get(keyCluster) // an error means that the key is missing
+	r, _ := clusterid.Decode(value)
+	return r
+}
+
+func (d *drive) hasLog() bool {
+	has, _ := d.store.LastIndex() // stores in memory do not fail
+	snapshots, _ := d.snaps.List()
+	return has > 0 || len(snapshots) > 0
+}
+
+func newSite(h *history) *site {
+	s := &site{history: h, network: rafttest.NewNetwork(h.rng.Uint64())}
+	s.network.SetLatency(0, pick(h, []time.Duration{0, 5 * time.Millisecond}))
+	return s
+}
+
+// driveOn returns a disk of a server of a cluster, with the given content.
+func (s *site) driveOn(l *lineage, id raft.ServerID, store *raft.InmemStore, snaps *raft.InmemSnapshotStore) *drive {
+	s.disks++
+	d := &drive{name: fmt.Sprintf("%s/%s#%d", l, id, s.disks), lineage: l, store: store, snaps: snaps}
+	d.disk = rafttest.NewDisk(store, store, snaps, s.rng.Uint64())
+	d.disk.SetLatency(0, pick(s.history, []time.Duration{0, 5 * time.Millisecond}))
+	return d
+}
+
+func (s *site) emptyDrive(l *lineage, id raft.ServerID) *drive {
+	return s.driveOn(l, id, raft.NewInmemStore(), raft.NewInmemSnapshotStore())
+}
+
+// add adds an empty server, which does not run yet.
+func (s *site) add(l *lineage, id raft.ServerID, at place) *server {
+	srv := &server{id: id, drive: s.emptyDrive(l, id), place: at}
+	s.servers = append(s.servers, srv)
+	return srv
+}
+
+// found starts the servers n1, n2, … of a new cluster, by BootstrapCluster or JoinCluster.
+func (s *site) found(l *lineage, size int, drawVersion func() version) {
+	var members raft.Configuration
+	var list []raft.ServerAddress
+	for i := 1; i <= size; i++ {
+		list = append(list, raft.ServerAddress(fmt.Sprint(l.name, i)))
+		members.Servers = append(members.Servers, raft.Server{ID: raft.ServerID(fmt.Sprint("n", i)), Address: list[i-1]})
+	}
+	how := pick(s.history, []event{bootstrapped, joined})
+	if s.note(how, l, size); how == bootstrapped {
+		list = nil
+	}
+	for _, m := range members.Servers {
+		srv := s.add(l, m.ID, place{m.Address, list})
+		srv.version = drawVersion()
+		if s.start(srv); srv.isUp && how == bootstrapped {
+			s.succeeds(srv.run.BootstrapCluster(members).Error(), "BootstrapCluster", srv)
+		}
+	}
+}
+
+func (s *site) config(srv *server) *raft.Config {
+	conf := raft.DefaultConfig()
+	s.configure(conf)
+	conf.LocalID, conf.Logger = srv.id, s.logger.Named(srv.name)
+	conf.ClusterIDDisabled = conf.ClusterIDDisabled || srv.isIDDisabled
+	return conf
+}
+
+// start starts a server, after a crash if it runs.
+func (s *site) start(srv *server) {
+	s.stop(srv)
+	if r := srv.record(); s.sabotage == mutatedIDs && r.Tag.Bound() != 0 {
+		r.Tag += 2
+		s.succeeds(srv.store.Set(keyCluster, r.Encode()), "Set", srv)
+	}
+	conf, logs, stable, snaps := s.config(srv), srv.disk.LogStore(), srv.disk.StableStore(), srv.disk.SnapshotStore()
+	if srv.isOld {
+		stable = earlierKeys{stable}
+	}
+	srv.transport = s.connect(srv)
+	if srv.list != nil && !s.succeeds(raft.JoinCluster(conf, logs, stable, snaps, srv.transport, srv.list), "JoinCluster", srv) {
+		return
+	}
+	fsm := new(rafttest.MockFSM)
+	r, err := raft.NewRaft(conf, fsm, logs, stable, snaps, srv.transport)
+	if s.succeeds(err, "NewRaft", srv) {
+		srv.run, srv.isUp = &replica{r, srv.name, srv.lineage, fsm}, true
+		srv.transport.owner.Store(r)
+	}
+}
+
+// stop cuts a server's power, if it runs.
+func (s *site) stop(srv *server) {
+	if !srv.isUp {
+		return
+	}
+	srv.isUp = false
+	srv.disk.Crash()
+	s.succeeds(srv.transport.Close(), "Close", srv)
+	_ = srv.run.Shutdown().Error() // a server may report the crash of its disk
+	s.checkCommands(srv.run)
+}
+
+func (s *site) stopAll() {
+	for _, srv := range s.servers {
+		s.stop(srv)
+	}
+}
+
+// repair ends all partitions, and starts the servers that are down.
+func (s *site) repair() {
+	s.network.Heal()
+	for _, srv := range s.servers {
+		if !srv.isUp {
+			s.start(srv)
+		}
+	}
+}
+
+// replicas returns the runs of those servers that are up.
+func replicas(servers []*server) (up []*replica) {
+	for _, srv := range servers {
+		if srv.isUp {
+			up = append(up, srv.run)
+		}
+	}
+	return up
+}
+
+// victim returns a random server. A leader is more likely than another.
+func (s *site) victim() *server {
+	leaders := filter(s.servers, func(srv *server) bool { return srv.isUp && srv.run.State() == raft.Leader })
+	return pick(s.history, append(leaders, s.servers...))
+}
+
+// The steps below belong to all histories of single servers.
+
+func (s *site) crash() {
+	srv := s.victim()
+	s.note(crashed, srv)
+	s.stop(srv)
+}
+
+func (s *site) restart() {
+	srv := s.victim()
+	if down := filter(s.servers, func(srv *server) bool { return !srv.isUp }); len(down) > 0 {
+		srv = pick(s.history, down)
+	}
+	s.note(restarted, srv)
+	s.start(srv)
+}
+
+func (s *site) partition() {
+	srv := s.victim()
+	s.note(isolated, srv)
+	s.network.Heal()
+	s.network.Isolate(raft.ServerAddress(srv.name))
+}
+
+func (s *site) heal() {
+	s.note(healed)
+	s.network.Heal()
+}
+
+func (s *site) snapshot() {
+	if srv := s.victim(); srv.isUp && srv.run.Snapshot().Error() == nil {
+		s.note(snapshotTaken, srv)
+	}
+}
+
+// earlierKeys makes a server play a version without cluster IDs: it refuses their key, and leaves the stored value.
+type earlierKeys struct{ raft.StableStore }
+
+var errUnknownKey = errors.New("unknown key")
+
+func (s earlierKeys) Set(key, value []byte) error {
+	if string(key) == string(keyCluster) {
+		return errUnknownKey
+	}
+	return s.StableStore.Set(key, value)
+}
+
+func (s earlierKeys) Get(key []byte) ([]byte, error) {
+	if string(key) == string(keyCluster) {
+		return nil, errUnknownKey
+	}
+	return s.StableStore.Get(key)
+}

@@ -1,0 +1,236 @@
+package fuzzy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// This file plays two clusters with the same server IDs, whose servers meet by accident.
+
+const (
+	crossed          event = "address that leads to another cluster"
+	swapped          event = "swap of two disks"
+	recoveredInLog   event = "recovery without an FSM"
+	recoveredWithFSM event = "recovery with an FSM"
+	refusedEntries   event = "refusal of another cluster's entries"
+	refusedVote      event = "refusal of another cluster's candidate"
+	refusedForward   event = "refusal of another cluster's forwarded request"
+	refusedFormer    event = "refusal across a recovery"
+	shielded         event = "excepted: request kept from or of a server without an ID"
+)
+
+var strangerEvents = append([]event{
+	crossed, swapped, recoveredInLog, recoveredWithFSM, refusedEntries, refusedVote, refusedForward, refusedFormer,
+}, serverEvents...)
+
+// strangers is a history of several clusters on one network.
+type strangers struct {
+	*site
+	lineages []*lineage
+	swapID   raft.ServerID // only these servers swap disks: a cluster in which all have moved could not find itself
+	swapped  []*server     // the two servers that are in each other's place, if any
+}
+
+func playStrangers(h *history) {
+	s := &strangers{site: newSite(h), lineages: []*lineage{{name: "a"}, {name: "b"}}, swapID: pick(h, []raft.ServerID{"n1", "n2", "n3"})}
+	s.judge = s
+	defer s.stopAll()
+	for _, l := range s.lineages {
+		s.found(l, 3, func() version { return version{} })
+	}
+	h.takeSteps(h.rng.IntN(3), s.work, s.restart)
+	if !s.settleAll() {
+		return
+	}
+	for _, srv := range s.servers {
+		srv.isBound.Store(true)
+	}
+	h.takeSteps(10, s.work, s.cross, s.cross, s.cross, s.swap, s.swap, s.recover, s.crash, s.restart, s.restart, s.partition, s.heal, s.snapshot)
+	s.unswap()
+	s.repair()
+	for _, srv := range s.servers {
+		s.routes.Store(srv.addr, srv.transport)
+	}
+	s.settleAll()
+}
+
+func (s *strangers) serversOf(l *lineage) []*server {
+	return filter(s.servers, func(srv *server) bool { return srv.lineage == l })
+}
+
+// work writes to each cluster, and looks after the servers that have replaced lost ones.
+func (s *strangers) work() {
+	for _, l := range s.lineages {
+		s.writeBeside(replicas(s.serversOf(l)))
+		_ = s.addNewServers(l) // the next step tries again
+	}
+}
+
+// addNewServers has a recovered cluster add its empty servers, and returns an error until all are bound voters.
+func (s *strangers) addNewServers(l *lineage) (pending error) {
+	if l.parent == nil {
+		return nil
+	}
+	leader := leaderAmong(replicas(s.serversOf(l)))
+	for _, srv := range s.serversOf(l) {
+		if srv.hasLog() && (srv.record().Tag.Bound() != 0 || s.sabotage == withoutIDs) {
+			srv.isBound.Store(true)
+		}
+		if srv.isBound.Load() && leader != nil && slices.Contains(votersOf(leader.Raft), srv.id) {
+			continue
+		}
+		pending = fmt.Errorf("%s has not joined", srv)
+		if id, addr := srv.id, srv.addr; leader != nil && srv.list == nil {
+			s.calls.Go(func() {
+				ctx, cancel := context.WithTimeout(context.Background(), electionTimeout)
+				defer cancel()
+				_ = leader.AddServer(ctx, id, addr) // a later call tries again
+			})
+		}
+	}
+	return pending
+}
+
+func (s *strangers) settleAll() bool {
+	for _, l := range s.lineages {
+		if !s.await(func() error { return s.addNewServers(l) }) || !s.settle(replicas(s.serversOf(l))) {
+			return false
+		}
+	}
+	return true
+}
+
+// cross lets a server's address lead to its namesake in another cluster, until the server restarts. Half of the time
+// the opposite happens too.
+func (s *strangers) cross() {
+	a := s.victim()
+	namesakes := filter(s.servers, func(b *server) bool { return b.id == a.id && b != a })
+	if len(namesakes) == 0 {
+		return
+	}
+	b := pick(s.history, namesakes)
+	s.note(crossed, a.addr, b)
+	s.routes.Store(a.addr, b.transport)
+	if s.oneIn(2) {
+		s.note(crossed, b.addr, a)
+		s.routes.Store(b.addr, a.transport)
+	}
+}
+
+// swap boots two namesakes from each other's disks, or takes that back.
+func (s *strangers) swap() {
+	if s.swapped != nil {
+		s.unswap()
+		return
+	}
+	namesakes := filter(s.servers, func(srv *server) bool { return srv.id == s.swapID && srv.isBound.Load() })
+	if len(namesakes) < 2 {
+		return
+	}
+	s.rng.Shuffle(len(namesakes), func(i, j int) { namesakes[i], namesakes[j] = namesakes[j], namesakes[i] })
+	s.swapped = namesakes[:2]
+	s.changePlaces(namesakes[0], namesakes[1])
+}
+
+func (s *strangers) unswap() {
+	if s.swapped != nil {
+		s.changePlaces(s.swapped[0], s.swapped[1])
+		s.swapped = nil
+	}
+}
+
+func (s *strangers) changePlaces(a, b *server) {
+	s.note(swapped, a, b)
+	s.stop(a)
+	s.stop(b)
+	a.place, b.place = b.place, a.place
+	s.start(a)
+	s.start(b)
+}
+
+// recover makes one server the only member of its cluster, and starts empty servers with the IDs of the two others.
+// After a recovery without an FSM the old servers come back, and go on as a cluster of their own. A recovery with an FSM
+// keeps the ID, so the old servers must not come back.
+func (s *strangers) recover() {
+	survivor := s.victim()
+	old := survivor.lineage
+	if old.parent != nil || len(s.serversOf(old)) < 3 {
+		return
+	}
+	s.unswap()
+	for _, srv := range s.serversOf(old) {
+		s.stop(srv)
+	}
+	l := s.fork(survivor.run)
+	s.lineages = append(s.lineages, l)
+	survivor.drive = s.driveOn(l, survivor.id, survivor.store, survivor.snaps)
+	survivor.isBound.Store(true)
+	lost := s.serversOf(old)
+
+	var fsm raft.FSM
+	how := recoveredInLog
+	if s.oneIn(4) {
+		how, fsm = recoveredWithFSM, new(rafttest.MockFSM)
+		s.servers = filter(s.servers, func(srv *server) bool { return srv.lineage != old })
+		s.lineages = filter(s.lineages, func(other *lineage) bool { return other != old })
+	}
+	s.note(how, survivor)
+	alone := raft.Configuration{Servers: []raft.Server{{ID: survivor.id, Address: survivor.addr}}}
+	err := raft.RecoverCluster(s.config(survivor), fsm, survivor.store, survivor.store, survivor.snaps, survivor.transport, alone)
+	s.succeeds(err, "RecoverCluster", survivor)
+
+	addrs := []raft.ServerAddress{lost[0].addr + "'", lost[1].addr + "'", survivor.addr}
+	if survivor.list != nil {
+		survivor.list = addrs
+	}
+	s.start(survivor)
+	for i, srv := range lost {
+		s.start(s.add(l, srv.id, place{addrs[i], survivor.list}))
+		if slices.Contains(s.servers, srv) && !s.oneIn(3) {
+			s.note(restarted, srv)
+			s.start(srv)
+		}
+	}
+}
+
+// admits makes the exception for servers that no ID binds. Such a server would ask any cluster to admit it, and answers
+// any server's questions. Unless it was started with JoinCluster it also follows any leader.
+func (s *strangers) admits(c *call) bool {
+	from, to := c.from.drive, c.to.drive
+	_, isForwarded := c.request.(*raft.ForwardRequest)
+	if from.lineage == to.lineage || from.isBound.Load() && (to.isBound.Load() || c.to.list != nil && !isForwarded) {
+		return true
+	}
+	s.count(shielded)
+	return false
+}
+
+func (s *strangers) answered(c *call) {
+	from, to := c.from.drive.lineage, c.to.drive.lineage
+	switch {
+	case from == to && c.isRefused():
+		s.fail(refusedMember, "%T of %s to %s: %v", c.request, c.from, c.to, c.err)
+	case from != to && c.isAccepted():
+		s.fail(foreignAnswer, "%s has answered %T%+[2]v of %s with %+v", c.to, c.request, c.from, c.response)
+	case c.isRefused():
+		s.count(refusalOf(c.request))
+		if from.parent == to || to.parent == from {
+			s.count(refusedFormer)
+		}
+	}
+}
+
+func refusalOf(request any) event {
+	switch request.(type) {
+	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest:
+		return refusedVote
+	case *raft.ForwardRequest:
+		return refusedForward
+	default:
+		return refusedEntries
+	}
+}

@@ -1,0 +1,179 @@
+package fuzzy
+
+import (
+	"context"
+	"io"
+	"reflect"
+	"strings"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/clusterid"
+)
+
+// This file has the transport of a history's servers. It lets an address lead to any server, can drop the field Cluster,
+// and shows each call to the history's judge.
+
+// judge watches the calls between servers. Its methods run on the servers' goroutines.
+type judge interface {
+	// admits is called before a request is sent, and reports whether the request may reach its receiver.
+	admits(c *call) bool
+
+	// answered is called when the call has ended.
+	answered(c *call)
+}
+
+// call is a request to a server, with its outcome.
+type call struct {
+	from, to          *transport
+	request, response any
+	err               error
+}
+
+// isAccepted reports whether the receiver has given its vote, its acknowledgement or its service.
+func (c *call) isAccepted() bool {
+	if c.err != nil {
+		return false
+	}
+	switch resp := c.response.(type) {
+	case *raft.AppendEntriesResponse:
+		return resp.Success
+	case *raft.InstallSnapshotResponse:
+		return resp.Success
+	case *raft.RequestVoteResponse:
+		return resp.Granted
+	case *raft.RequestPreVoteResponse: // the probe of AddServer has no ID and proposes no term, so its answer is no vote
+		req := c.request.(*raft.RequestPreVoteRequest)
+		return resp.Granted && req.Term != req.LastLogTerm
+	case *raft.ForwardResponse: // a server tells its identity to anybody
+		return len(resp.Reason) == 0 && c.request.(*raft.ForwardRequest).Kind != raft.ForwardIdentity
+	}
+	return false
+}
+
+// isRefused reports whether the receiver or the sender takes the other for a server of another cluster.
+func (c *call) isRefused() bool {
+	const refusal = "belongs to another cluster"
+	resp, isForwarded := c.response.(*raft.ForwardResponse)
+	if c.err != nil { // the error of a forwarded request may tell of a third server
+		return !isForwarded && strings.Contains(c.err.Error(), refusal)
+	}
+	return isForwarded && strings.Contains(string(resp.Reason), refusal) || tagIn(c.request).Refuses(tagIn(c.response), false)
+}
+
+func clusterField(message any) reflect.Value {
+	return reflect.ValueOf(message).Elem().FieldByName("Cluster")
+}
+
+func tagIn(message any) clusterid.Tag { return clusterid.Tag(clusterField(message).Uint()) }
+
+// endpoint is a transport of a rafttest.Network.
+type endpoint interface {
+	raft.Transport
+	raft.WithPreVote
+	raft.WithForwarding
+	raft.WithConnectionLoss
+	raft.WithClose
+}
+
+// transport connects one run of a server.
+type transport struct {
+	endpoint
+	site  *site
+	id    raft.ServerID
+	drive *drive
+	place
+	version
+	owner atomic.Pointer[raft.Raft] // nil while the server starts
+}
+
+// connect returns a new transport for a server, and lets the server's address lead to it.
+func (s *site) connect(srv *server) *transport {
+	t := &transport{
+		endpoint: s.network.Join(raft.ServerAddress(srv.name)).(endpoint),
+		site:     s, id: srv.id, drive: srv.drive, place: srv.place, version: srv.version,
+	}
+	s.routes.Store(srv.addr, t)
+	return t
+}
+
+func (t *transport) String() string { return t.drive.name + " at " + string(t.addr) }
+
+func (t *transport) LocalAddr() raft.ServerAddress { return t.addr }
+
+// resolve returns the transport that an address leads to, or nil.
+func (t *transport) resolve(addr raft.ServerAddress) *transport {
+	found, _ := t.site.routes.Load(addr)
+	to, _ := found.(*transport)
+	return to
+}
+
+// nowhere is an address of the rafttest.Network at which no server listens.
+const nowhere raft.ServerAddress = "nowhere"
+
+// exchange makes a call by send, which gets the receiver's address on the rafttest.Network.
+func exchange[Request any](t *transport, addr raft.ServerAddress, req *Request, resp any, send func(raft.ServerAddress, *Request) error) error {
+	c := &call{from: t, to: t.resolve(addr), request: req, response: resp}
+	if c.to == nil || !t.site.judge.admits(c) {
+		return send(nowhere, req)
+	}
+	if t.dropsRequests || c.to.dropsRequests {
+		bare := *req
+		req = &bare
+		clusterField(req).SetZero()
+	}
+	c.err = send(raft.ServerAddress(c.to.drive.name), req)
+	if t.dropsResponses || c.to.dropsResponses {
+		clusterField(resp).SetZero()
+	}
+	t.site.judge.answered(c)
+	return c.err
+}
+
+func (t *transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	return exchange(t, addr, req, resp, func(to raft.ServerAddress, req *raft.AppendEntriesRequest) error {
+		return t.endpoint.AppendEntries(id, to, req, resp)
+	})
+}
+
+func (t *transport) RequestVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	return exchange(t, addr, req, resp, func(to raft.ServerAddress, req *raft.RequestVoteRequest) error {
+		return t.endpoint.RequestVote(id, to, req, resp)
+	})
+}
+
+func (t *transport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return exchange(t, addr, req, resp, func(to raft.ServerAddress, req *raft.RequestPreVoteRequest) error {
+		return t.endpoint.RequestPreVote(id, to, req, resp)
+	})
+}
+
+func (t *transport) Forward(ctx context.Context, id raft.ServerID, addr raft.ServerAddress, req *raft.ForwardRequest, resp *raft.ForwardResponse) error {
+	return exchange(t, addr, req, resp, func(to raft.ServerAddress, req *raft.ForwardRequest) error {
+		return t.endpoint.Forward(ctx, id, to, req, resp)
+	})
+}
+
+func (t *transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	return exchange(t, addr, req, resp, func(to raft.ServerAddress, req *raft.InstallSnapshotRequest) error {
+		err := t.endpoint.InstallSnapshot(id, to, req, resp, data)
+		if err == nil && resp.Success {
+			t.site.count(snapshotSent)
+		}
+		return err
+	})
+}
+
+// TimeoutNow bypasses the judge, because its request has no field Cluster.
+func (t *transport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+	to := nowhere
+	if peer := t.resolve(addr); peer != nil {
+		to = raft.ServerAddress(peer.drive.name)
+	}
+	return t.endpoint.TimeoutNow(id, to, req, resp)
+}
+
+// AppendEntriesPipeline opens no pipeline, so that the judge sees every request.
+func (t *transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
