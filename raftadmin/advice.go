@@ -4,9 +4,15 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"time"
 )
 
 // This file words the advice in a Report.
+
+// longElection is the time without a leader after which waiting is no longer the only advice.
+const longElection = time.Minute
+
+const recoveryAdvice = "stop all servers, and `raftctl recover DIR...` says which one has most."
 
 // advise returns sentences that tell the operator what to do about the members, the most urgent first.
 func (v *view) advise(servers []Server, q quorum) (advice []string) {
@@ -14,7 +20,12 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		return adviseWithoutMajority(servers, q)
 	}
 	if !v.hasLeader() {
-		return []string{"Ask again in a few seconds: the others elect a leader."}
+		advice = []string{"Ask again in a few seconds: the others elect a leader."}
+		if since := v.latest.Leader.Since; v.latest.Leader.ID == "" && !since.IsZero() && v.now.Sub(since) > longElection {
+			advice = append(advice, "That has failed for "+span(v.now.Sub(since))+", and the servers' logs say why. Check that they reach each other. "+
+				"Only if most of them refuse to vote because they have lost their data: "+recoveryAdvice)
+		}
+		return advice
 	}
 	for i := range servers {
 		s := &servers[i]
@@ -78,6 +89,8 @@ func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 	for _, s := range servers {
 		switch {
 		case !s.Voter || s.active || s.Level == Unknown || s.isFull():
+		case s.defect == emptied:
+			advice = append(advice, fmt.Sprintf("%s runs without its data, and only a leader can take it in again. If its old directory exists, start it on that.", s.ID))
 		case s.defect == foreign:
 			down, hasStranger = append(down, "the real "+string(s.ID)), true
 		case s.Level == Bad && s.Status == nil:
@@ -86,19 +99,19 @@ func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 			advice = append(advice, fmt.Sprintf("See to %s: %s.", s.ID, s.State))
 		}
 	}
-	if len(down) > 0 {
+	if len(down) > 0 && q.voters-len(emptiedIn(servers)) >= q.need {
 		which := and(down)
 		if q.need-q.active-q.unknown == 1 {
 			which = or(down)
 		}
 		advice = append(advice, fmt.Sprintf("Start %s: with %d of %d voters writes go on, and nothing is lost.", which, q.need, q.voters))
 	}
-	if q.voters-len(down) < q.need {
+	if q.voters-len(down)-len(emptiedIn(servers)) < q.need {
 		condition := "Only if their disks are lost for good"
 		if hasStranger {
 			condition += ", and the other cluster is no recovery of this one"
 		}
-		advice = append(advice, condition+": stop all servers, and `raftctl recover DIR...` says which one has most.")
+		advice = append(advice, condition+": "+recoveryAdvice)
 	}
 	return advice
 }

@@ -54,7 +54,7 @@ func (c *command) inspectOne(path, group string, entries bool) (isWhole bool, er
 		return false, err
 	}
 	err = l.write(c.out, path)
-	if err == nil && entries && l.isOpen {
+	if err == nil && entries && l.checked > 0 {
 		err = l.writeLog(c.out)
 	}
 	return len(l.problems) == 0, err
@@ -73,7 +73,7 @@ func (l *inspection) write(w io.Writer, path string) error {
 	}
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) { fmt.Fprintf(t, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
-	if l.isOpen {
+	if l.isOpen || l.checked > 0 {
 		line("server", "%s", cmp.Or(string(l.id), "its ID is not in its files"))
 		line("cluster", "%s", l.describeCluster())
 		line("term", "%d, %s", l.term, l.describeVote())
@@ -82,7 +82,7 @@ func (l *inspection) write(w io.Writer, path string) error {
 		line([]string{"members", ""}[min(i, 1)], "%s  %s  %v", s.ID, s.Address, s.Suffrage)
 	}
 	switch {
-	case !l.isOpen:
+	case !l.isOpen && l.checked == 0:
 	case l.last == 0:
 		line("log", "empty, in %s", l.log)
 	default:
@@ -90,6 +90,10 @@ func (l *inspection) write(w io.Writer, path string) error {
 	}
 	for i, s := range l.whole {
 		line([]string{"snapshots", ""}[min(i, 1)], "up to entry %d, of term %d, %d bytes: %s", s.Index, s.Term, s.Size, s.ID)
+	}
+	if l.isDamaged() && l.stored != (stored{}) {
+		line("rest", "%s", l.describeSalvage())
+		line("note", "keep these files until another server is known to have the data; if none has, run raftctl recover on all directories")
 	}
 	for _, n := range l.notes {
 		line("note", "%s", n)
@@ -138,7 +142,7 @@ const maxPrinted = 60
 
 // writeLog prints one line for each entry of the log.
 func (l *inspection) writeLog(w io.Writer) error {
-	store, err := l.readLog()
+	store, err := l.readRemains()
 	if err != nil {
 		return err
 	}

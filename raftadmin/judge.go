@@ -63,7 +63,8 @@ func judge(answers []answer, now time.Time) Report {
 	r.Conflict = conflictOf(found)
 	if len(v.latest.Members) == 0 {
 		r.Health, r.Summary = Stopped, "Nothing can be written: no server that answers belongs to a cluster yet."
-		r.Advice = []string{"To found a cluster, start all of its servers with the same list of addresses. Their logs say what they wait for."}
+		r.Advice = []string{"To found a cluster, start all of its servers with the same list of addresses. Their logs say what they wait for.",
+			"If they were members and have lost their data, ask a server that still has it."}
 		r.addFindings(found)
 		return r
 	}
@@ -212,6 +213,8 @@ func (v *view) server(m raft.Member) Server {
 	case isRefused(r):
 		s.Level, s.State, s.defect = Bad, otherCluster+", says the leader", foreign
 	case s.Level == Bad:
+	case s.Voter && a.status != nil && a.status.LastIndex == 0 && v.last > 1 && !v.hasLeader(): // entry 1 alone is a founding
+		s.Level, s.State, s.defect = Bad, "has lost its data, and with it its vote", emptied
 	case isRejecting(r):
 		s.Level, s.State, s.defect = Bad, "rejects the leader's entries", rejecting
 	case s.Level == Good && r != nil && r.Phase == phaseInstalling && r.Behind > 0:
@@ -376,6 +379,8 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	switch {
 	case isLeaderFull, q.active+q.unknown < q.need && q.active+q.unknown+len(full) >= q.need:
 		return Stopped, "Nothing can be written: " + subject(full, "has", "have") + " no disk space left."
+	case q.voters-len(emptiedIn(servers)) < q.need:
+		return Stopped, "Nothing can be written, and no election can succeed: " + subject(emptiedIn(servers), "has lost its", "have lost their") + " data."
 	case q.active+q.unknown < q.need:
 		var missing []string
 		for i := range servers {
@@ -403,6 +408,16 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	default:
 		return Well, "All is well."
 	}
+}
+
+// emptiedIn returns the IDs of the voters that run without their data.
+func emptiedIn(servers []Server) (names []string) {
+	for _, s := range servers {
+		if s.defect == emptied {
+			names = append(names, string(s.ID))
+		}
+	}
+	return names
 }
 
 // idsAt returns the IDs of the servers whose condition has the given severity.

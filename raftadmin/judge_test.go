@@ -96,6 +96,7 @@ func TestJudge(t *testing.T) {
 	low := func(s *raft.Status) { s.Space = &raft.Space{Free: 2e7, Needed: 4e7, Low: true} }
 	full := func(s *raft.Status) { s.Space = &raft.Space{Needed: 4e7, Low: true, Full: true} }
 	hang := func(s *raft.Status) { s.WriteAge.Duration = 4 * time.Second }
+	emptied := func(s *raft.Status) { *s = raft.Status{ID: s.ID, Address: s.Address, Role: raft.RoleFollower} }
 	for _, tt := range []struct {
 		about   string
 		cluster cluster
@@ -123,6 +124,12 @@ func TestJudge(t *testing.T) {
 		{"the leader and a follower were killed a moment ago", of(3).dead(2).dead(3), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb", nil},
 		{"a silent follower that its leader has not missed yet", of(3).silent(3, errRefused), Degraded, "Writes work, as far as can be known.", "ggu*", nil},
 		{"an election", of(3).leaderless(), Stopped, "Nothing can be written: nobody leads at the moment.", "ggg", []string{"Ask again"}},
+		{"an election that never ends", of(3).leaderless().change(1, func(s *raft.Status) { s.Leader.Since = now.Add(-time.Hour) }), Stopped,
+			"Nothing can be written: nobody leads at the moment.", "ggg", []string{"failed for 1 h", "raftctl recover"}},
+		{"two of three were emptied", of(3).leaderless().change(2, emptied).change(3, emptied), Stopped,
+			"Nothing can be written, and no election can succeed: n2 and n3 have lost their data.", "gbb", []string{"n2 runs without its data", "raftctl recover"}},
+		{"one was emptied, and one is dead", of(3).dead(3).leaderless().change(2, emptied), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb",
+			[]string{"Start n3: with 2 of 3", "raftctl recover"}},
 		{"a removed server runs", append(of(3), of(4)[3]), Well, "All members are well.", "g*g*g*", []string{"n4 at 10.0.0.4:7000 is no member of this cluster: stop it"}},
 		{"a follower of another version", of(3).silent(1, errTheirs), Well, "All is well.", "g*g*g*", nil},
 		{"a leader of another version", of(3).silent(2, errTheirs), Degraded, "Writes work, as far as can be known.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2 (the leader last)."}},

@@ -51,7 +51,13 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, fmt.Errorf("nothing is changed: %s. Two clusters would go on from the same data. "+
 			"If most servers can run again start them, else stop those that do", strings.Join(alive, "; "))
 	}
-	if err := r.run(); err != nil {
+	if r.isDamaged() {
+		originals, err := r.salvage()
+		if err != nil {
+			return 2, err
+		}
+		fmt.Fprintf(c.out, "The damaged files are in %s.\n", originals)
+	} else if err := r.run(); err != nil {
 		return 2, err
 	}
 	if opts.group != "" {
@@ -90,8 +96,11 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 		switch {
 		case err != nil:
 			return nil, err
-		case len(l.problems) > 0:
-			fmt.Fprintf(t, "%s\t%s\t\tis damaged: raftctl inspect says how\n", path, cmp.Or(l.id, "?"))
+		case l.unsalvageable != nil:
+			fmt.Fprintf(t, "%s\t%s\t\tis damaged: raftctl inspect says how. It %s\n", path, cmp.Or(l.id, "?"), l.describeSalvage())
+		case l.isDamaged():
+			fmt.Fprintf(t, "%s\t%s\t%d\tis damaged: raftctl inspect says how. It %s\n", path, cmp.Or(l.id, "?"), l.plan.LastTerm, l.describeSalvage())
+			all = append(all, recovery{inspection: l, path: path})
 		case l.plan.LastIndex == 0:
 			fmt.Fprintf(t, "%s\t%s\t\thas nothing\n", path, cmp.Or(l.id, "?"))
 		default:
@@ -101,10 +110,11 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 	}
 	t.Flush() // there is nowhere to report a failure of the output
 	if len(all) == 0 {
-		return nil, errors.New("none of these directories can be used")
+		return nil, errors.New("none of these directories can be used: keep them, start a new cluster, and restore a backup into it")
 	}
 	most := slices.MaxFunc(all, func(a, b recovery) int {
-		return cmp.Or(cmp.Compare(a.plan.LastTerm, b.plan.LastTerm), cmp.Compare(a.plan.LastIndex, b.plan.LastIndex))
+		return cmp.Or(cmp.Compare(a.plan.LastTerm, b.plan.LastTerm), cmp.Compare(a.plan.LastIndex, b.plan.LastIndex),
+			cmp.Compare(len(b.problems), len(a.problems)))
 	})
 	if err := checkOneHistory(all, &most); err != nil {
 		return nil, err
@@ -139,13 +149,14 @@ func (r *recovery) identify(id raft.ServerID) error {
 func (c *command) describeLoss(most *recovery, all []recovery) error {
 	var lost []string
 	voters, left := 0, 0
-	for _, r := range all {
+	whole := slices.DeleteFunc(slices.Clone(all), func(r recovery) bool { return r.isDamaged() })
+	for _, r := range whole {
 		if r.id == "" && r.path != most.path {
 			left++ // the directory records no ID: assume that it belongs to another voter
 		}
 	}
 	for _, s := range most.plan.Configuration.Servers {
-		isThere := s.ID == most.self.ID || slices.ContainsFunc(all, func(r recovery) bool { return r.id == s.ID })
+		isThere := s.ID == most.self.ID && !most.isDamaged() || slices.ContainsFunc(whole, func(r recovery) bool { return r.id == s.ID })
 		if !isThere {
 			lost = append(lost, string(s.ID))
 		}
@@ -161,10 +172,16 @@ func (c *command) describeLoss(most *recovery, all []recovery) error {
 		return fmt.Errorf("%d of %d voters have their data: start them as they are, and nothing is lost", left, voters)
 	}
 	since := ""
-	if !most.written.IsZero() {
+	if !most.written.IsZero() && !most.isDamaged() {
 		since = ", which is from " + most.written.UTC().Format(time.DateTime) + " UTC"
 	}
 	fmt.Fprintf(c.out, "%s has most. What %s had beyond entry %d%s, is lost, acknowledged or not.\n", most.self.ID, and(lost), most.plan.LastIndex, since)
+	if last := slices.MaxFunc(all, func(a, b recovery) int { return cmp.Compare(a.last, b.last) }); last.isDamaged() && last.last > most.plan.LastIndex {
+		fmt.Fprintf(c.out, "The recovery loses %s, which %s has had.\n", entryRange(most.plan.LastIndex+1, last.last), last.path)
+	}
+	if most.isDamaged() {
+		fmt.Fprintf(c.out, "The recovery replaces the log in %s by its intact part, and keeps the damaged files.\n", most.path)
+	}
 	return nil
 }
 
@@ -216,6 +233,11 @@ func (r *recovery) run() error {
 	if err != nil {
 		return err
 	}
+	return errors.Join(r.recoverIn(store), store.Close())
+}
+
+// recoverIn makes r.self the only member in a store that holds the server's log.
+func (r *recovery) recoverIn(store logStore) error {
 	snaps, err := r.readSnapshots()
 	if err == nil {
 		_, trans := raft.NewInmemTransport(r.self.Address)
@@ -224,7 +246,7 @@ func (r *recovery) run() error {
 		err = raft.RecoverCluster(conf, nil, store, store, snaps, trans, raft.Configuration{Servers: []raft.Server{r.self}})
 		err = errors.Join(err, trans.Close())
 	}
-	return errors.Join(err, store.Close())
+	return err
 }
 
 // openLog opens the log for writing. The server must be stopped.

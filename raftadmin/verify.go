@@ -16,7 +16,7 @@ import (
 // inspection is the result of reading a server's files.
 type inspection struct {
 	stored
-	isOpen   bool          // the log could be opened; otherwise the fields that describe it are zero
+	isOpen   bool          // the log could be opened; otherwise the fields describe its remains, if any
 	id       raft.ServerID // the server's ID; empty if the files don't record it
 	term     uint64
 	vote     string // address of the candidate that the server voted for in term, if any
@@ -30,6 +30,9 @@ type inspection struct {
 	notes    []string             // findings that are unusual but harmless
 	changed  bool                 // a running server changed the log during the read, so the findings mean nothing
 	problems []string             // findings of damage
+
+	// unsalvageable says why a recovery can use nothing of damaged files. If it is nil, plan describes their intact part.
+	unsalvageable error
 }
 
 // verify reads and checks the files of a server at path, or those of one group if path is a host's directory.
@@ -38,10 +41,14 @@ func verify(path, group string) (*inspection, error) {
 	if err != nil {
 		return nil, err
 	}
-	return confirm(func() (*inspection, error) {
+	l, err := confirm(func() (*inspection, error) {
 		l := &inspection{stored: s}
 		return l, l.read(l.readLog)
 	})
+	if err == nil && l.isDamaged() {
+		l.unsalvageable = l.planSalvage()
+	}
+	return l, err
 }
 
 // confirm repeats an inspection of a server's files until it finds no problem, or the same problem twice in a
@@ -65,6 +72,8 @@ func confirm(read func() (*inspection, error)) (*inspection, error) {
 	}
 	return nil, errors.New("the files change faster than they can be checked: try again, or stop the server first")
 }
+
+func (l *inspection) isDamaged() bool { return len(l.problems) > 0 }
 
 func (l *inspection) problem(format string, args ...any) {
 	err := fmt.Errorf(format, args...)

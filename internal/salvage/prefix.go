@@ -1,0 +1,75 @@
+package salvage
+
+import (
+	"errors"
+
+	"github.com/hashicorp/raft"
+)
+
+// Store holds a log and stable values.
+type Store interface {
+	raft.LogStore
+	raft.StableStore
+}
+
+// Prefix is a read-only view of a damaged store. Its log has only the entries that follow a snapshot without a break.
+type Prefix struct {
+	readOnly
+	source      Store
+	first, last uint64 // both 0 if no entry follows the snapshot
+	term        uint64 // the term of the last entry, or of the snapshot
+}
+
+// IntactPrefix returns the entries of source that continue a snapshot. Index and Term of snapshot are 0 if there is none.
+func IntactPrefix(source Store, snapshot raft.SnapshotMeta) *Prefix {
+	p := &Prefix{source: source, term: snapshot.Term}
+	var e raft.Log
+	if source.GetLog(snapshot.Index, &e) == nil && e.Term != snapshot.Term { // the snapshot has replaced the log
+		return p
+	}
+	for i := snapshot.Index + 1; source.GetLog(i, &e) == nil && e.Term >= p.term; i++ {
+		p.first, p.last, p.term = snapshot.Index+1, i, e.Term
+	}
+	return p
+}
+
+// FirstIndex returns the index after the snapshot, or 0 if that entry is not intact.
+func (p *Prefix) FirstIndex() (uint64, error) { return p.first, nil }
+
+// LastIndex returns the index before the first damage, or 0 if no entry follows the snapshot.
+func (p *Prefix) LastIndex() (uint64, error) { return p.last, nil }
+
+// GetLog reads an entry of the prefix.
+func (p *Prefix) GetLog(index uint64, e *raft.Log) error {
+	if index == 0 || index < p.first || index > p.last {
+		return raft.ErrLogNotFound
+	}
+	return p.source.GetLog(index, e)
+}
+
+// Get returns a stable value of the source.
+func (p *Prefix) Get(key []byte) ([]byte, error) { return p.source.Get(key) }
+
+// GetUint64 returns a stable value of the source. The current term is at least that of the last entry, because its own
+// record may be lost.
+func (p *Prefix) GetUint64(key []byte) (uint64, error) {
+	n, err := p.source.GetUint64(key)
+	if string(key) == "CurrentTerm" && n < p.term {
+		return p.term, nil
+	}
+	return n, err
+}
+
+// readOnly refuses all writes of a Store.
+type readOnly struct{}
+
+var errReadOnly = errors.New("a damaged log is only read")
+
+func (readOnly) StoreLog(*raft.Log) error       { return errReadOnly }
+func (readOnly) StoreLogs([]*raft.Log) error    { return errReadOnly }
+func (readOnly) DeleteRange(_, _ uint64) error  { return errReadOnly }
+func (readOnly) Set(_, _ []byte) error          { return errReadOnly }
+func (readOnly) SetUint64([]byte, uint64) error { return errReadOnly }
+
+// Close does nothing, because no file stays open.
+func (readOnly) Close() error { return nil }

@@ -1,0 +1,232 @@
+package raftadmin
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/salvage"
+	"github.com/hashicorp/raft/internal/wal"
+	"github.com/hashicorp/raft/raftboltdb"
+	"github.com/hashicorp/raft/raftwal"
+)
+
+// This file finds the intact part of a damaged directory, and replaces the log by a copy of that part.
+
+// readRemains opens the readable parts of a damaged log. Of a BoltDB file that does not open there are none.
+func (l *inspection) readRemains() (logStore, error) {
+	switch {
+	case l.isOpen:
+		return l.readLog()
+	case l.isWAL():
+		return salvage.ReadWAL(l.log)
+	default:
+		return new(salvage.WAL), nil
+	}
+}
+
+func (s *stored) isWAL() bool { return s.log != "" && !s.isBolt && !s.isLMDB && s.group == "" }
+
+// intactPrefix returns the entries of a damaged log that continue the newest intact snapshot.
+func (l *inspection) intactPrefix(remains logStore) *salvage.Prefix {
+	if len(l.whole) == 0 {
+		return salvage.IntactPrefix(remains, raft.SnapshotMeta{})
+	}
+	return salvage.IntactPrefix(remains, *l.whole[0])
+}
+
+// planSalvage names the damaged entries of a log that does not open. It sets l.plan to the state that a recovery can save,
+// or returns the reason why there is none.
+func (l *inspection) planSalvage() error {
+	switch {
+	case l.log == "":
+		return errors.New("the log is gone")
+	case l.group != "":
+		return errors.New("raftctl can't repair a group in the shared log of a host")
+	case l.isLMDB:
+		return errors.New("raftctl can't repair a log in LMDB")
+	}
+	remains, err := l.readRemains()
+	if err != nil {
+		return err
+	}
+	defer remains.Close()
+	if !l.isOpen && l.isWAL() {
+		l.checkValues(remains)
+		l.checkLog(remains)
+	}
+	snaps, err := l.readSnapshots()
+	if err != nil {
+		return err
+	}
+	prefix := l.intactPrefix(remains)
+	_, trans := raft.NewInmemTransport("")
+	defer trans.Close()
+	l.plan, err = raft.PlanRecovery(prefix, prefix, snaps, trans)
+	switch {
+	case err != nil || l.plan.LastIndex > 0:
+		return err
+	case l.isBolt && !l.isOpen:
+		return errors.New("raftctl can't read entries from a BoltDB file that does not open, and there is no snapshot")
+	default:
+		return errors.New("neither a snapshot nor the first entry is intact")
+	}
+}
+
+// describeSalvage says how much of a damaged directory a recovery can use.
+func (l *inspection) describeSalvage() string {
+	kept := l.plan.LastIndex
+	switch {
+	case l.unsalvageable != nil:
+		return fmt.Sprintf("can't be salvaged: %v", l.unsalvageable)
+	case l.isBolt && !l.isOpen:
+		return fmt.Sprintf("has only its snapshot, up to entry %d: raftctl can't read entries from a BoltDB file that does not open", kept)
+	case l.last > kept:
+		return fmt.Sprintf("is intact up to entry %d, without %s", kept, entryRange(kept+1, l.last))
+	default:
+		return fmt.Sprintf("is intact up to entry %d, and no later entry has left a trace", kept)
+	}
+}
+
+func entryRange(first, last uint64) string {
+	if first == last {
+		return fmt.Sprintf("entry %d", first)
+	}
+	return fmt.Sprintf("entries %d to %d", first, last)
+}
+
+// salvage recovers the server in a copy of the intact part of its log, and then puts the copy in the log's place. It
+// returns the directory to which it has moved the damaged files.
+func (r *recovery) salvage() (originals string, err error) {
+	log, err := filepath.EvalSymlinks(r.log)
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Dir(log)
+	if r.isWAL() {
+		dir = log // may be a mount point, or have the snapshots too
+		unlock, err := wal.Format{ErrLocked: r.inUse()}.Lock(dir)
+		if err != nil {
+			return "", err
+		}
+		defer unlock()
+	}
+	// The logs are two levels down, where no later command takes them for the server's.
+	work, err := os.MkdirTemp(dir, "damaged-"+time.Now().UTC().Format("20060102-150405")+"-")
+	if err != nil {
+		return "", err
+	}
+	originals, copied := filepath.Join(work, "original"), filepath.Join(work, "new")
+	err = errors.Join(wal.MakeDir(wal.OS, originals, true), wal.MakeDir(wal.OS, copied, true), wal.OS.SyncDir(dir))
+	if err == nil {
+		err = r.recoverCopy(copied, filepath.Base(log))
+	}
+	if err != nil {
+		return "", errors.Join(fmt.Errorf("nothing is changed: %w", err), os.RemoveAll(work))
+	}
+	if r.isBolt {
+		err = replaceFiles(dir, copied, originals, filepath.Base(log))
+	} else {
+		err = replaceWAL(dir, copied, originals)
+	}
+	if err != nil {
+		return "", fmt.Errorf("%w: move the files in %s back to %s, and try again", err, originals, dir)
+	}
+	_ = os.RemoveAll(copied) // only a lock and reserved space are left
+	return originals, nil
+}
+
+// recoverCopy writes the intact part of the log to a new store in dir, and recovers the server there. name is that of a
+// BoltDB file.
+func (r *recovery) recoverCopy(dir, name string) error {
+	remains, err := r.readRemains()
+	if err != nil {
+		return err
+	}
+	defer remains.Close()
+	var keys []string // the service may have stable values of its own
+	if w, ok := remains.(*salvage.WAL); ok {
+		keys = w.Keys()
+	} else if keys, err = r.stableKeys(); err != nil {
+		return err
+	}
+	var store logStore
+	if r.isBolt {
+		store, err = raftboltdb.NewBoltStore(filepath.Join(dir, name))
+	} else {
+		store, err = raftwal.Open(dir)
+	}
+	if err != nil {
+		return err
+	}
+	if err = raftwal.CopyStore(store, r.intactPrefix(remains), keys...); err == nil {
+		err = r.recoverIn(store)
+	}
+	return errors.Join(err, store.Close())
+}
+
+// stableKeys returns the keys of all stable values in a log that opens.
+func (s *stored) stableKeys() (keys []string, err error) {
+	if !s.isBolt {
+		w, err := salvage.ReadWAL(s.log)
+		if err != nil {
+			return nil, err
+		}
+		return w.Keys(), nil
+	}
+	db, err := bbolt.Open(s.log, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	err = db.View(func(tx *bbolt.Tx) error {
+		return tx.Bucket([]byte("conf")).ForEach(func(key, _ []byte) error {
+			keys = append(keys, string(key))
+			return nil
+		})
+	})
+	return keys, err
+}
+
+// replaceWAL replaces the files of raftwal in dir by those in copied. The new mark comes first, so that no server takes
+// the directory for an empty log if a crash interrupts this.
+func replaceWAL(dir, copied, originals string) error {
+	var segments []string
+	for _, d := range []string{dir, copied} {
+		files, err := os.ReadDir(d)
+		if err != nil {
+			return err
+		}
+		for _, f := range files {
+			if filepath.Ext(f.Name()) == wal.Suffix && !slices.Contains(segments, f.Name()) {
+				segments = append(segments, f.Name())
+			}
+		}
+	}
+	if err := replaceFiles(dir, copied, originals, wal.MarkName); err != nil {
+		return err
+	}
+	return replaceFiles(dir, copied, originals, segments...)
+}
+
+// replaceFiles durably moves the named files from dir to originals, and then from copied to dir. It skips missing ones.
+func replaceFiles(dir, copied, originals string, names ...string) error {
+	for _, move := range [][2]string{{dir, originals}, {copied, dir}} {
+		from, to := move[0], move[1]
+		for _, name := range names {
+			if err := os.Rename(filepath.Join(from, name), filepath.Join(to, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+				return err
+			}
+		}
+		if err := errors.Join(wal.OS.SyncDir(to), wal.OS.SyncDir(from)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
