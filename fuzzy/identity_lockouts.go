@@ -49,7 +49,7 @@ func newLockOuts(h *history) *lockOuts {
 func (l *lockOuts) admits(c *call) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.drives[c.to.id] = c.to.drive
+	l.drives[c.from.id], l.drives[c.to.id] = c.from.drive, c.to.drive
 	l.wasMixed = l.wasMixed || c.from.version != version{} || c.to.version != version{}
 	id := tagIn(c.request).ID()
 	if id == 0 || l.seen[id] {
@@ -57,13 +57,24 @@ func (l *lockOuts) admits(c *call) bool {
 	}
 	l.tell("%s sends the new ID %v", c.from, raft.ClusterID(id))
 	for old := range l.seen {
-		if l.wasMixed && l.isOutOfReach(old, c.from) {
+		if l.wasMixed && l.stillBinds(old) && l.isOutOfReach(old, c.from) {
 			l.abandoned[old] = true
 			l.note(abandonedID, raft.ClusterID(old))
 		}
 	}
 	l.seen[id] = true
 	return true
+}
+
+// stillBinds reports whether an ID binds any server on whose disk no older version has begun a term since.
+func (l *lockOuts) stillBinds(id clusterid.ID) bool {
+	for _, d := range l.drives {
+		term, _ := d.store.GetUint64([]byte("CurrentTerm")) // an error means that the key is missing
+		if r := d.record(); r.Tag.Bound() == id && r.Term >= term {
+			return true
+		}
+	}
+	return false
 }
 
 // isOutOfReach reports whether a leader can't learn an ID: its holders are no majority of the voters, and each of them is

@@ -28,7 +28,7 @@ func TestIdentity(t *testing.T) {
 			}
 			wanted := *histories / historyKinds[name].cost
 			isEnough := func(sum *total) bool { // a run that lacks a rare event by chance goes on for a while
-				return sum.seeds >= wanted && (len(missing(sum)) == 0 || sum.seeds >= wanted+1000)
+				return sum.seeds >= wanted && (len(missing(sum)) == 0 || len(sum.failed) > 0 || sum.seeds >= wanted+1000)
 			}
 			before := childrenCPU()
 			sum := playAll(t, name, filepath.Join(*failures, name), isEnough, func(sum *total) {
