@@ -523,8 +523,8 @@ func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 	t.Helper()
 	words := strings.Split(plan, ", ")
 	last, lastTerm, _ := strings.Cut(strings.TrimPrefix(words[1], "last "), "@")
-	term := max(strings.TrimPrefix(words[0], "term "), lastTerm) // of one digit: no snapshot may be of a term that the server does not know
-	want := fmt.Sprintf("term %s, %s, snapshot %s, 0 entries, (r s-) of 1", term, words[1], last)
+	term := max(parseUint(t, strings.TrimPrefix(words[0], "term ")), parseUint(t, lastTerm)) + recoveryStep
+	want := fmt.Sprintf("term %d, %s, snapshot %s, 0 entries, (r s-) of 1", term, words[1], last)
 	if got := d.mustPlan(t); got != want {
 		t.Errorf("%s: recovered to %s, want %s", name, got, want)
 	}
@@ -545,7 +545,7 @@ func TestRecoverClusterOfATerm(t *testing.T) {
 	if err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members("r s-")); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := d.mustPlan(t), "term 3, last 1@1, snapshot 1, 0 entries, (r s-) of 1"; got != want {
+	if got, want := d.mustPlan(t), fmt.Sprintf("term %d, last 1@1, snapshot 1, 0 entries, (r s-) of 1", 3+recoveryStep); got != want {
 		t.Errorf("recovered to %s, want %s", got, want)
 	}
 }
@@ -609,7 +609,8 @@ func TestRecoverClusterFSMFails(t *testing.T) {
 func TestRecoverClusterCrash(t *testing.T) {
 	const lines = "x y"
 	old := "term 3, last 9@3, snapshot 7, 2 entries, (a c) of 9"
-	recovered := "term 3, last 9@3, snapshot 9, 0 entries, (r s-) of 1"
+	stored := "term 3, last 9@3, snapshot 9, 0 entries, (r s-) of 1"
+	recovered := strings.Replace(stored, "3", fmt.Sprint(3+recoveryStep), 1)
 	seen := make(map[string]bool)
 	for limit, finished := 0, false; !finished; limit++ {
 		for i, keep := range []crashtest.Choose{crashtest.Nothing, crashtest.Everything, crashtest.Some(1, 1), crashtest.Some(2, 2), nil} {
@@ -636,7 +637,7 @@ func TestRecoverClusterCrash(t *testing.T) {
 			d.restart(files)
 			plan := d.mustPlan(t)
 			seen[plan] = true
-			if plan != old && plan != recovered || err == nil && plan != recovered {
+			if plan != old && plan != stored && plan != recovered || err == nil && plan != recovered {
 				t.Fatalf("stopped at %d (%d) with %v: %s", limit, i, err, plan)
 			}
 			if first, _ := d.InmemStore.FirstIndex(); plan == old && first != 5 {

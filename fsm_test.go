@@ -531,20 +531,22 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 	}
 }
 
-// The FSM's directory may be another server's. It is found out when the log gets there.
-func TestForeignStateIsReplaced(t *testing.T) {
+// An FSM may be ahead of its log, with entries that the leader contradicts. They were committed, so the FSM keeps them.
+func TestStateBeyondTheLogIsDisputed(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	s.write("a")
 	n3.snapshot()
 	s.run(nil)
 	n3.crash()
-	fsm.flushed.last = entryID{fsm.last.index + 3, fsm.last.term}
-	fsm.flushed.cmds = []string{"of another cluster"}
+	held := entryID{fsm.last.index + 3, fsm.last.term}
+	fsm.flushed.last, fsm.flushed.cmds = held, []string{"the last copy"}
 	must(t, n3.start())
 	s.leadAgain()
 	s.write("b", "c", "d", "e")
 	s.do([]string{"wait", "1s", "n1"})
-	s.same(fsm)
+	if d := n3.raft.forks.dispute; d == nil || d.entry != held || !slices.Equal(fsm.cmds, []string{"the last copy"}) {
+		t.Errorf("the dispute is %v, and n3 has %q", d, fsm.cmds)
+	}
 }
 
 // An FSM that refuses a snapshot has its state still, or none. Either way the log goes on.

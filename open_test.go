@@ -47,7 +47,7 @@ func TestSnapshotAtStart(t *testing.T) {
 		{"the FSM has not got it", "3 7", 7, true, "7 from [7]"},
 		{"the FSM has not got one that is gone", "3 7", 9, true, "7 from []"},
 		{"refused, with an older one: the FSM may have discarded its state", "3 bad7", 7, true, "3 from [bad7 3]"},
-		{"refused, with nothing but the log: the FSM gets back what it had", "bad7", 7, false, "0 from [bad7 ]"},
+		{"refused, with nothing but the log: the FSM waits for the leader", "bad7", 7, false, "0 from [bad7]"},
 	} {
 		store, snaps, fsm := NewInmemStore(), &simSnapshots{}, &restored{}
 		for _, s := range strings.Fields(tt.snapshots) {
@@ -71,6 +71,28 @@ func TestSnapshotAtStart(t *testing.T) {
 		}
 		if tt.keeps && tt.unrestored == 0 && snaps.opened > 0 {
 			t.Errorf("%s: a snapshot was opened that nobody wants", tt.name)
+		}
+	}
+}
+
+// The log has gone on without a snapshot that the FSM has refused. A start must not discard those entries for it.
+func TestRefusedSnapshotAtStart(t *testing.T) {
+	for snapshots, want := range map[string]string{"3 7": "from [3] to 9@2", "7": "lacks entry 9@2"} {
+		store, snaps, fsm := NewInmemStore(), &simSnapshots{}, &restored{}
+		for _, id := range strings.Fields(snapshots) {
+			snaps.add(parseUint(t, id), id)
+		}
+		for index := uint64(4); index <= 9; index++ {
+			must(t, store.StoreLog(&Log{Index: index, Term: 2}))
+		}
+		must(t, (&unrestored{base: "3", snapshots: []string{"7", refusedPrefix + "7"}}).save(store))
+		r, err := newNode(testConfig(), fsm, store, store, snaps, addrTransport{})
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = fmt.Sprintf("from %v to %v", fsm.from, r.log.last)
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("snapshots %s: %s, want %s", snapshots, got, want)
 		}
 	}
 }

@@ -41,7 +41,7 @@ func (s *reads) do(t *testing.T, event string, done *[]string, applied *uint64) 
 		t.Fatalf("no event: %q", event)
 	}
 	if f[0] != "fail" {
-		s.complete(*applied)
+		s.complete(s.confirmed, *applied)
 	}
 	got := strings.Join(*done, " ")
 	*done = nil
@@ -363,7 +363,7 @@ func TestAbandonedReadsAreForgotten(t *testing.T) {
 	s.add(5, &readIndexCall{result: make(chan readIndexResult, 1)})
 	s.confirm(1)
 	c.left.Store(true)
-	if s.complete(4); len(s.waiting) != 1 {
+	if s.complete(s.confirmed, 4); len(s.waiting) != 1 {
 		t.Errorf("%d reads wait, want the one whose caller does", len(s.waiting))
 	}
 }

@@ -645,26 +645,26 @@ func TestCheckVouched(t *testing.T) {
 	}
 }
 
-func TestSharesCommitted(t *testing.T) {
+func TestContradicts(t *testing.T) {
 	for _, tt := range []struct {
 		log    string
 		commit uint64
-		req    string
+		id     entryID
 		want   bool
 	}{
-		{"1 1 1", 2, "1 1 /", true},
-		{"1 1 1", 2, "1 1 1 /", true},
-		{"1 1 1", 2, "1 / 1", true},
-		{"1 1 1", 2, "/ 1 1 2", true}, // what is above the commit index may differ
-		{"1 1 1", 2, "1 /", false},
-		{"1 1 1", 2, "1 / 2", false},
-		{"1 1 1", 2, "1 2 /", false},
-		{"1 1 1", 2, "1 1 1 1 /", false}, // nothing is known of it
-		{"[1 1 1]", 3, "1 1 1 /", true},
-		{"[1 1 1]", 3, "1 1 /", false},
+		{"1 2 2", 2, entryID{2, 2}, false},
+		{"1 2 2", 2, entryID{2, 1}, true},
+		{"1 2 2", 2, entryID{2, 3}, true},
+		{"1 2 2", 2, entryID{1, 2}, true},
+		{"1 2 2", 2, entryID{3, 3}, false}, // an entry above the commit index may differ
+		{"1 2 2", 2, entryID{9, 2}, false},
+		{"1 2 2", 2, entryID{9, 1}, true}, // terms never fall
+		{"[1 2 2]", 3, entryID{1, 1}, false},
+		{"[1 2 2]", 3, entryID{2, 2}, false},
+		{"[1 2 2]", 3, entryID{2, 3}, true},
 	} {
-		if got := sharesCommitted(logWithTerms(t, tt.log), tt.commit, requestWithTerms(t, tt.req, 0)); got != tt.want {
-			t.Errorf("log %s, commit %d, request %s: %v", tt.log, tt.commit, tt.req, got)
+		if got := contradicts(logWithTerms(t, tt.log), tt.commit, tt.id); got != tt.want {
+			t.Errorf("log %s, commit %d, entry %v: %v", tt.log, tt.commit, tt.id, got)
 		}
 	}
 }

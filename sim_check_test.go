@@ -21,6 +21,10 @@ type checker struct {
 	commands  map[string]uint64 // where a command is committed
 	voters    []ServerID        // of the last entry that was committed by counting
 	refused   map[string]bool   // commands whose callers were told that they have no effect
+
+	restoreNames map[string]string       // by the state that a client restores
+	restored     []string                // the names of those that have reached a disk
+	restores     map[entryID]restoreFact // by their snapshots' last entries
 }
 
 // fact is an entry with the term of its predecessor.
@@ -60,6 +64,7 @@ func newChecker() *checker {
 		entries: [][]*fact{nil}, committed: []fact{{entry: &Log{}}}, counted: []uint64{0}, chain: []uint64{0},
 		leaders: map[uint64]ServerID{}, books: map[ServerID]*book{},
 		commands: map[string]uint64{}, refused: map[string]bool{},
+		restoreNames: map[string]string{}, restores: map[entryID]restoreFact{},
 	}
 }
 
@@ -90,10 +95,11 @@ func (d diskBook) setNumber(key string, v uint64) {
 }
 
 // closedSnapshot holds a snapshot to what a start relies on: its term is on disk before it, see historyFromSnapshots.
-func (d diskBook) closedSnapshot(id entryID) {
+func (d diskBook) closedSnapshot(id entryID, state []byte) {
 	if id.term > d.term {
 		breakf("snapshot %v was closed in term %d", id, d.term)
 	}
+	d.noteRestore(id, state)
 }
 
 // storedEntry holds an entry on disk to R19 and to the Log Matching property.
@@ -114,12 +120,8 @@ func (d *simDisk) termBefore(index uint64) (uint64, bool) {
 	if p := d.entry(index - 1); p != nil {
 		return p.Term, true
 	}
-	for _, s := range d.snaps {
-		if s.meta.Index == index-1 {
-			return s.meta.Term, true
-		}
-	}
-	return 0, false
+	base, isVoid := d.usableSnapshot()
+	return base.term, base.index == index-1 && !isVoid
 }
 
 // note records an entry, which must be the one that was recorded with this index and
@@ -134,6 +136,7 @@ func (c *checker) note(e *Log, prev uint64) {
 	f := c.find(entryID{e.Index, e.Term})
 	switch {
 	case f == nil:
+		delete(c.restores, idOf(e)) // it was rolled back
 		c.entries[e.Index] = append(c.entries[e.Index], &fact{e, prev})
 	case f.entry != e && (f.entry.Type != e.Type || !bytes.Equal(f.entry.Data, e.Data)):
 		breakf("log matching: two entries %v: %v %q and %v %q", idOf(e), f.entry.Type, f.entry.Data, e.Type, e.Data)
@@ -185,6 +188,9 @@ type view struct {
 	// refused says that the FSM has refused a snapshot in this life: it goes back to the one on
 	// which the log stands.
 	refused bool
+
+	isTentative bool   // its snapshot may be that of a restore that is not committed
+	shown       uint64 // the index up to which WaitApplied returns
 }
 
 // view is what the checker sees of one of our nodes.
@@ -194,11 +200,12 @@ func (n *simNode) view() *view {
 		id: n.id, state: r.state, term: r.hard.term, vote: r.hard.vote,
 		log: &r.log, last: r.log.last.index, durable: max(r.log.durable, r.log.snap.index), snap: r.log.snap,
 		commit: r.commit, applied: r.applied(), sum: stateOf(r.fsm.fsm).sum, holds: stateOf(r.fsm.fsm).last, config: r.configs.latest(),
-		before: r.configs.at(r.configs.latest().index - 1).config, refused: stateOf(r.fsm.fsm).refused,
+		before: r.configs.at(r.configs.latest().index - 1).config, refused: stateOf(r.fsm.fsm).refused || r.userRestoring,
 	}
 	if r.leading != nil {
 		v.start = r.leading.start
 	}
+	v.isTentative, v.shown = r.forks.isTentative || r.forks.switchover != nil, r.fsm.waiters.shown.Load()
 	return v
 }
 
@@ -224,6 +231,17 @@ func (b *book) boot(v *view) {
 // step looks at a server after it has done something.
 func (c *checker) step(v *view) {
 	b := c.books[v.id]
+	if v.isTentative {
+		c.stepTentative(v, b)
+	} else {
+		c.stepConfirmed(v, b)
+	}
+	if v.shown > 0 {
+		c.shows(v.id, max(v.shown, v.holds), v.sum)
+	}
+}
+
+func (c *checker) stepConfirmed(v *view, b *book) {
 	if v.forgetful && v.applied < b.applied {
 		b.applied, b.commit, b.snap = v.applied, v.commit, v.snap.index
 		c.stillThere()
@@ -232,13 +250,13 @@ func (c *checker) step(v *view) {
 		b.applied = min(b.applied, v.applied)
 	}
 	b.step(v)
-	if v.snap.index > b.snap {
-		c.rebased(v)
-		b.snap = v.snap.index
-	}
 	if v.commit > b.commit {
 		c.advance(v, b)
 		b.commit = v.commit
+	}
+	if v.snap.index > b.snap {
+		c.rebased(v)
+		b.snap = v.snap.index
 	}
 	c.keeps(v, b)
 	if v.state == Leader && b.leads != v.term {
@@ -250,6 +268,21 @@ func (c *checker) step(v *view) {
 		b.applied = v.applied
 	}
 	b.proceeds = b.commit
+}
+
+// stepTentative looks at a server whose commit index and state count for nothing yet.
+func (c *checker) stepTentative(v *view, b *book) {
+	if _, isRestore := c.restores[v.snap]; !isRestore && !c.isCommitted(v.snap) {
+		breakf("%s has a snapshot at %v, which is neither committed (last %d) nor a restore", v.id, v.snap, c.last())
+	}
+	b.commit, b.applied, b.snap = 0, 0, 0
+	b.step(v)
+	c.keepsOnDisk(v, b)
+	if v.state == Leader && b.leads != v.term {
+		c.elected(v, b)
+	}
+	c.changes(v, b)
+	b.proceeds = v.commit
 }
 
 // step holds a server to what concerns no other: nothing goes back, and it votes once a term.
@@ -269,7 +302,7 @@ func (b *book) step(v *view) {
 
 // rebased holds a log to R10 after its snapshot has changed.
 func (c *checker) rebased(v *view) {
-	if v.snap.index > c.last() || c.termOf(v.snap.index) != v.snap.term {
+	if !c.isCommitted(v.snap) {
 		breakf("%s has a snapshot at %v, which is not committed (last %d)", v.id, v.snap, c.last())
 	}
 	term, ok := v.log.term(v.snap.index + 1)
@@ -293,9 +326,16 @@ func (c *checker) advance(v *view, b *book) {
 	if v.commit <= c.last() {
 		return
 	}
+	if v.commit == 1 { // all servers have the first entry from their bootstrap
+		c.extend(*c.find(entryID{1, bootstrapTerm}), bootstrapTerm)
+		return
+	}
 	v.countsOwnTerm()
 	if c.leaders[v.term] != v.id {
 		breakf("%s, which does not lead term %d, committed %d first", v.id, v.term, v.commit)
+	}
+	if _, isRestore := c.restores[v.snap]; isRestore && !c.isCommitted(v.snap) {
+		c.extendByRestore(v.snap, v.term)
 	}
 	for i := c.last() + 1; i <= v.commit; i++ {
 		term, ok := v.log.term(i)
@@ -364,7 +404,8 @@ func (c *checker) quorum(v *view) {
 // covers reports whether a disk has an entry, in the log or in a snapshot.
 func (d *simDisk) covers(id entryID) bool {
 	e := d.entry(id.index)
-	return e != nil && e.Term == id.term || len(d.snaps) > 0 && d.snaps[len(d.snaps)-1].meta.Index >= id.index
+	base, isVoid := d.usableSnapshot()
+	return e != nil && e.Term == id.term && !isVoid || base.index >= id.index && base.term >= id.term || base.term > id.term
 }
 
 // keeps holds a server to what it had: a committed entry never leaves its disk.
@@ -379,13 +420,17 @@ func (c *checker) keeps(v *view, b *book) {
 	if term, ok := v.log.term(b.kept); ok && term != c.termOf(b.kept) {
 		breakf("%s has %d@%d instead of %d@%d, which it had", v.id, b.kept, term, b.kept, c.termOf(b.kept))
 	}
-	if id := (entryID{b.kept, c.termOf(b.kept)}); b.kept > 0 && !b.disk.covers(id) {
-		breakf("committed entry %v has gone from %s's disk", id, v.id)
-	}
+	c.keepsOnDisk(v, b)
 	if at := min(v.durable, c.last()); at > b.kept {
 		if term, ok := v.log.term(at); ok && term == c.termOf(at) {
 			b.kept = at
 		}
+	}
+}
+
+func (c *checker) keepsOnDisk(v *view, b *book) {
+	if id := (entryID{b.kept, c.termOf(b.kept)}); b.kept > 0 && !b.disk.covers(id) {
+		breakf("committed entry %v has gone from %s's disk", id, v.id)
 	}
 }
 
@@ -418,6 +463,9 @@ func (c *checker) elected(v *view, b *book) {
 	at := c.last()
 	for c.counted[at] > v.term {
 		at-- // by a later leader
+	}
+	if _, isRestore := c.restores[v.snap]; isRestore && v.snap.atLeast(entryID{at, c.termOf(at)}) {
+		return // the restore has replaced that entry
 	}
 	if term, ok := v.log.term(at); v.last < at || ok && term != c.termOf(at) {
 		breakf("%s was elected in term %d without %d@%d, which is committed", v.id, v.term, at, c.termOf(at))
@@ -462,7 +510,7 @@ func (c *checker) sends(from ServerID, cmd interface{}) {
 		}
 	case *InstallSnapshotRequest:
 		c.claim(from, m.Term)
-		if m.LastLogIndex > c.last() || c.termOf(m.LastLogIndex) != m.LastLogTerm {
+		if id := (entryID{m.LastLogIndex, m.LastLogTerm}); !c.isCommitted(id) && c.restores[id].name == "" {
 			breakf("%s sends a snapshot at %d@%d, which is not committed", from, m.LastLogIndex, m.LastLogTerm)
 		}
 	case *RequestVoteRequest:

@@ -30,6 +30,7 @@ var (
 	simFirst = flag.Uint64("sim.first", 1, "the first seed of TestSim")
 	simSteps = flag.Int("sim.steps", 2000, "how many steps the nodes take before their faults end")
 	simTrace = flag.Bool("sim.trace", false, "print what happens")
+	simForks = flag.Bool("sim.restores", false, "let clients restore snapshots in every seed, not in one of three")
 )
 
 // TestSim plays clusters under faults, a different one with each seed: its size, its
@@ -69,9 +70,7 @@ func TestSim(t *testing.T) {
 			t.Parallel()
 			s := newSim(t, seed, *simSteps)
 			if *simTrace {
-				s.trace = func(format string, args ...interface{}) {
-					fmt.Fprintf(os.Stderr, "%8.3f "+format, append([]interface{}{s.elapsed().Seconds()}, args...)...)
-				}
+				s.traceTo(os.Stderr)
 			}
 			err := s.play()
 			if err != nil {
@@ -134,6 +133,7 @@ var simKinds = []string{
 	"partition", "one-way partition", "pause", "loss", "duplicate", "late vote", "entries from the store", "stranger",
 	"lost connections", "fast failover", "move", "server found at another address", "state on disk",
 	"hung disks", "slow disk", "handover by a stalled disk", "handover by a server that avoids leadership",
+	"restore", "restore without effect", "restore with an open outcome", "tentative state given up", "switchover",
 }
 
 func countsString(counts map[string]int) string {
@@ -184,6 +184,7 @@ type simServer struct {
 	badFSM  int           // so many restores fail
 	fsm     FSM           // of this life, or of all if it is durable
 	onDisk  bool          // it is a DurableFSM
+	isVault bool          // it is a simVault
 	slow    time.Duration // each write takes so much longer
 
 	// What it was before the step.
@@ -191,6 +192,9 @@ type simServer struct {
 	led      bool
 	inOutage bool
 
+	yieldedIn  uint64
+	switchover *switchover
+	isAccosted bool // a stranger has contradicted its log in the leader's name
 	leaderGone bool
 	left       int       // how many servers it has asked to campaign because its disk stalls
 	yielded    time.Time // when it may do so again because it avoids leadership
@@ -209,6 +213,7 @@ type simPlan struct {
 	mixed     bool          // some servers are legacyPeers
 	pace      time.Duration // between the actions of clients
 	faultGap  time.Duration // between faults
+	restores  bool          // clients restore snapshots
 	odd       bool          // servers have different timeouts
 	leases    bool          // leaders read by promises, and clocks differ
 	avoid     int           // how many of four servers avoid leadership
@@ -251,7 +256,8 @@ func (s *sim) drawPlan() {
 	r := s.rng
 	p := &s.plan
 	p.size = []int{1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5}[r.IntN(11)]
-	p.mixed = r.IntN(4) == 0
+	p.restores = s.seed%3 == 0 || *simForks
+	p.mixed = r.IntN(4) == 0 && !p.restores // hashicorp/raft takes a restore for committed at once
 	p.odd = r.IntN(5) == 0
 	p.leases = r.IntN(2) == 0
 	p.avoid = []int{0, 0, 1, 2, 4}[r.IntN(5)]
@@ -281,6 +287,9 @@ func (s *sim) drawPlan() {
 		id := ServerID(fmt.Sprintf("n%d", i+1))
 		sv := &simServer{id: id, conf: s.drawConfig(id, preVote, snaps), full: map[string]bool{}}
 		sv.onDisk = r.IntN(3) == 0
+		if sv.isVault = p.restores && !sv.onDisk && r.IntN(3) == 0; sv.isVault {
+			sv.conf.NoSnapshotRestoreOnStart = true
+		}
 		s.servers = append(s.servers, sv)
 		if p.mixed && r.IntN(2) == 0 {
 			sv.peer = &legacyPeer{w: s.world, id: id, conf: sv.conf, looked: s.legacyStepped}
@@ -372,17 +381,26 @@ func (s *sim) drawTear(payload []byte) []byte {
 	return payload[:s.rng.IntN(len(payload))]
 }
 
+func (s *sim) traceTo(w io.Writer) {
+	s.trace = func(format string, args ...interface{}) {
+		fmt.Fprintf(w, "%8.3f "+format, append([]interface{}{s.elapsed().Seconds()}, args...)...)
+	}
+}
+
+// catchBreach is deferred, and turns a breach or another panic into an error.
+func catchBreach(err *error) {
+	switch p := recover().(type) {
+	case nil:
+	case breach:
+		*err = errors.New(p.text)
+	default:
+		*err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+	}
+}
+
 // play plays the seed and returns what is wrong.
 func (s *sim) play() (err error) {
-	defer func() {
-		switch p := recover().(type) {
-		case nil:
-		case breach:
-			err = errors.New(p.text)
-		default:
-			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
-		}
-	}()
+	defer catchBreach(&err)
 	s.tracef("# %+v\n", s.plan)
 	s.boot()
 	s.in(s.plan.pace, s.act)
@@ -433,7 +451,7 @@ func (s *sim) furnish(sv *simServer) {
 	}
 	n.disk, sv.fsm = newSimDisk(), nil
 	n.disk.monotonic = s.rng.IntN(2) == 0
-	n.disk.trials = s.rng.IntN(2) == 0
+	n.disk.trials, n.disk.isRoomy = s.rng.IntN(2) == 0 && !sv.isVault, s.plan.restores
 	n.disk.fail = func(op string) error { return s.diskFault(sv, op) }
 	n.disk.spill = func(k int) int { return s.rng.IntN(k + 1) }
 	n.logs, n.stable = n.disk, n.disk
@@ -538,6 +556,7 @@ func (s *sim) afterStep(n *simNode) {
 	sv.led = leads
 	s.checkFailureDetector(sv, r)
 	s.checkOwnTransfer(sv, r)
+	s.countForks(sv, r)
 	if r.log.last.index < sv.last {
 		s.count("truncation")
 	}
@@ -590,7 +609,9 @@ func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 	}
 	if r.election.yieldAt.After(sv.yielded) {
 		s.count("handover by a server that avoids leadership")
-		if to := s.server(r.leading.transfer.target.ID); !sv.conf.AvoidLeadership || to.peer == nil && to.conf.AvoidLeadership && r.writer.drawbacks(sv.conf, r.now)&DiskStalls == 0 {
+		to := s.server(r.leading.transfer.target.ID)
+		isAlike := to.peer == nil && to.conf.AvoidLeadership && r.writer.drawbacks(sv.conf, r.now)&DiskStalls == 0
+		if !r.work.broken && (!sv.conf.AvoidLeadership || isAlike) {
 			breakf("%s transfers leadership to %s, which is no better", sv.id, to.id)
 		}
 	}
@@ -651,7 +672,7 @@ func (s *sim) seeRequest(from, to ServerID, cmd interface{}) {
 	s.check.sends(from, cmd)
 	m, ok := cmd.(*InstallSnapshotRequest)
 	if n := s.nodes[from]; ok && n != nil && n.raft.leading != nil && s.ordered(from, to) {
-		if p := n.raft.leading.peer(to); p != nil && p.progress.Match >= m.LastLogIndex {
+		if p := n.raft.leading.peer(to); p != nil && p.progress.Match >= m.LastLogIndex && p.offerAt.IsZero() {
 			breakf("%s sends %s a snapshot at %d, which has the log up to %d", from, to, m.LastLogIndex, p.progress.Match)
 		}
 	}
@@ -705,9 +726,6 @@ func (s *sim) heal() {
 			sv.node.resume()
 			sv.node.release()
 		}
-		if sv.node != nil && sv.node.raft != nil && sv.node.raft.work.broken {
-			s.crash(sv) // an operator starts a node again that has reported its FSM broken
-		}
 		s.start(sv)
 	}
 }
@@ -736,7 +754,7 @@ func (s *sim) converge() error {
 		if deadline.Sub(s.now) < timeout {
 			timeout -= 10 * time.Second
 			s.returnMoved()
-			s.restartStranded()
+			s.endDisputes()
 		}
 		if probe != nil && !s.waits(probe) {
 			probe = nil
@@ -765,17 +783,6 @@ func (s *sim) converge() error {
 		}
 	}
 	return errors.New(b.String())
-}
-
-// restartStranded restarts the servers that ask for it: their FSM has refused a snapshot, and there is neither an older one
-// nor a copy to go back to. A stranger's snapshot may still have been under way when the faults ended.
-func (s *sim) restartStranded() {
-	for _, sv := range s.servers {
-		if sv.node != nil && sv.node.raft != nil && sv.node.raft.work.broken && sv.node.raft.base == "" && sv.node.raft.fsm.before == nil {
-			s.crash(sv)
-			s.start(sv)
-		}
-	}
 }
 
 // countFound counts the members that have moved and are reached.
@@ -914,6 +921,7 @@ type simFSM struct {
 	simState
 	durable bool        // it survives crashes, and a snapshot that it refuses changes nothing
 	fail    func() bool // whether a restore is to fail
+	shown   func()      // called for each snapshot
 
 	refused bool // a snapshot, at least once
 }
@@ -925,12 +933,17 @@ func (f *simFSM) Apply(e *Log) interface{} {
 	return f.sum
 }
 
-func (f *simFSM) Snapshot() (FSMSnapshot, error) { return f.simState, nil }
+func (f *simFSM) Snapshot() (FSMSnapshot, error) {
+	if f.shown != nil {
+		f.shown()
+	}
+	return f.simState, nil
+}
 
 func (f *simFSM) Restore(rc io.ReadCloser) error {
 	defer rc.Close()
 	b, err := io.ReadAll(rc)
-	if err == nil && len(b) != 16 {
+	if err == nil && len(b) != stateSize {
 		f.refused = !f.durable
 		err = fmt.Errorf("sim: %d bytes of state", len(b))
 	}
@@ -951,8 +964,14 @@ type simState struct {
 	last uint64 // the index of the last command
 }
 
+const stateSize = 16
+
+func (s simState) bytes() []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, s.sum), s.last)
+}
+
 func (s simState) Persist(sink SnapshotSink) error {
-	if _, err := sink.Write(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, s.sum), s.last)); err != nil {
+	if _, err := sink.Write(s.bytes()); err != nil {
 		return err
 	}
 	return sink.Close()
@@ -1029,6 +1048,8 @@ func stateOf(f FSM) *simFSM {
 		return f.simFSM
 	case *simDiskFSM:
 		return f.simFSM
+	case *simVault:
+		return f.simFSM
 	default:
 		return f.(*simFSM)
 	}
@@ -1054,7 +1075,12 @@ func (s *sim) makeFSM(n *simNode) FSM {
 		s.count("failed restore")
 		return true
 	}}
+	f.shown = func() { s.check.shows(n.id, max(n.raft.fsm.last.index, f.last), f.sum) }
 	sv.fsm = f
+	if sv.isVault {
+		sv.fsm = &simVault{simFSM: f, simDisk: n.disk}
+		return sv.fsm
+	}
 	if sv.onDisk {
 		sv.fsm = &simDiskFSM{simFSM: f, rng: s.rng, rarely: []int{1, 4, 1000}[s.rng.IntN(3)]}
 		return sv.fsm
@@ -1087,6 +1113,8 @@ func (s *sim) act() {
 		return
 	}
 	switch draw := s.rng.IntN(100); {
+	case draw < 8 && s.plan.restores && sv.led:
+		s.restore(sv)
 	case draw < 60:
 		s.write(sv, func(error) {})
 	case draw < 65:
@@ -1478,9 +1506,7 @@ func (s *sim) forgetTail(sv *simServer) {
 
 // lastID is the last entry on a disk, in the log or in a snapshot.
 func (d *simDisk) lastID() (last entryID) {
-	if n := len(d.snaps); n > 0 {
-		last = entryID{d.snaps[n-1].meta.Index, d.snaps[n-1].meta.Term}
-	}
+	last, _ = d.usableSnapshot()
 	if n := len(d.entries); n > 0 && idOf(d.entries[n-1]).atLeast(last) {
 		last = idOf(d.entries[n-1])
 	}
@@ -1721,7 +1747,7 @@ func (s *sim) accost(sv *simServer) {
 	case 3:
 		cmd = &TimeoutNowRequest{RPCHeader: h}
 	default: // what the leader would never say, in its name
-		from = r.leader.id
+		from, sv.isAccosted = r.leader.id, true
 		h.ID, h.Addr = []byte(from), []byte(r.leader.addr)
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: own, Leader: h.Addr, PrevLogEntry: 1, PrevLogTerm: own, LeaderCommitIndex: 1}
 		if sv.node.disk.trials && s.rng.IntN(3) > 0 { // else it may cost the base of the log

@@ -17,8 +17,9 @@ import (
 // position under another ID. A snapshot whose sink is being closed has no final ID yet, and is recorded under its
 // closingID.
 type unrestored struct {
-	base      string   // the ID of the log's base snapshot, or empty
-	snapshots []string // the IDs of snapshots that are not restored yet, or were refused
+	base      string    // the ID of the log's base snapshot, or empty
+	snapshots []string  // the IDs of snapshots that are not restored yet, or were refused
+	marks     forkMarks // stored here so that they change together with the base
 }
 
 // storedSnapshots is the main goroutine's knowledge of the snapshots in the store.
@@ -28,9 +29,16 @@ type storedSnapshots struct {
 }
 
 // maxUnrestored limits how many snapshots are recorded as not restored. No store retains that many snapshots.
-const maxUnrestored = 16
+const maxUnrestored = 32
 
-const closingPrefix = "closing "
+const (
+	closingPrefix = "closing "
+
+	// refusedPrefix marks a snapshot that the FSM has refused, in addition to its plain ID.
+	refusedPrefix = "refused "
+
+	marksFormat = "marks %d@%d %d@%d %d@%d %d@%d %d"
+)
 
 func closingID(id entryID) string { return closingPrefix + id.String() }
 
@@ -39,9 +47,69 @@ func (u *unrestored) has(listed *SnapshotMeta) bool {
 	return slices.Contains(u.snapshots, listed.ID) || slices.Contains(u.snapshots, closingID(entryID{listed.Index, listed.Term}))
 }
 
+// inForce returns the listed snapshots that may be the log's base, and the lines of the record for those that it leaves
+// out because the FSM has refused them. isVoid is as in forkMarks.atStart.
+//
+// The log has gone on without a refused snapshot, so an FSM that accepted it now would discard acknowledged entries. It
+// stays only if a store that retains few snapshots has removed the base for it.
+func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused []string, isVoid bool) {
+	listed, isVoid = u.marks.atStart(listed, term)
+	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
+	for _, meta := range listed {
+		if mark := refusedPrefix + meta.ID; hasBase && slices.Contains(u.snapshots, mark) {
+			refused = append(refused, meta.ID, mark)
+		} else {
+			usable = append(usable, meta)
+		}
+	}
+	return usable, refused, isVoid
+}
+
+// checkRefused returns an error if a snapshot in force is a refused one, and the log has gone another way since.
+func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
+	for _, meta := range usable {
+		if !slices.Contains(u.snapshots, refusedPrefix+meta.ID) {
+			continue
+		}
+		index, err := logs.LastIndex()
+		if err != nil || index == 0 {
+			return err
+		}
+		last, err := getLog(logs, index)
+		if err != nil {
+			return err
+		}
+		if at, err := getLog(logs, meta.Index); last.Term > meta.Term && (err != nil || at.Term != meta.Term) {
+			return fmt.Errorf("the snapshot store has removed snapshot %s, which the log continues, and kept %s, which the FSM has "+
+				"refused and which lacks entry %v; let the store retain more snapshots, and %s", u.base, meta.ID, idOf(last), remedy)
+		}
+	}
+	return nil
+}
+
+// snapshotsInForce is the SnapshotStore of a stopped server. It lists only the snapshots that a start would use.
+type snapshotsInForce struct {
+	SnapshotStore
+	stable StableStore // may be nil
+}
+
+func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
+	listed, err := listSnapshots(s.SnapshotStore)
+	if err == nil && s.stable != nil {
+		lacking, _ := loadUnrestored(s.stable) // a store that rejects this key has no such record
+		listed, _, _ = lacking.inForce(listed, 0)
+	}
+	return listed, err
+}
+
 // save writes the list of unrestored snapshots to the StableStore, with one ID per line.
 func (u *unrestored) save(s StableStore) error {
-	rec := strings.Join(append([]string{u.base}, u.snapshots...), "\n")
+	lines := append([]string{u.base}, u.snapshots...)
+	if m := u.marks; m != (forkMarks{}) {
+		lines = append(lines, fmt.Sprintf(marksFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
+			m.from.index, m.from.term, m.to.index, m.to.term, m.voidIn))
+	}
+	rec := strings.Join(lines, "\n")
 	if rec == "" {
 		rec = "\n" // some stores reject empty values
 	}
@@ -57,14 +125,24 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 	if err != nil {
 		return unrestored{}, fmt.Errorf("failed to load which snapshots are not restored: %w", err)
 	}
-	ids := strings.Split(string(rec), "\n")
-	return unrestored{ids[0], slices.DeleteFunc(ids[1:], func(id string) bool { return id == "" })}, nil
+	lines := strings.Split(string(rec), "\n")
+	u := unrestored{base: lines[0]}
+	for _, line := range lines[1:] {
+		var m forkMarks
+		if _, err := fmt.Sscanf(line, marksFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
+			&m.from.index, &m.from.term, &m.to.index, &m.to.term, &m.voidIn); err == nil {
+			u.marks = m
+		} else if line != "" {
+			u.snapshots = append(u.snapshots, line)
+		}
+	}
+	return u, nil
 }
 
 // noteUnrestored replaces old by id in the list of snapshots that the FSM has not restored, and queues the list
 // for writing. Either may be empty.
 func (n *node) noteUnrestored(old, id string) {
-	snapshots := slices.Clone(n.unrestored)
+	snapshots := slices.DeleteFunc(slices.Clone(n.unrestored), func(line string) bool { return line == refusedPrefix+old })
 	if i := slices.Index(snapshots, old); i >= 0 { // only the first: two sinks with the same closingID may be closing
 		snapshots = slices.Delete(snapshots, i, i+1)
 	}
@@ -72,7 +150,7 @@ func (n *node) noteUnrestored(old, id string) {
 		snapshots = append(snapshots, id)
 	}
 	n.unrestored = snapshots[max(0, len(snapshots)-maxUnrestored):]
-	n.writer.setUnrestored(unrestored{n.base, n.unrestored})
+	n.writer.setUnrestored(unrestored{n.base, n.unrestored, n.forks.marks})
 }
 
 // snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which makes it

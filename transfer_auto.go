@@ -128,7 +128,7 @@ func (o *autoTransfer) advance() {
 // wantsToYield reports whether this leader should transfer leadership if it can: it has AvoidLeadership set,
 // its shared disk stalls, or it is low on disk space.
 func (o *autoTransfer) wantsToYield() bool {
-	return o.conf().AvoidLeadership || o.conf().Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0
+	return o.conf().AvoidLeadership || o.conf().Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 || o.work.broken
 }
 
 // leaveDisk starts a leadership transfer away from a leader whose disk has stalled, once a majority of the
@@ -166,7 +166,7 @@ func (o *autoTransfer) yield() {
 		if space != 0 && !p.watchesDisk {
 			return false // its disk may be just as full
 		}
-		return p.heartbeatRound > 0 && p.drawbacks < own && (isUrgent || p.trial.passed(o.now, timeout))
+		return p.heartbeatRound > 0 && !p.needsSnapshot && (p.drawbacks < own || o.work.broken) && (isUrgent || p.trial.passed(o.now, timeout))
 	})
 	best := bestSuccessor(better, o.now, timeout)
 	if best == nil {

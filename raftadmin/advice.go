@@ -16,11 +16,12 @@ const recoveryAdvice = "stop all servers, and `raftctl recover DIR...` says whic
 
 // advise returns sentences that tell the operator what to do about the members, the most urgent first.
 func (v *view) advise(servers []Server, q quorum) (advice []string) {
+	advice = adviseDisputes(servers)
 	if q.active+q.unknown < q.need {
-		return adviseWithoutMajority(servers, q)
+		return append(advice, adviseWithoutMajority(servers, q)...)
 	}
 	if !v.hasLeader() {
-		advice = []string{"Ask again in a few seconds: the others elect a leader."}
+		advice = append(advice, "Ask again in a few seconds: the others elect a leader.")
 		if since := v.latest.Leader.Since; v.latest.Leader.ID == "" && !since.IsZero() && v.now.Sub(since) > longElection {
 			advice = append(advice, "That has failed for "+span(v.now.Sub(since))+", and the servers' logs say why. Check that they reach each other. "+
 				"Only if most of them refuse to vote because they have lost their data: "+recoveryAdvice)
@@ -33,6 +34,7 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		case s.isFull(): // covered by adviseSpace
 		case s.defect == foreign:
 			advice = append(advice, v.adviseForeignMember(s))
+		case s.isDisputing(): // covered by adviseDisputes
 		case s.defect == rejecting:
 			advice = append(advice, fmt.Sprintf("%s at %s rejects the leader's entries, and its log says why. If this lasts, it has another history: "+
 				"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latest, "there")))
@@ -44,6 +46,21 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 			advice = append(advice, fmt.Sprintf("Wait for %s to catch up.", s.ID))
 		case s.Level == Bad, s.Level == Warning && !s.lacksSpace():
 			advice = append(advice, fmt.Sprintf("See to %s: %s.", s.ID, s.State))
+		}
+	}
+	return advice
+}
+
+// isDisputing reports whether the leader contradicts entries that this server knows to be committed.
+func (s *Server) isDisputing() bool { return s.Status != nil && s.Status.DisputedIndex > 0 }
+
+// adviseDisputes gives the two ways out for each server that may have the last copy of committed entries.
+func adviseDisputes(servers []Server) (advice []string) {
+	for _, s := range servers {
+		if s.isDisputing() {
+			advice = append(advice, fmt.Sprintf("%[1]s may have the last copy of acknowledged writes: copy its directory first, then choose. "+
+				"To keep those writes and lose all later ones, stop all servers and run `raftctl recover DIR` on the directory of %[1]s alone. "+
+				"To keep the later ones, remove %[1]s and add it again on a new directory.", s.ID))
 		}
 	}
 	return advice
@@ -88,7 +105,7 @@ func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 	hasStranger := false
 	for _, s := range servers {
 		switch {
-		case !s.Voter || s.active || s.Level == Unknown || s.isFull():
+		case !s.Voter || s.active || s.Level == Unknown || s.isFull() || s.isDisputing():
 		case s.defect == emptied:
 			advice = append(advice, fmt.Sprintf("%s runs without its data, and only a leader can take it in again. If its old directory exists, start it on that.", s.ID))
 		case s.defect == foreign:

@@ -3,6 +3,7 @@ package raftadmin
 import (
 	"fmt"
 	"net/url"
+	"slices"
 
 	"github.com/hashicorp/raft/raftgroups"
 )
@@ -58,12 +59,15 @@ func judgeHost(s *raftgroups.Status) (Health, string) {
 			silent = append(silent, string(p.ID))
 		}
 	}
+	foreign := slices.IndexFunc(s.Joining, func(j raftgroups.Joining) bool { return j.Foreign })
 	const led = "Every running group has a leader"
 	switch {
 	case s.Disk.Error != "":
 		return Stopped, "This host has stopped: " + s.Disk.Error
 	case len(s.Leaderless) > 0:
 		return Stopped, fmt.Sprintf("Nothing can be written in %d of %d groups: they have no leader.", len(s.Leaderless), s.Running)
+	case foreign >= 0:
+		return Degraded, fmt.Sprintf("This host can't join the group %q: %s.", s.Joining[foreign].Group, s.Joining[foreign].Reason)
 	case len(silent) > 0:
 		return Degraded, led + ", but " + subject(silent, "does", "do") + " not answer."
 	case s.Disk.Stalled || s.Disk.WriteTime.Duration > slowWrite:

@@ -118,6 +118,7 @@ func TestJudgeHost(t *testing.T) {
 		{raftgroups.Status{Disk: raftgroups.Disk{Stalled: true}}, Degraded, "hangs"},
 		{raftgroups.Status{Running: 2, Stopped: []string{"a"}}, Degraded, "only 2 of its 3"},
 		{raftgroups.Status{Running: 2, Stopped: []string{"a"}, Leaderless: []string{"b"}}, Stopped, "in 1 of 2"},
+		{raftgroups.Status{Running: 1, Joining: []raftgroups.Joining{{Group: "a", Foreign: true}}}, Degraded, `can't join the group "a"`},
 		{raftgroups.Status{Disk: raftgroups.Disk{Error: "I/O error"}}, Stopped, "I/O error"},
 	} {
 		if health, text := judgeHost(&tt.status); health != tt.health || !strings.Contains(text, tt.text) {

@@ -280,6 +280,8 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 		return Bad, "has stopped: " + cmp.Or(own.StoreError, "it was shut down")
 	case s.isFull():
 		return Bad, "its disk is full"
+	case own.DisputedIndex > 0:
+		return Bad, fmt.Sprintf("may have the last copy of committed entries up to %d, which the leader lacks", own.DisputedIndex)
 	case own.StoreError != "":
 		return Bad, own.StoreError
 	case isStuck:

@@ -61,6 +61,9 @@ func metrics() []metric {
 		{"raft_store_failed", helpStoreFailed, func(s *raft.Status) (float64, bool) {
 			return number(s.StoreError != ""), true
 		}},
+		{"raft_disputed_index", "The last of the committed entries that the leader contradicts; 0 if there is none.", func(s *raft.Status) (float64, bool) {
+			return float64(s.DisputedIndex), true
+		}},
 	}
 }
 

@@ -36,7 +36,8 @@ func damaged(path string, err error) error {
 	return fmt.Errorf("raftboltdb: %s is damaged: %w; %s", path, err, remedy)
 }
 
-const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy"
+const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy" +
+	", or keep them and see what raftctl recover can save"
 
 // bbolt's format: a page begins with its number, its kind, the number of its elements and the number of its
 // overflow pages. A leaf element locates a key and a value, a branch element a key and a child page. All numbers

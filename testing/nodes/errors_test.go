@@ -51,6 +51,8 @@ var libraryErrors = map[string]error{
 	"StoreError":                         &raft.StoreError{Op: "store", Err: errors.New("disk full")},
 	"raftboltdb.ErrKeyNotFound":          raftboltdb.ErrKeyNotFound,
 	"raftgroups.ErrClosed":               raftgroups.ErrClosed,
+	"raftgroups.ForeignReplicaError":     &raftgroups.ForeignReplicaError{},
+	"raftgroups.HalfRemovedError":        &raftgroups.HalfRemovedError{},
 	"raftwal.ErrClosed":                  raftwal.ErrClosed,
 	"raftwal.ErrCorrupt":                 raftwal.ErrCorrupt,
 	"raftwal.ErrKeyNotFound":             raftwal.ErrKeyNotFound,

@@ -1,0 +1,182 @@
+package raft
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/internal/race"
+)
+
+// TestExploreRestore plays one restore on three servers with a fault at every step that the restore takes. Then each
+// majority in turn must commit a write while the third server is down. That may need a switchover, which gets a crash at
+// every step too. The simulator's checker watches throughout, and all three servers must agree in the end.
+func TestExploreRestore(t *testing.T) {
+	for _, kind := range []string{"memory", "own state", "durable", "vault"} {
+		for _, isRefused := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/refused=%t", kind, isRefused), func(t *testing.T) {
+				t.Parallel()
+				counts := map[string]int{}
+				exploreRestore(t, restoreHistory{kind: kind, isRefused: isRefused}, counts)
+				t.Logf("%d histories, %d with a switchover", counts["history"], counts["switchover"])
+				if !isRefused && counts["switchover"] == 0 {
+					t.Error("no history has a switchover")
+				}
+			})
+		}
+	}
+}
+
+// restoreHistory describes one history. Server n1 restores.
+type restoreHistory struct {
+	kind      string // of the FSMs
+	isRefused bool
+	step      int    // of the restore, after which the fault strikes
+	fault     string // a key of restoreFaults
+	absent    int    // the server that is down afterwards
+	crashAt   int    // the step of a switchover after which that server crashes; 0 for none
+}
+
+var restoreFaults = map[string]func(s *sim){
+	"n1 crashes": func(s *sim) { s.crash(s.servers[0]) },
+	"n2 crashes": func(s *sim) { s.crash(s.servers[1]) },
+	"all crash": func(s *sim) {
+		for _, sv := range s.servers[:3] {
+			s.crash(sv)
+		}
+	},
+	"n2 or n3 takes over":          func(s *sim) { s.takeOver(true) },
+	"n2 or n3 is elected, briefly": func(s *sim) { s.takeOver(false) },
+}
+
+// takeOver cuts n1 off until another server leads, and if commits is set until that one has committed an entry.
+func (s *sim) takeOver(commits bool) {
+	for _, other := range []ServerID{"n2", "n3"} {
+		s.cut[link{"n1", other}], s.cut[link{other, "n1"}] = true, true
+	}
+	s.tickUntil(func() bool {
+		sv := s.leader()
+		return sv != nil && sv.id != "n1" && (!commits || sv.node.raft.commit >= sv.node.raft.leading.start)
+	})
+	clear(s.cut)
+}
+
+// tickUntil lets the cluster run until a condition holds.
+func (s *sim) tickUntil(isDone func() bool) {
+	for deadline := s.now.Add(time.Minute); !isDone(); s.tick() {
+		if s.now.After(deadline) {
+			breakf("the servers that are up make no progress")
+		}
+	}
+}
+
+func exploreRestore(t *testing.T, h restoreHistory, counts map[string]int) {
+	stride := 1
+	if testing.Short() || race.Enabled {
+		stride = 4
+	}
+	play := func(h restoreHistory) restoreOutcome {
+		out, err := h.play(t)
+		if counts["history"]++; err != nil {
+			t.Fatalf("%+v: %v", h, err)
+		}
+		return out
+	}
+	h.step = math.MaxInt
+	steps := play(h).steps
+	for h.step = 1; h.step <= steps; h.step += stride {
+		for h.fault = range restoreFaults {
+			for h.absent = range 3 {
+				h.crashAt = 0
+				switching := play(h).switchoverSteps
+				counts["switchover"] += min(switching, 1)
+				for h.crashAt = 1; h.crashAt <= switching; h.crashAt += stride {
+					play(h)
+				}
+			}
+		}
+	}
+}
+
+// restoreOutcome has the number of steps that a restore and a switchover took.
+type restoreOutcome struct{ steps, switchoverSteps int }
+
+func (h restoreHistory) play(t *testing.T) (out restoreOutcome, err error) {
+	defer catchBreach(&err)
+	s := newCalmSim(t, h.kind)
+	s.commitWrite()
+	s.snapshot(s.servers[1]) // n2 gets an older snapshot, and n3 has none
+	s.commitWrite()
+	s.tickUntil(s.agreed)
+
+	begin := s.steps
+	s.restoreWith(s.servers[0], 10, h.isRefused, true)
+	s.tickUntil(func() bool { return s.steps-begin >= h.step || len(s.calls) == 0 && (h.isRefused || s.agreed()) })
+	out.steps = s.steps - begin
+	if h.fault != "" {
+		restoreFaults[h.fault](s)
+		s.crash(s.servers[h.absent])
+		s.servers[h.absent].idle = true
+		for i, sv := range s.servers[:3] {
+			if i != h.absent {
+				s.start(sv)
+			}
+		}
+		s.after = func(n *simNode) {
+			s.afterStep(n)
+			if n.raft.forks.switchover != nil || n.raft.forks.marks.from.index > 0 {
+				if out.switchoverSteps++; out.switchoverSteps == h.crashAt {
+					s.crashSoon(s.server(n.id))
+				}
+			}
+		}
+		s.commitWrite()
+	}
+	s.heal()
+	return out, s.converge()
+}
+
+// crashSoon crashes a server after the current step, and starts it again.
+func (s *sim) crashSoon(sv *simServer) {
+	s.in(0, func() {
+		s.crash(sv)
+		s.restartIn(sv, time.Millisecond)
+	})
+}
+
+// commitWrite lets the cluster run until a client's write has succeeded.
+func (s *sim) commitWrite() {
+	var call *simCall
+	var next time.Time
+	err := errors.New("no write yet")
+	s.tickUntil(func() bool {
+		if sv := s.leader(); err != nil && sv != nil && !s.waits(call) && s.now.After(next) {
+			next, call = s.now.Add(10*time.Millisecond), s.write(sv, func(e error) { err = e })
+		}
+		return err == nil
+	})
+}
+
+// newCalmSim returns three servers with FSMs of one kind, led by n1, in a world without random faults.
+func newCalmSim(t *testing.T, kind string) *sim {
+	s := newSim(t, 1, 0)
+	s.plan = simPlan{size: 3, restores: true, latency: time.Millisecond, sync: time.Millisecond, apply: time.Millisecond}
+	s.loss, s.slow, s.late, s.healed, s.rpcTimeout = 0, 0, 0, true, time.Second
+	s.servers = nil
+	clear(s.peers)
+	for i := range 3 {
+		conf := s.drawConfig(nodeID(i), 3, 2)
+		conf.MaxAppendEntries, conf.TrailingLogs, conf.NoSnapshotRestoreOnStart = 1, 100, kind == "own state" || kind == "vault"
+		s.servers = append(s.servers, &simServer{id: nodeID(i), conf: conf, onDisk: kind == "durable", isVault: kind == "vault"})
+	}
+	if *simTrace {
+		s.traceTo(os.Stderr)
+	}
+	s.boot()
+	s.timeout(s.servers[0].node)
+	s.tickUntil(s.agreed)
+	return s
+}

@@ -1,0 +1,304 @@
+package raft
+
+import (
+	"errors"
+	"fmt"
+)
+
+// This file decides what a server may show of its state, and what it may give up when a leader contradicts it. Restore
+// and RecoverCluster fork the history on purpose. So does a majority that loses data.
+//
+// R39: A server shows only committed state, and gives up only state that is not committed.
+//
+//  1. A base snapshot whose last entry was never in this server's log is tentative. It may come from a Restore or a
+//     recovery that no majority has, and counts in elections like an uncommitted entry.
+//  2. A leader's commit index confirms it: one above the base, or one equal to it if the log ends there. A leader
+//     with a tentative base announces the commit index 0.
+//  3. Until then no read completes, and no snapshot is taken.
+//  4. A tentative base gives way to the snapshot of a leader that contradicts it. Committed entries give way only by
+//     an operator's choice: if they have no command (R24), or the leader's term shows a later RecoverCluster.
+//  5. A snapshot that sorts below the base lacks entries that this server has acknowledged, so the base stays in
+//     force until the leader's log has replaced them too. See switchover.
+//  6. Any other contradiction is a dispute. The server keeps its log, snapshots and FSM, takes no entries and serves
+//     no reads, also after a restart. It still votes, since a vote overwrites nothing. The dispute ends when a leader
+//     shows the disputed entry.
+//
+// A server votes with its base's index and term, so Raft's argument for elections applies: once an entry after the
+// base is committed, every later leader has the base, and a leader without it proves that it was not committed.
+
+// forks holds a server's side of R39 on the main goroutine.
+type forks struct {
+	*node
+	marks forkMarks
+
+	isTentative bool   // no leader has confirmed the log's base; the commit index is then the base's index
+	hasRestored bool   // the FSM has restored a snapshot since the start
+	lastCommit  uint64 // the commit index that the LogStore had at the start, which protects entries but applies none
+	yieldsIn    uint64 // the term of a leader to whose snapshot this server gives way; 0 once a leader has agreed
+	askedIn     uint64 // the last term in which this server has asked its leader for a newer snapshot
+	dispute     *disputeError
+	switchover  *switchover
+}
+
+// forkMarks are the facts of R39 that survive a restart. They are stored with the unrestored snapshots.
+type forkMarks struct {
+	confirmed entryID // a base that is committed, although the LogStore may lack its last entry
+	disputed  entryID // the last committed entry, if a leader contradicts it
+
+	// A switchover replaces the base from by the snapshot to, which sorts below it. While voidIn is not 0, the stored log
+	// is the unfinished copy from the leader of that term.
+	from, to entryID
+	voidIn   uint64
+}
+
+// settled returns the marks after a recovery from the snapshot at an index, which ends a dispute and an unfinished switchover.
+func (m forkMarks) settled(base uint64) forkMarks {
+	if m.disputed = (entryID{}); m.voidIn != 0 || m.to.index != base {
+		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
+	}
+	return m
+}
+
+func (f *forks) mark(m forkMarks) {
+	if m != f.marks {
+		f.marks = m
+		f.noteUnrestored("", "")
+	}
+}
+
+// load resumes after a restart. isJoined says that the LogStore has the base's last entry, and stored is its commit index.
+func (f *forks) load(isJoined bool, stored uint64) {
+	base := f.log.snap
+	f.lastCommit = min(stored, f.log.last.index)
+	f.isTentative = !isJoined && f.marks.confirmed != base && max(f.lastCommit, f.fsm.last.index) <= base.index
+	if d := f.marks.disputed; d.index > 0 && f.log.contains(d) {
+		f.commit, f.isTentative, f.dispute = max(f.commit, d.index), false, &disputeError{d}
+	}
+}
+
+// knownCommit returns the commit index to tell followers and the LogStore.
+func (f *forks) knownCommit() uint64 {
+	if f.isTentative {
+		return 0
+	}
+	return f.commit
+}
+
+// hidesState reports whether the FSM may hold a state that no read must see.
+func (f *forks) hidesState() bool {
+	return f.isTentative || f.yieldsIn != 0 || f.dispute != nil || f.userRestoring || f.work.restore != nil || f.work.broken
+}
+
+// yields reports whether this server waits for the current leader's snapshot to replace its state.
+func (f *forks) yields() bool { return f.yieldsIn != 0 && f.yieldsIn == f.hard.term }
+
+// needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable state.
+func (f *forks) needsSnapshot() bool { return f.yields() || f.work.broken }
+
+var errTentative = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
+
+// checkSnapshot returns why no snapshot of the FSM may be taken now, or nil. isBrief says that a leader is about to
+// change that.
+func (f *forks) checkSnapshot() (isBrief bool, err error) {
+	applied, _ := f.log.term(f.applied())
+	switch {
+	case f.isTentative && !f.hasRestored:
+		return false, ErrNothingNewToSnapshot
+	case f.isTentative, applied <= f.marks.from.term && f.marks.from.index > 0: // a store would sort the snapshot below the former base
+		return f.leader != (serverRef{}) && f.yieldsIn == 0, errTentative
+	default:
+		return false, nil
+	}
+}
+
+// confirm notes that the base is committed.
+func (f *forks) confirm() {
+	f.isTentative = false
+	f.markConfirmed()
+}
+
+// markConfirmed tells the next start that the base is committed, unless it is tentative.
+func (f *forks) markConfirmed() {
+	if m := f.marks; !f.isTentative {
+		m.confirmed = f.log.snap
+		f.mark(m)
+	}
+}
+
+// agree notes that the leader, which may be this server, has all that is committed here.
+func (f *forks) agree() {
+	f.yieldsIn = 0
+	if m := f.marks; f.dispute != nil {
+		f.logger.Info("the leader has the disputed entry, this server follows it again", "entry", f.dispute.entry.String())
+		f.dispute, m.disputed = nil, entryID{}
+		f.mark(m)
+	}
+}
+
+// committed is called when the commit index has risen, and so has passed the base.
+func (f *forks) committed() {
+	if f.isTentative {
+		f.confirm()
+	}
+	if f.leading != nil {
+		f.agree()
+	}
+}
+
+// planAppend decides how a follower obeys an AppendEntries request. An error is the answer to the request.
+func (f *forks) planAppend(req *AppendEntriesRequest, from serverRef) (appendPlan, error) {
+	commit := max(f.commit, f.lastCommit)
+	plan := planAppend(&f.log, commit, req)
+	if lost := f.work.lost; lost != nil && plan.verdict == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
+		return plan, f.beginDispute(lost.held)
+	}
+	switch {
+	case plan.verdict == contradiction:
+		if !f.yields() && f.dispute == nil {
+			f.note.contradicted(from, req, f.log.snap, commit)
+		}
+		if last := f.lastCommitted(); !f.mayYield() {
+			f.commit = max(f.commit, last.index)
+			return plan, f.beginDispute(last)
+		}
+		f.yield()
+	case plan.verdict == fits && f.isTentative && f.switchover == nil && f.work.comingBase() != (entryID{}):
+		return plan, errTentative // the coming snapshot may discard these entries
+	case plan.verdict == fits && plan.match >= min(commit, f.log.last.index) && (f.dispute == nil || plan.match >= f.dispute.entry.index):
+		f.agree()
+	case f.yields():
+		plan.verdict = mismatch // the leader then runs out of entries to try, and sends its snapshot
+	}
+	return plan, nil
+}
+
+// followCommit raises a follower's commit index as far as a leader's request allows.
+func (f *forks) followCommit(index uint64) {
+	if s := f.switchover; s != nil {
+		s.leaderCommit = max(s.leaderCommit, index)
+		return
+	}
+	// Earlier releases announce a Restore as committed at once, but together with the entry that follows it.
+	if f.isTentative && index == f.commit && f.log.last == f.log.snap {
+		f.confirm()
+	}
+	f.commitTo(index)
+}
+
+// lastCommitted returns the last durable entry that this server knows to be committed.
+func (f *forks) lastCommitted() entryID {
+	index := max(min(max(f.commit, f.lastCommit), f.log.durable), f.log.snap.index)
+	term, _ := f.log.term(index)
+	return entryID{index, term}
+}
+
+// mayYield reports whether this server's state may give way to the current leader's (rule 4).
+func (f *forks) mayYield() bool {
+	return f.isTentative || f.log.snap.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
+}
+
+// isRecoveredSince reports whether the cluster was recovered after it had the given entry. Only a recovery makes the
+// term leap that far.
+func (f *forks) isRecoveredSince(id entryID) bool { return f.hard.term >= id.term+recoveryStep }
+
+func (f *forks) yield() {
+	f.agree() // an operator's choice ends a dispute
+	f.yieldsIn = f.hard.term
+}
+
+// judgeSnapshot applies rules 4 to 6 to a leader's snapshot that ends at id. If isDecided is false, R11 decides.
+func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
+	base := f.log.snap
+	switch {
+	case f.switchover != nil:
+		return false, id != base
+	case id == base:
+		return false, false
+	case f.marks.from.index > 0 && !id.atLeast(f.marks.from):
+		return false, true // a store would sort it below the former base
+	case f.yields():
+		return id.atLeast(base) || f.maySwitch(), true
+	default:
+		return false, f.dispute != nil || contradicts(&f.log, max(f.commit, f.lastCommit), id)
+	}
+}
+
+// hearSnapshot is called when the current leader offers a snapshot that ends at id. An error is the answer to it.
+//
+// A snapshot alone begins no dispute: hashicorp/raft may send one from a history that it has abandoned.
+func (f *forks) hearSnapshot(id entryID) error {
+	switch d := f.dispute; {
+	case f.switchover != nil:
+		if id != f.log.snap {
+			f.switchover.giveUp()
+		}
+	case (d != nil || contradicts(&f.log, max(f.commit, f.lastCommit), id)) && f.mayYield():
+		f.yield()
+	case d != nil && (id.term != d.entry.term || id.index < d.entry.index):
+		return d
+	case d != nil, id == f.log.snap:
+		f.agree()
+	}
+	return nil
+}
+
+// leaveBase is called before a snapshot that sorts after the base is stored. A start that chooses that snapshot must not
+// find the entries after a tentative base, which neither continue it nor end below it.
+func (f *forks) leaveBase() {
+	if f.yields() && f.isTentative {
+		f.discardLog()
+	}
+}
+
+// discardLog deletes all stored entries, and leaves the base.
+func (f *forks) discardLog() {
+	f.log.reset(f.log.snap)
+	f.configs.truncate(f.log.snap.index + 1)
+	f.writer.resetTo(entryID{})
+}
+
+// rebase sets the commit index for a snapshot that the FSM has restored, before it becomes the base.
+func (f *forks) rebase(id entryID) {
+	isKnown := f.log.contains(id)
+	if f.yieldsIn != 0 || f.isTentative && !isKnown { // the commit index belongs to the other history
+		f.commit, f.lastCommit = 0, 0
+	}
+	if isKnown {
+		f.isTentative = f.isTentative && id == f.log.snap
+	} else {
+		f.isTentative = id.index > f.commit
+	}
+	f.commit, f.hasRestored = max(f.commit, id.index), true
+	f.agree()
+}
+
+// flush advances a switchover, and forgets it once no start can choose the former base by mistake.
+func (f *forks) flush() {
+	switch m := f.marks; {
+	case f.switchover != nil:
+		f.switchover.advance()
+	case m.from.index == 0:
+	case f.log.snap.atLeast(m.from):
+		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
+		f.mark(m)
+	}
+}
+
+// disputeError says that a leader lacks an entry that this server knows to be committed.
+type disputeError struct{ entry entryID }
+
+func (d *disputeError) Error() string {
+	return fmt.Sprintf("the leader contradicts committed entries up to %v, and this server may have their last copy. "+
+		"It keeps them, takes no others and serves no reads. To go on with them, stop all servers and recover the cluster from this one. "+
+		"To give them up, remove this server and add it again empty", d.entry)
+}
+
+// beginDispute refuses a leader that contradicts a committed entry, and returns the answer to its request.
+func (f *forks) beginDispute(entry entryID) error {
+	if m := f.marks; f.dispute == nil {
+		f.dispute, m.disputed = &disputeError{entry}, entry
+		f.mark(m)
+		f.logger.Error("this server disputes its leader's log", "leader-id", f.leader.id, "error", f.dispute)
+	}
+	return f.dispute
+}

@@ -1,0 +1,188 @@
+package raft
+
+import "errors"
+
+// switchover replaces a tentative base by a leader's snapshot that sorts below it (R39, rule 5).
+//
+// A leader that can commit takes a snapshot in its own term, which needs none of this. A leader that needs this server
+// for its majority cannot, and its older snapshot lacks entries that this server has acknowledged. The base stands for
+// those until the log has an entry of a later term, which follows all of them. So the log is replaced first:
+//
+//	copying ──► an entry of a later term is durable ──► restoring ──► done
+//	   └──► returning ◄───────────────────────────────────┘
+//
+// While it copies, the server keeps the snapshot's sink open, so the store and the FSM still have the base. It applies
+// nothing, votes with the base, and returns to it after a crash, a new term or a silent leader. Its acknowledgements
+// commit nothing, being of older terms (R5). The first one of a later term waits until the FSM has the snapshot.
+//
+// The store need not remove the base: the marks make a start pass over it. A store that keeps only the snapshots that
+// sort highest drops the leader's at once, so the switchover fails there, and the leader needs another voter.
+type switchover struct {
+	*forks
+	stage switchoverStage
+	term  uint64
+
+	former       configEntry  // the configuration of the base that is being replaced
+	config       configEntry  // the configuration of the leader's snapshot
+	sink         SnapshotSink // holds the leader's snapshot; nil once it is being closed or cancelled
+	leaderCommit uint64
+
+	waiting []func(error) // acknowledgements that wait for the restore
+}
+
+type switchoverStage int
+
+const (
+	copying switchoverStage = iota
+	restoring
+	returning  // the stored log must be discarded
+	discarding // the write that discards it is under way
+)
+
+var errSwitchover = errors.New("this server returns to its own snapshot, since the leader's could not replace it")
+
+// maySwitch reports whether this server can take the current leader's snapshot although it sorts below the base.
+func (f *forks) maySwitch() bool {
+	_, dropsMarks := f.stable.(threeKeyStore)
+	return f.isTentative && !dropsMarks && f.hard.term > f.log.snap.term && f.marks.from.index == 0 &&
+		f.work.restore == nil && len(f.work.closing) == 0
+}
+
+// prefersNewer reports whether to refuse a snapshot that would need a switchover. It does so once in a term, which makes
+// the leader take a new one.
+func (f *forks) prefersNewer(id entryID) bool {
+	if !f.yields() || id.atLeast(f.log.snap) || f.askedIn == f.hard.term {
+		return false
+	}
+	f.askedIn = f.hard.term
+	return true
+}
+
+// beginSwitchover makes the log continue a received snapshot, whose sink stays open.
+func (f *forks) beginSwitchover(id entryID, config configEntry, sink SnapshotSink) {
+	f.logger.Info("copying the leader's log before its older snapshot replaces the unconfirmed one",
+		"snapshot", id.String(), "unconfirmed", f.log.snap.String())
+	f.switchover = &switchover{forks: f, term: f.hard.term, former: f.configs.at(f.log.snap.index), config: config, sink: sink}
+	m := f.marks
+	m.from, m.to, m.voidIn = f.log.snap, id, f.hard.term
+	f.mark(m)
+	f.yieldsIn = 0
+	f.startLogAt(id, config)
+}
+
+// startLogAt discards the log, and lets it continue a snapshot that is not confirmed.
+func (f *forks) startLogAt(id entryID, config configEntry) {
+	f.log.reset(id)
+	f.configs, f.commit, f.lastCommit = newConfigurations(config), id.index, 0
+	f.discardLog()
+}
+
+// isComplete reports whether the log has an entry that follows all that the former base stands for.
+func (s *switchover) isComplete() bool { return s.log.last.term > s.marks.from.term }
+
+// advance takes the next step of a switchover, at the end of a step of the main loop.
+func (s *switchover) advance() {
+	if s.stage == copying {
+		durable, _ := s.log.term(s.log.durable)
+		switch {
+		case durable > s.marks.from.term:
+			s.restore()
+		case s.storeOutage != nil, !s.isComplete() && (s.hard.term != s.term || s.leader == serverRef{} || s.yieldsIn != 0):
+			s.giveUp()
+		}
+	}
+	if s.stage == returning && s.storeOutage == nil {
+		s.stage = discarding
+		s.discardLog()
+		s.writer.whenSynced(func(err error) {
+			if s.stage = returning; err == nil {
+				s.switchover = nil
+			}
+		})
+	}
+}
+
+// restore stores the leader's snapshot and has the FSM restore it.
+func (s *switchover) restore() {
+	sink, m := s.sink, s.marks
+	s.stage, s.sink, m.voidIn = restoring, nil, 0
+	s.mark(m)
+	s.closeUnrestored(sink, m.to, func(snapshot string, err error) {
+		if err != nil {
+			s.fail(err)
+			return
+		}
+		s.work.restoreFrom(&restoreJob{snapshot: snapshot, id: m.to, config: s.config, done: func(err error) {
+			s.endTrial(sink, err)
+			if err != nil {
+				s.fail(err)
+				return
+			}
+			s.switchover, s.taking.wanted = nil, true // a snapshot of the later term makes the marks unnecessary
+			s.node.rebase(m.to, snapshot, s.config)
+			s.commitTo(s.leaderCommit)
+			for _, acknowledge := range s.waiting {
+				s.writer.whenSynced(acknowledge)
+			}
+		}})
+	})
+}
+
+// giveUp returns to the former base, unless the leader's snapshot is being restored already.
+func (s *switchover) giveUp() {
+	if s.stage == copying {
+		s.fail(errSwitchover)
+	}
+}
+
+// fail returns to the former base, and fails the acknowledgements that wait.
+func (s *switchover) fail(err error) {
+	if sink := s.sink; sink != nil {
+		s.spawn(func() { discard(sink) })
+	}
+	for _, acknowledge := range s.waiting {
+		acknowledge(err)
+	}
+	s.stage, s.sink, s.waiting = returning, nil, nil
+	if s.state == Shutdown {
+		return // the marks tell the next start what to do
+	}
+	s.logger.Warn("returning to the unconfirmed snapshot", "snapshot", s.marks.from.String(), "error", err)
+	m := s.marks
+	m.voidIn = s.hard.term
+	s.mark(m)
+	s.yieldsIn = s.term
+	s.startLogAt(m.from, s.former)
+}
+
+// isReturning reports whether a switchover has failed and its log is still stored, so that no entry may be appended.
+func (s *switchover) isReturning() bool { return s != nil && s.stage >= returning }
+
+// whenKept calls acknowledge once a restart would find all accepted entries that can commit anything.
+func (f *forks) whenKept(acknowledge func(error)) {
+	if s := f.switchover; s != nil && (s.stage == restoring || s.stage == copying && s.isComplete()) {
+		s.waiting = append(s.waiting, acknowledge)
+		return
+	}
+	f.writer.whenSynced(acknowledge)
+}
+
+// atStart returns the listed snapshots that a start may use, given the stored term. isVoid says that the stored log is
+// an unfinished copy, and must be discarded.
+func (m forkMarks) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isVoid bool) {
+	hasFormer, hasNew := false, false
+	for _, meta := range listed {
+		id := entryID{meta.Index, meta.Term}
+		if !m.from.atLeast(id) {
+			return listed, false
+		}
+		hasFormer, hasNew = hasFormer || id == m.from, hasNew || id == m.to
+		if m.to.atLeast(id) {
+			usable = append(usable, meta)
+		}
+	}
+	if hasNew && m.voidIn == 0 {
+		return usable, false
+	}
+	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term) // hashicorp/raft may have continued the base since
+}

@@ -1,0 +1,270 @@
+package raft
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+// This file adds Raft.Restore to the simulator: the client that calls it, the checker's view of it (R39), and a
+// snapshot store like Vault's.
+
+// restore has a client restore a state that no other client restores. The FSM refuses some.
+func (s *sim) restore(sv *simServer) {
+	// The gap is small, as with hashicorp/raft, so that the histories of a fork use the same indexes.
+	s.restoreWith(sv, 2+s.rng.Uint64N(40), s.rng.IntN(6) == 0, s.rng.IntN(2) == 0)
+	if s.rng.IntN(2) == 0 {
+		s.cutShort(sv)
+	}
+}
+
+func (s *sim) restoreWith(sv *simServer, gap uint64, isRefused, savesOld bool) {
+	s.writes++
+	name := fmt.Sprintf("r%d", s.writes)
+	state := simState{sum: chainHash(0, []byte(name))}.bytes()
+	if isRefused {
+		state = []byte(name)
+	}
+	u := &restoreCall{meta: &SnapshotMeta{Size: int64(len(state))}, reader: bytes.NewReader(state),
+		beyond: sv.node.raft.log.last.index + gap, savesOld: savesOld}
+	u.future.init()
+	s.tracef("# %s: restore %s, refused: %t\n", sv.id, name, isRefused)
+	s.check.restoreNames[string(state)] = name
+	s.call(sv, "restore "+name, func() bool {
+		done, err := u.future.completed()
+		if done && err == nil {
+			done, err = u.noop.completed()
+		}
+		switch {
+		case !done:
+			return false
+		case err == nil:
+			s.count("restore")
+		case errors.Is(err, ErrNoEffect) && u.noop == nil:
+			s.count("restore without effect")
+			err = ErrNotLeader
+		default:
+			s.count("restore with an open outcome")
+			err = ErrLeadershipLost
+		}
+		s.tracef("# %s: restored %s: %v %v\n", sv.id, name, u.id, u.future.err)
+		s.check.done(name, u.id, err)
+		return true
+	})
+	sv.node.step(u)
+}
+
+// cutShort takes the leadership from a server that restores, so that few others or none get its snapshot.
+func (s *sim) cutShort(sv *simServer) {
+	s.in(s.around(2*s.plan.sync+2*s.plan.apply+s.plan.latency), func() {
+		switch {
+		case s.healed:
+		case s.rng.IntN(3) == 0:
+			s.crash(sv)
+			s.restartIn(sv, 2*s.while())
+		default:
+			friend := s.servers[s.rng.IntN(len(s.servers))]
+			inside := func(id ServerID) bool { return id == sv.id || id == friend.id }
+			s.sever(func(from, to ServerID) bool { return inside(from) != inside(to) })
+		}
+	})
+}
+
+// countForks counts how a server deals with a state that a leader contradicts.
+func (s *sim) countForks(sv *simServer, r *node) {
+	if r.forks.yields() && sv.yieldedIn != r.hard.term {
+		s.count("tentative state given up")
+		sv.yieldedIn = r.hard.term
+	}
+	if w := r.forks.switchover; w != nil && w.stage == restoring && w != sv.switchover {
+		s.count("switchover")
+		sv.switchover = w
+	}
+	if d := r.forks.dispute; d != nil && !sv.isAccosted {
+		breakf("%s disputes %v, although no server has lost data", sv.id, d.entry)
+	}
+}
+
+// endDisputes ends the disputes that a stranger has begun in a leader's name. A leader that has compacted the disputed
+// entry cannot.
+func (s *sim) endDisputes() {
+	for _, sv := range s.servers {
+		if sv.node != nil && s.up(sv) && sv.node.raft.forks.dispute != nil {
+			sv.node.raft.forks.agree()
+		}
+	}
+}
+
+// noteRestore records a stored snapshot that has the state of a user's restore, unless a committed history has led to it.
+func (c *checker) noteRestore(id entryID, state []byte) {
+	if name, ok := c.restoreNames[string(state)]; ok && len(state) == stateSize && !slices.Contains(c.restored, name) {
+		c.restored = append(c.restored, name)
+		c.restores[id] = restoreFact{name, binary.BigEndian.Uint64(state)}
+	}
+}
+
+// restoreFact is a user's restore that has reached a disk.
+type restoreFact struct {
+	name string
+	sum  uint64
+}
+
+// extendByRestore records a restore that the leader of a term has committed. It is a write that replaces the state, and
+// must follow all that was committed before.
+func (c *checker) extendByRestore(id entryID, term uint64) {
+	r, last := c.restores[id], entryID{c.last(), c.termOf(c.last())}
+	if last.index >= id.index || last.term > id.term {
+		breakf("the restore at %v is committed after %v", id, last)
+	}
+	if c.refused[r.name] {
+		breakf("%q was refused, and is committed at %d", r.name, id.index)
+	}
+	for c.last() < id.index { // no server may commit or apply an entry in the gap
+		c.committed, c.counted, c.chain = append(c.committed, fact{entry: &Log{}}), append(c.counted, term), append(c.chain, 2)
+	}
+	c.committed[id.index].entry.Term, c.chain[id.index], c.commands[r.name] = id.term, r.sum, id.index
+}
+
+// isCommitted reports whether an entry, or a restore, is known to be committed.
+func (c *checker) isCommitted(id entryID) bool {
+	return id.index <= c.last() && c.termOf(id.index) == id.term
+}
+
+// shows holds the state of an FSM that a client or a snapshot sees to R39: it is the committed one.
+func (c *checker) shows(id ServerID, index, sum uint64) {
+	if index > c.last() || sum != c.chain[index] {
+		breakf("%s shows a state at %d that is not the committed one (last %d)", id, index, c.last())
+	}
+}
+
+// usableSnapshot returns the last entry of the snapshot that a start would choose, and whether it would discard the log.
+func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
+	var meta *SnapshotMeta
+	if record := d.values[string(keyUnrestored)]; bytes.Contains(record, []byte(refusedPrefix)) ||
+		bytes.Contains(record, []byte("marks")) && !bytes.HasSuffix(record, []byte(" 0@0 0@0 0")) {
+		u, _ := loadUnrestored(d)
+		listed, _ := d.List()
+		if listed, _, isVoid = u.inForce(listed, d.numbers[string(keyCurrentTerm)]); len(listed) > 0 {
+			meta = listed[0]
+		}
+	} else if len(d.snaps) > 0 { // the usual case, which must be fast
+		meta = &d.snaps[len(d.snaps)-1].meta
+	}
+	if meta == nil {
+		return entryID{}, false
+	}
+	return entryID{meta.Index, meta.Term}, isVoid
+}
+
+// simVault is an FSM and a SnapshotStore like Vault's. The state is a file, and the only snapshot that is listed. The
+// FSM's own snapshots copy nothing. A received one is a second file, which Restore moves over the first.
+type simVault struct {
+	*simFSM
+	*simDisk
+	received []*simSnapshot
+	opened   *simSnapshot // the received snapshot that was opened last
+}
+
+const vaultState = "state"
+
+// list makes the FSM's state the listed snapshot.
+func (v *simVault) list(meta SnapshotMeta) {
+	meta.ID, meta.Version, meta.Size = vaultState, SnapshotVersionMax, stateSize
+	v.snaps = []*simSnapshot{{meta: meta, buf: *bytes.NewBuffer(v.bytes())}}
+}
+
+func (v *simVault) listed() (meta SnapshotMeta) {
+	if len(v.snaps) > 0 {
+		meta = v.snaps[0].meta
+	}
+	return meta
+}
+
+func (v *simVault) ApplyBatch(entries []*Log) []interface{} {
+	responses, meta := simBatchFSM{v.simFSM}.ApplyBatch(entries), v.listed()
+	for _, e := range entries {
+		if e.Index <= meta.Index {
+			continue
+		}
+		meta.Index, meta.Term = e.Index, e.Term
+		if e.Type == LogConfiguration {
+			meta.Configuration, meta.ConfigurationIndex = DecodeConfiguration(e.Data), e.Index
+		}
+	}
+	v.list(meta)
+	return responses
+}
+
+func (v *simVault) Snapshot() (FSMSnapshot, error) {
+	_, err := v.simFSM.Snapshot()
+	return vaultSnapshot{}, err
+}
+
+func (v *simVault) Restore(rc io.ReadCloser) error {
+	from := v.opened
+	v.opened = nil
+	if from == nil {
+		return errors.New("sim: only a received snapshot can be restored")
+	}
+	v.received = slices.DeleteFunc(v.received, func(s *simSnapshot) bool { return s == from })
+	if err := v.simFSM.Restore(rc); err != nil {
+		return err
+	}
+	v.watch.closedSnapshot(entryID{from.meta.Index, from.meta.Term}, v.bytes())
+	v.list(from.meta)
+	return nil
+}
+
+func (v *simVault) Create(version SnapshotVersion, index, term uint64, c Configuration, at uint64, t Transport) (SnapshotSink, error) {
+	sink, err := v.simDisk.Create(version, index, term, c, at, t)
+	if err != nil {
+		return nil, err
+	}
+	return &vaultSink{sink.(*simSnapshot), v, false}, nil
+}
+
+func (v *simVault) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
+	for _, s := range v.received {
+		if s.meta.ID == id {
+			v.opened = s
+			return &s.meta, io.NopCloser(strings.NewReader(s.buf.String())), nil
+		}
+	}
+	return v.simDisk.Open(id)
+}
+
+type vaultSink struct {
+	*simSnapshot
+	vault *simVault
+	isOwn bool
+}
+
+func (s *vaultSink) Close() error {
+	if s.over || s.isOwn {
+		return nil
+	}
+	s.over, s.meta.Size = true, int64(s.buf.Len())
+	err := s.disk.check("close")
+	if err == nil {
+		s.vault.received = append(s.vault.received, s.simSnapshot)
+	}
+	return err
+}
+
+// vaultSnapshot only records the position of entries that the FSM has not seen.
+type vaultSnapshot struct{}
+
+func (vaultSnapshot) Release() {}
+
+func (vaultSnapshot) Persist(sink SnapshotSink) error {
+	s := sink.(*vaultSink)
+	s.isOwn, s.meta.ID = true, vaultState
+	if meta := s.vault.listed(); s.meta.Index >= meta.Index && s.meta.Term >= meta.Term {
+		s.vault.list(s.meta)
+	}
+	return nil
+}

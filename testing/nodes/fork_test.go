@@ -1,0 +1,254 @@
+package nodes
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file tests what a server shows and what it gives up when the history forks (R39), and damage on one server.
+
+// soon returns a context that ends after ten seconds, which is ample for a call that can succeed.
+func soon(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// expectHidden fails the test if any call lets a client see a server's state.
+func (n *node) expectHidden() {
+	t := n.c.t
+	t.Helper()
+	if _, err := n.ReadIndex(soon(t)); err == nil {
+		t.Errorf("ReadIndex succeeds on %s, which has %q", n.id, n.fsm.list())
+	}
+	if n.WaitApplied(soon(t), 1) == nil {
+		t.Errorf("WaitApplied succeeds on %s, which has %q", n.id, n.fsm.list())
+	}
+	if n.Backup(soon(t), io.Discard) == nil {
+		t.Errorf("Backup succeeds on %s, which has %q", n.id, n.fsm.list())
+	}
+}
+
+func TestTentativeStateIsHidden(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
+			old := c.leader()
+			old.apply("a")
+			c.isolate(old)
+			if old.restoreTo("x") == nil {
+				t.Fatal("Restore succeeded without a majority")
+			}
+			if restarts {
+				old.restart()
+			}
+			old.expectHidden()
+			if outcome(old.Snapshot()) == nil {
+				t.Error("Snapshot succeeds on a tentative state")
+			}
+			c.leaderOf(c.others(old)...).apply("b")
+			c.net.Heal()
+			c.expect("a", "b")
+			if _, err := old.ReadIndex(soon(t)); err != nil {
+				t.Errorf("ReadIndex after the repair: %v", err)
+			}
+		})
+	}
+}
+
+// A leader that reaches its followers by heartbeats alone stays the leader, and cannot commit its restore.
+func TestLeaderHidesItsUncommittedRestore(t *testing.T) {
+	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		lead.apply("a")
+		c.heartbeatsOnly()
+		restored := make(chan error, 1)
+		go func() { restored <- lead.restoreTo("x") }()
+		c.wait("the FSM to restore", func() bool { return slices.Contains(lead.fsm.list(), "x") })
+		lead.expectHidden()
+		if _, err := c.others(lead)[0].ReadIndex(soon(t)); err == nil {
+			t.Error("a follower's ReadIndex succeeds")
+		}
+		c.net.Intercept(nil)
+		var backup bytes.Buffer
+		if err := errors.Join(<-restored, lead.Backup(soon(t), &backup)); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// loseMajority makes keeper the only server with the acknowledged write "kept", and lets the others commit "later".
+func (c *cluster) loseMajority() (keeper, lead *node) {
+	keeper, followers := c.split()
+	keeper.apply("a")
+	c.converge()
+	c.isolate(followers[0])
+	keeper.apply("kept")
+	c.isolate(keeper)
+	followers[1].stop()
+	followers[1].wipe()
+	followers[1].bootstrap(c.configuration())
+	c.net.Heal()
+	c.isolate(keeper)
+	followers[1].start()
+	clear(c.history.commands) // the loss is on purpose
+	lead = c.leaderOf(followers...)
+	lead.apply("later")
+	return keeper, lead
+}
+
+func (n *node) expectDispute() {
+	t := n.c.t
+	t.Helper()
+	n.c.wait("a dispute", func() bool { return n.Status().DisputedIndex > 0 })
+	time.Sleep(time.Minute)
+	n.expectHidden()
+	if text := n.Status().StoreError; !strings.Contains(text, "last copy") || !slices.Equal(n.fsm.list(), []string{"a", "kept"}) {
+		t.Errorf("%s says %q, and has %q", n.id, text, n.fsm.list())
+	}
+}
+
+func TestLastCopyIsKept(t *testing.T) {
+	bubble(t, options{config: trailing(0)}, func(t *testing.T, c *cluster) {
+		keeper, lead := c.loseMajority()
+		c.net.Heal()
+		keeper.expectDispute()
+
+		lead.fill(10)
+		c.must(lead.Snapshot()) // the leader now offers a snapshot in place of entries
+		clear(c.history.commands)
+		keeper.restart()
+		keeper.expectDispute()
+	})
+}
+
+// The two ways out of a dispute.
+func TestDisputeEnds(t *testing.T) {
+	t.Run("the cluster is recovered from the last copy", func(t *testing.T) {
+		for _, hasFSM := range []bool{false, true} {
+			bubble(t, options{}, func(t *testing.T, c *cluster) {
+				keeper, _ := c.loseMajority()
+				c.net.Heal()
+				keeper.expectDispute()
+				c.stopAll()
+				clear(c.history.commands)
+				keeper.recoverWith(hasFSM, raft.Configuration{Servers: []raft.Server{{ID: keeper.id, Address: keeper.addr}}})
+				keeper.start()
+				c.leader().apply("z")
+				if _, err := keeper.ReadIndex(soon(t)); err != nil || keeper.Status().DisputedIndex != 0 {
+					t.Errorf("ReadIndex: %v; status %+v", err, keeper.Status())
+				}
+				c.expect("a", "kept", "z")
+			})
+		}
+	})
+	t.Run("the last copy is given up", func(t *testing.T) {
+		bubble(t, options{}, func(t *testing.T, c *cluster) {
+			keeper, lead := c.loseMajority()
+			c.net.Heal()
+			keeper.expectDispute()
+			c.must(lead.RemoveServer(keeper.id, 0, 0))
+			keeper.stop()
+			keeper.wipe()
+			keeper.start()
+			c.must(lead.AddVoter(keeper.id, keeper.addr, 0, 0))
+			c.expect("a", "later")
+		})
+	})
+}
+
+// An operator's choice needs no further step, although the server gives up committed entries for it.
+func TestServerLeftOutOfARecoveryIsAddedAgain(t *testing.T) {
+	for _, hasFSM := range []bool{false, true} {
+		bubble(t, options{}, func(t *testing.T, c *cluster) {
+			leftOut, followers := c.split()
+			survivor := followers[0]
+			leftOut.apply("a")
+			c.converge()
+			survivor.stop()
+			leftOut.fill(10)
+			followers[1].stop()
+			clear(c.history.commands)
+			c.isolate(leftOut)
+			survivor.recoverWith(hasFSM, raft.Configuration{Servers: []raft.Server{{ID: survivor.id, Address: survivor.addr}}})
+			survivor.start()
+			c.leaderOf(survivor).apply("b")
+			c.net.Heal()
+			c.must(survivor.AddNonvoter(leftOut.id, leftOut.addr, 0, 0))
+			c.expect("a", "b")
+		})
+	}
+}
+
+// An FSM that has refused its first snapshot has no state to go back to, and its log lacks nothing.
+func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
+	bubble(t, options{config: trailing(100)}, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		next := c.others(lead)[0]
+		config := next.ReloadableConfig()
+		config.TrailingLogs = 1000 // so that no entry is a reason for a snapshot
+		if err := next.ReloadConfig(config); err != nil {
+			t.Fatal(err)
+		}
+		lead.fill(200)
+		c.must(lead.Snapshot())
+		late := c.add()
+		late.start()
+		late.fsm.failing.Store(true)
+		if lead.AddServer(soon(t), late.id, late.addr) == nil {
+			t.Fatal("a server without a state has got its vote")
+		}
+		c.must(lead.LeadershipTransferToServer(next.id, next.addr))
+		c.wait("the entries", func() bool { return late.LastIndex() == next.LastIndex() })
+		time.Sleep(time.Minute)
+		if got := next.suffrage(late.id); got != "Staging" {
+			t.Errorf("a server without a state is %s", got)
+		}
+		late.fsm.failing.Store(false)
+		c.wait("the vote", func() bool { return next.suffrage(late.id) == "Voter" })
+		c.converge()
+	})
+}
+
+// badSector is a LogStore that cannot read one entry.
+type badSector struct {
+	raft.LogStore
+	index *atomic.Uint64
+}
+
+func (s badSector) GetLog(index uint64, e *raft.Log) error {
+	if index == s.index.Load() {
+		return errors.New("bad sector")
+	}
+	return s.LogStore.GetLog(index, e)
+}
+
+func TestLeaderSendsASnapshotForAnUnreadableEntry(t *testing.T) {
+	var bad atomic.Uint64
+	bubble(t, options{prepare: func(n *node) { n.logs = badSector{n.disk, &bad} }}, func(t *testing.T, c *cluster) {
+		_, followers := c.split()
+		behind := followers[0]
+		behind.stop()
+		c.leader().fill(20)
+		for _, n := range c.running() {
+			n.restart() // the entries are now only in the stores
+		}
+		lead := c.leader()
+		lead.apply("z")
+		c.converge()
+		bad.Store(10)
+		behind.start()
+		c.converge()
+		if first, _ := lead.disk.FirstIndex(); first <= 10 || lead.Status().StoreError != "" {
+			t.Errorf("the leader's log begins at %d, and it says %q", first, lead.Status().StoreError)
+		}
+	})
+}
