@@ -29,11 +29,17 @@ const (
 )
 
 // watch is the host's background loop. Until the host closes, it checks the disk for stalls and failure, frees
-// stopped nodes, and reports metrics and suppressed log messages.
+// stopped nodes, calls its peers, and reports metrics and suppressed log messages.
 func (h *Host) watch() {
 	looks, housekeeping := time.Tick(h.config.Silence/looksPerSilence), time.Tick(housekeepingInterval)
+	calls := time.Tick(h.config.Silence)
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
 	for {
 		select {
+		case <-calls:
+			h.callPeers(ctx)
+			h.measureSpace()
 		case <-looks:
 			if stats := h.log.Stats(); stats.Err != nil {
 				h.abandon(stats.Err)
@@ -44,8 +50,8 @@ func (h *Host) watch() {
 		case <-housekeeping:
 			h.repeats.report(h.config.Logger)
 			h.releaseStopped()
-			if metrics.Installed() {
-				h.Status().emit()
+			if s := h.Status(); metrics.Installed() { // Status also updates the list of peers to call
+				s.emit()
 			}
 		case <-h.closing:
 			return

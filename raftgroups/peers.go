@@ -1,0 +1,73 @@
+package raftgroups
+
+import (
+	"context"
+	"sync"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file finds out which other hosts answer. Only leaders send heartbeats, so without it a host would know nothing of
+// a peer in whose groups it follows a third.
+
+// silentAfter is how many calls in a row a host must leave unanswered to count as silent. One may fail on a connection
+// that has just been replaced.
+const silentAfter = 2
+
+// rollCall counts the calls that each peer has left unanswered.
+type rollCall struct {
+	mu     sync.Mutex
+	missed map[peerKey]int
+}
+
+type peerKey struct {
+	id      raft.ServerID
+	address raft.ServerAddress
+}
+
+// update makes peers the hosts to be called, and returns the silent ones among them.
+func (r *rollCall) update(peers []Peer) (silent []raft.ServerID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	missed := make(map[peerKey]int, len(peers))
+	for _, p := range peers {
+		key := peerKey{p.ID, p.Address}
+		if missed[key] = r.missed[key]; missed[key] >= silentAfter {
+			silent = append(silent, p.ID)
+		}
+	}
+	r.missed = missed
+	return silent
+}
+
+func (r *rollCall) note(key peerKey, hasAnswered bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, isPeer := r.missed[key]; isPeer && hasAnswered {
+		r.missed[key] = 0
+	} else if isPeer {
+		r.missed[key]++
+	}
+}
+
+// callPeers calls each peer once, and does not wait for the answers.
+func (h *Host) callPeers(ctx context.Context) {
+	h.roll.mu.Lock()
+	defer h.roll.mu.Unlock()
+	for key := range h.roll.missed {
+		h.goroutines.Go(func() {
+			if hasAnswered := h.answers(ctx, key); ctx.Err() == nil {
+				h.roll.note(key, hasAnswered)
+			}
+		})
+	}
+}
+
+// answers sends a host an empty batch of heartbeats, which every release answers with its ID.
+func (h *Host) answers(ctx context.Context, peer peerKey) bool {
+	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
+	defer cancel()
+	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.config.ID)}
+	req, resp := raft.ForwardRequest{RPCHeader: header, Kind: raft.ForwardHeartbeats, Commands: [][]byte{{}}}, raft.ForwardResponse{}
+	return h.hosts.Forward(ctx, peer.id, peer.address, &req, &resp) == nil && raft.ServerID(resp.ID) == peer.id
+}
