@@ -23,7 +23,7 @@ var (
 	workers  = flag.Int("workers", 2, "processes that play at the same time")
 	failures = flag.String("failures", "failures", "the directory for what is known of failures")
 	seed     = flag.Uint64("seed", 0, "play this seed alone, and show what happens")
-	isPlayer = flag.Bool("player", false, "for the processes that TestFuzz and TestIdentity start")
+	isPlayer = flag.Bool("player", false, "for the processes that TestFuzz, TestIdentity and TestRestores start")
 	nodeLogs = flag.Bool("nodelogs", false, "with -seed: show the logs of the nodes, too")
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the frame of the short histories that test the cluster ID: their random steps, and their record.
+// This file has the frame of the short histories that test the cluster ID and restores: their random steps, and their record.
 
 const (
 	// electionTimeout is also the heartbeat timeout and the lease of every server in a history.
@@ -49,6 +49,7 @@ var historyKinds = map[string]historyKind{
 	"strangers": {playStrangers, strangerEvents, 1},
 	"groups":    {playGroups, groupEvents, 5},
 	"members":   {playMembers, memberEvents, 1},
+	"restores":  {playRestores, restoreEvents, 1},
 }
 
 // sabotage is a fault that is planted in a history, to show that the checks find it.

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file writes to the clusters of a history, and checks their FSMs.
@@ -38,8 +37,11 @@ type replica struct {
 	*raft.Raft
 	name    string
 	lineage *lineage
-	fsm     *rafttest.MockFSM
+	fsm     recorder
 }
+
+// recorder is an FSM that tells the commands in its state.
+type recorder interface{ Logs() [][]byte }
 
 func (r *replica) String() string { return r.name }
 

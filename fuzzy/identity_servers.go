@@ -37,6 +37,9 @@ type site struct {
 
 	// judge decides on the requests between the servers. It is set before the first server starts.
 	judge judge
+
+	// equip returns the FSM and the snapshot store for a run of a server, and may change its settings.
+	equip func(*server, *raft.Config) (raft.FSM, recorder, raft.SnapshotStore)
 }
 
 // place is the part of a server's settings that stays with its machine when disks are swapped.
@@ -92,9 +95,14 @@ func (d *drive) hasLog() bool {
 }
 
 func newSite(h *history) *site {
-	s := &site{history: h, network: rafttest.NewNetwork(h.rng.Uint64())}
+	s := &site{history: h, network: rafttest.NewNetwork(h.rng.Uint64()), equip: mockService}
 	s.network.SetLatency(0, pick(h, []time.Duration{0, 5 * time.Millisecond}))
 	return s
+}
+
+func mockService(srv *server, _ *raft.Config) (raft.FSM, recorder, raft.SnapshotStore) {
+	fsm := new(rafttest.MockFSM)
+	return fsm, fsm, srv.disk.SnapshotStore()
 }
 
 // driveOn returns a disk of a server of a cluster, with the given content.
@@ -153,7 +161,8 @@ func (s *site) start(srv *server) {
 		r.Tag += 2
 		s.succeeds(srv.store.Set(keyCluster, r.Encode()), "Set", srv)
 	}
-	conf, logs, stable, snaps := s.config(srv), srv.disk.LogStore(), srv.disk.StableStore(), srv.disk.SnapshotStore()
+	conf, logs, stable := s.config(srv), srv.disk.LogStore(), srv.disk.StableStore()
+	fsm, commands, snaps := s.equip(srv, conf)
 	if srv.isOld {
 		stable = earlierKeys{stable}
 	}
@@ -161,10 +170,9 @@ func (s *site) start(srv *server) {
 	if srv.list != nil && !s.succeeds(raft.JoinCluster(conf, logs, stable, snaps, srv.transport, srv.list), "JoinCluster", srv) {
 		return
 	}
-	fsm := new(rafttest.MockFSM)
 	r, err := raft.NewRaft(conf, fsm, logs, stable, snaps, srv.transport)
 	if s.succeeds(err, "NewRaft", srv) {
-		srv.run, srv.isUp = &replica{r, srv.name, srv.lineage, fsm}, true
+		srv.run, srv.isUp = &replica{r, srv.name, srv.lineage, commands}, true
 		srv.transport.owner.Store(r)
 	}
 }

@@ -95,10 +95,14 @@ func (c command) apply(before string) string {
 }
 
 func (c command) response(before string) string {
-	if c.op == "append" {
+	switch c.op {
+	case "append":
 		return c.apply(before)
+	case "restore": // sets the value, and has no response
+		return ""
+	default:
+		return before
 	}
-	return before
 }
 
 const (

@@ -20,7 +20,7 @@ type outcome struct {
 	Virtual  time.Duration
 	Counts   rafttest.SimulateCounts
 	Searches searches
-	Events   map[event]int // of a history that tests the cluster ID
+	Events   map[event]int // of a short history
 	Failures []failure     // nothing: all is well
 	Story    string        // of a failure
 }

@@ -1,0 +1,169 @@
+package fuzzy
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/archive"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// This file has the clients of the histories with restores, and checks what they have seen. To the search the whole
+// state is one key.
+
+const stateKey = "state"
+
+// perform records a call to a replica. call returns the state that it has seen, if any.
+func (r *restores) perform(at *replica, op rafttest.Operation, call func(context.Context) (string, error)) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*electionTimeout)
+	defer cancel()
+	op.Server = raft.ServerID(at.name)
+	begun := r.operations.Begin(op)
+	seen, err := call(ctx)
+	if ledgerOf(at).hasCrashed() {
+		err = rafttest.ErrCrashed
+	}
+	r.operations.End(begun, func(op *rafttest.Operation) { op.Outcome, op.Err, op.Result = rafttest.OutcomeOf(err), err, seen })
+	r.tell("%v", begun)
+	return err
+}
+
+func ledgerOf(r *replica) *ledger { return r.fsm.(*ledger) }
+
+// newWord returns a word that no other write or restore has.
+func (r *restores) newWord() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.commands++
+	return fmt.Sprintf("%s %d,", r.lineage, r.commands)
+}
+
+func change(op, word string) rafttest.Operation {
+	return rafttest.Operation{Kind: rafttest.Write, Command: fmt.Appendf(nil, "%s %s %s", op, stateKey, word)}
+}
+
+// append proposes a new word through a replica, which need not lead.
+func (r *restores) append(at *replica) error {
+	word := r.newWord()
+	return r.perform(at, change("append", word), func(ctx context.Context) (string, error) {
+		response, _, err := at.Propose(ctx, []byte(word))
+		state, _ := response.(string)
+		return state, err
+	})
+}
+
+// observe reads a replica's state in one of three ways. other gives the index for WaitApplied.
+func (r *restores) observe(at, other *replica, how event) error {
+	err := r.perform(at, rafttest.Operation{Kind: rafttest.Read, Query: stateKey, Via: string(how)}, func(ctx context.Context) (string, error) {
+		switch how {
+		case backedUp:
+			return backUp(ctx, at)
+		case readAtIndex:
+			_, err := at.ReadIndex(ctx)
+			return ledgerOf(at).state(), err
+		default:
+			index, err := other.ReadIndex(ctx)
+			if err == nil {
+				time.Sleep(10 * restoreTime) // the client travels to the second server
+				err = at.WaitApplied(ctx, index)
+			}
+			return ledgerOf(at).state(), err
+		}
+	})
+	if err == nil {
+		r.count(how)
+	}
+	return err
+}
+
+// backUp returns the state in a backup.
+func backUp(ctx context.Context, at *replica) (string, error) {
+	var backup bytes.Buffer
+	if err := at.Backup(ctx, &backup); err != nil {
+		return "", err
+	}
+	content, err := archive.NewReader(&backup)
+	if err != nil {
+		return "", err
+	}
+	state, err := io.ReadAll(content)
+	return string(state), err
+}
+
+// upload is the slow reader of a restore.
+type upload struct {
+	io.Reader
+	reached func(event)
+}
+
+func (u upload) Read(p []byte) (int, error) {
+	u.reached(lostReading)
+	time.Sleep(restoreTime)
+	return u.Reader.Read(p)
+}
+
+// restoreAt replaces the state, by Restore or RestoreBackup. A truncated input lacks its second half.
+func (r *restores) restoreAt(at *replica, state string, isArchive, isTruncated bool) {
+	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Size: int64(len(state))}
+	input := bytes.NewBufferString(state)
+	if isArchive {
+		text, err := json.Marshal(meta)
+		input.Reset()
+		r.succeeds(errors.Join(err, archive.Write(input, text, strings.NewReader(state), meta.Size)), "archive.Write", state)
+	}
+	if isTruncated {
+		input.Truncate(input.Len() / 2)
+	}
+	err := r.perform(at, change("restore", state), func(ctx context.Context) (string, error) {
+		if isArchive {
+			return "", at.RestoreBackup(ctx, upload{input, r.reached})
+		}
+		return "", at.Restore(meta, upload{input, r.reached}, electionTimeout)
+	})
+	switch hasNoEffect := errors.Is(err, raft.ErrNoEffect); {
+	case err == nil:
+		r.count(restoreDone)
+	case hasNoEffect && errors.Is(err, errRefused):
+		r.count(restoreRolledBack)
+	case hasNoEffect:
+		r.count(restoreWithoutEffect)
+	}
+}
+
+// checkOperations fails the history unless its writes, restores and reads are linearizable.
+//
+// Open outcomes would multiply the orders to try, and the unique words decide them. A change that a client has seen has
+// taken effect by then, with the state up to its word as the response. One that nobody has seen explains nothing.
+func (r *restores) checkOperations() {
+	ops := r.operations.Operations()
+	decided := filter(ops, func(op rafttest.Operation) bool { return op.Outcome == rafttest.Done })
+	slices.SortFunc(decided, func(a, b rafttest.Operation) int { return cmp.Compare(a.Return, b.Return) })
+	witnesses := slices.Clone(decided)
+	for _, op := range ops {
+		if op.Kind != rafttest.Write || op.Outcome != rafttest.Unknown {
+			continue
+		}
+		c := parseCommand(op.Command)
+		i := slices.IndexFunc(witnesses, func(w rafttest.Operation) bool { return strings.Contains(w.Result.(string), c.value) })
+		if c.op == "restore" {
+			r.count(map[bool]event{true: openRestoreSeen, false: openRestoreUnseen}[i >= 0])
+		}
+		if i >= 0 {
+			before, _, _ := strings.Cut(witnesses[i].Result.(string), c.value)
+			op.Outcome, op.Result, op.Return = rafttest.Done, c.response(before), witnesses[i].Return
+			decided = append(decided, op)
+		}
+	}
+	if _, err := search(decided); err != nil { // virtual time stands still, so the search never gives up
+		r.fail(notLinearizable, "%v", err)
+	}
+}

@@ -1,0 +1,153 @@
+package fuzzy
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// This file has the FSMs of the histories with restores.
+
+const (
+	// foreignState begins a snapshot that every FSM refuses.
+	foreignState = "!"
+
+	// restoreTime passes before and after an FSM replaces its state. So a read at the instant at which ReadIndex or
+	// WaitApplied returns cannot see a restore that began later.
+	restoreTime = time.Millisecond
+)
+
+var (
+	keyImage   = []byte("the FSM's file")
+	errRefused = errors.New("the FSM refuses the snapshot")
+)
+
+// image is the content of a ledger. Only the FSMs that have a file keep Meta up to date.
+type image struct {
+	State string
+	Meta  raft.SnapshotMeta
+}
+
+// ledger is a plain FSM, and the base of the others. Its state is a sequence of words that end with a comma. A command
+// appends one, and its response is the new state. A ledger serves one run of a server.
+type ledger struct {
+	file    raft.StableStore // on the server's disk, so it shares its latency and crashes
+	reached func(event)      // is told of the steps of a restore
+	turn    chan struct{}    // orders changes; virtual time would stand still while a goroutine waits for a mutex
+
+	now, saved  atomic.Pointer[image]
+	refusesNext atomic.Bool // the next restore fails, although its snapshot is good
+	hasRefused  atomic.Bool
+}
+
+// openLedger returns a ledger with the content of its file, or an empty one.
+func openLedger(file raft.StableStore, reached func(event)) (*ledger, error) {
+	l, content := &ledger{file: file, reached: reached, turn: make(chan struct{}, 1)}, new(image)
+	l.now.Store(content)
+	l.saved.Store(content)
+	if data, _ := file.Get(keyImage); data != nil { // an error means that the key is missing
+		return l, json.Unmarshal(data, content)
+	}
+	return l, nil
+}
+
+func (l *ledger) state() string { return l.now.Load().State }
+
+// Logs returns the words of the state.
+func (l *ledger) Logs() [][]byte {
+	return bytes.FieldsFunc([]byte(l.state()), func(r rune) bool { return r == ',' })
+}
+
+// hasCrashed reports whether the server has lost its power. No client hears what its goroutines still answer.
+func (l *ledger) hasCrashed() bool {
+	_, err := l.file.Get(keyImage)
+	return errors.Is(err, rafttest.ErrCrashed)
+}
+
+// change edits the content, and returns the new state.
+func (l *ledger) change(saves bool, edit func(*image)) string {
+	l.turn <- struct{}{}
+	defer func() { <-l.turn }()
+	next := *l.now.Load()
+	edit(&next)
+	if saves {
+		data, _ := json.Marshal(next)          // an image has only strings and numbers
+		if l.file.Set(keyImage, data) == nil { // it fails only in a crash
+			l.saved.Store(&next)
+		}
+	}
+	l.now.Store(&next)
+	return next.State
+}
+
+// replace restores a snapshot, unless it refuses it.
+func (l *ledger) replace(r io.ReadCloser, saves bool, at raft.SnapshotMeta) error {
+	defer r.Close()
+	l.reached(lostRestoring)
+	time.Sleep(restoreTime)
+	state, err := io.ReadAll(r)
+	if err != nil {
+		return err
+	}
+	if l.refusesNext.Swap(false) || strings.HasPrefix(string(state), foreignState) {
+		l.hasRefused.Store(true)
+		return errRefused
+	}
+	l.change(saves, func(i *image) { *i = image{string(state), at} })
+	time.Sleep(restoreTime)
+	l.reached(lostRestored)
+	return nil
+}
+
+func (l *ledger) Apply(e *raft.Log) any {
+	return l.change(false, func(i *image) { i.State += string(e.Data) })
+}
+
+func (l *ledger) Snapshot() (raft.FSMSnapshot, error) { return writing(l.state()), nil }
+
+// Restore destroys the state if it fails.
+func (l *ledger) Restore(r io.ReadCloser) error {
+	err := l.replace(r, false, raft.SnapshotMeta{})
+	if err != nil {
+		l.change(false, func(i *image) { i.State = "a damaged," })
+	}
+	return err
+}
+
+// persister is an FSMSnapshot that holds no resources.
+type persister func(raft.SnapshotSink) error
+
+func (p persister) Persist(sink raft.SnapshotSink) error { return p(sink) }
+func (persister) Release()                               {}
+
+func writing(content string) persister {
+	return func(sink raft.SnapshotSink) error {
+		_, err := io.WriteString(sink, content)
+		return err
+	}
+}
+
+// durableLedger is a [raft.DurableFSM] that syncs a third of its entries.
+type durableLedger struct{ *ledger }
+
+func (l durableLedger) Apply(e *raft.Log) any {
+	return l.change(e.Index%3 == 0, func(i *image) {
+		i.State, i.Meta.Index, i.Meta.Term = i.State+string(e.Data), e.Index, e.Term
+	})
+}
+
+func (l durableLedger) LastDurable() (index, term uint64, err error) {
+	meta := l.saved.Load().Meta
+	return meta.Index, meta.Term, nil
+}
+
+func (l durableLedger) RestoreAt(r io.ReadCloser, index, term uint64) error {
+	return l.replace(r, true, raft.SnapshotMeta{Index: index, Term: term})
+}

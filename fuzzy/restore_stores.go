@@ -1,0 +1,243 @@
+package fuzzy
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file has the snapshot stores of the histories with restores, two of which belong to their FSM.
+
+// shelf is a third party's SnapshotStore. It keeps every snapshot, and a node cannot remove one.
+type shelf struct {
+	mu        sync.Mutex
+	created   int
+	snapshots []*shelfSink // the newest first
+}
+
+type shelfSink struct {
+	bytes.Buffer
+	shelf  *shelf
+	meta   raft.SnapshotMeta
+	isOver bool
+}
+
+func (s *shelf) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.created++
+	id := fmt.Sprintf("%d-%d-%d", term, index, s.created)
+	return &shelfSink{shelf: s, meta: raft.SnapshotMeta{Version: version, ID: id, Index: index, Term: term, Configuration: c, ConfigurationIndex: at}}, nil
+}
+
+func (s *shelf) List() (list []*raft.SnapshotMeta, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, snapshot := range s.snapshots {
+		meta := snapshot.meta
+		list = append(list, &meta)
+	}
+	return list, nil
+}
+
+func (s *shelf) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	found := s.find(func(snapshot *shelfSink) bool { return snapshot.meta.ID == id })
+	if found == nil {
+		return nil, nil, fmt.Errorf("no snapshot %s", id)
+	}
+	meta := found.meta
+	return &meta, io.NopCloser(strings.NewReader(found.String())), nil
+}
+
+// find returns the newest snapshot that matches, or nil.
+func (s *shelf) find(matches func(*shelfSink) bool) *shelfSink {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i := slices.IndexFunc(s.snapshots, matches); i >= 0 {
+		return s.snapshots[i]
+	}
+	return nil
+}
+
+func (s *shelfSink) ID() string { return s.meta.ID }
+
+func (s *shelfSink) Cancel() error {
+	s.isOver = true
+	return nil
+}
+
+func (s *shelfSink) Close() error {
+	s.shelf.mu.Lock()
+	defer s.shelf.mu.Unlock()
+	if !s.isOver {
+		s.isOver, s.meta.Size = true, int64(s.Len())
+		s.shelf.snapshots = slices.Insert(s.shelf.snapshots, 0, s)
+		slices.SortStableFunc(s.shelf.snapshots, func(a, b *shelfSink) int {
+			return cmp.Or(cmp.Compare(b.meta.Term, a.meta.Term), cmp.Compare(b.meta.Index, a.meta.Index))
+		})
+	}
+	return nil
+}
+
+// vault is an FSM and a SnapshotStore like Vault's. The state is a file, and the only snapshot that is listed. The FSM's
+// own snapshots copy nothing. A received one is a temporary file, which Restore moves over the first.
+type vault struct {
+	*ledger
+	received shelf
+	opened   atomic.Pointer[raft.SnapshotMeta] // the received snapshot that was opened last
+}
+
+const vaultState = "state"
+
+func (v *vault) ApplyBatch(entries []*raft.Log) (responses []any) {
+	v.change(true, func(i *image) {
+		for _, e := range entries {
+			if i.Meta.Index, i.Meta.Term = e.Index, e.Term; e.Type == raft.LogConfiguration {
+				i.Meta.Configuration, i.Meta.ConfigurationIndex = raft.DecodeConfiguration(e.Data), e.Index
+			} else {
+				i.State += string(e.Data)
+			}
+			responses = append(responses, i.State)
+		}
+	})
+	return responses
+}
+
+// Snapshot only records the position of entries that the FSM has not seen.
+func (v *vault) Snapshot() (raft.FSMSnapshot, error) {
+	return persister(func(sink raft.SnapshotSink) error {
+		own := sink.(*shelfSink)
+		own.meta.ID = vaultState
+		v.change(true, func(i *image) {
+			if own.meta.Index >= i.Meta.Index && own.meta.Term >= i.Meta.Term {
+				i.Meta = own.meta
+			}
+		})
+		return own.Cancel()
+	}), nil
+}
+
+func (v *vault) Restore(r io.ReadCloser) error {
+	from := v.opened.Swap(nil)
+	if from == nil {
+		return errors.Join(errors.New("only a received snapshot can be restored"), r.Close())
+	}
+	v.received.mu.Lock()
+	v.received.snapshots = filter(v.received.snapshots, func(s *shelfSink) bool { return s.meta.ID != from.ID })
+	v.received.mu.Unlock()
+	return v.replace(r, true, *from)
+}
+
+func (v *vault) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	return v.received.Create(version, index, term, c, at, t)
+}
+
+func (v *vault) List() ([]*raft.SnapshotMeta, error) {
+	if meta, _, _ := v.Open(vaultState); meta.Index > 0 { // the state always opens
+		return []*raft.SnapshotMeta{meta}, nil
+	}
+	return nil, nil
+}
+
+func (v *vault) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if id != vaultState {
+		meta, r, err := v.received.Open(id)
+		if err == nil {
+			v.opened.Store(meta)
+		}
+		return meta, r, err
+	}
+	now := *v.now.Load()
+	now.Meta.ID, now.Meta.Version, now.Meta.Size = vaultState, raft.SnapshotVersionMax, int64(len(now.State))
+	return &now.Meta, io.NopCloser(strings.NewReader(now.State)), nil
+}
+
+// journal is an FSM and a SnapshotStore with incremental snapshots, like rqlite's. Snapshot hands over the words since the
+// last Snapshot or Restore, and forgets them. Only a sink of the journal can add them to the snapshot that they continue.
+type journal struct {
+	*ledger
+	raft.SnapshotStore // the shelf behind the server's disk
+	shelf              *shelf
+	history            *history
+
+	handedOver string      // the state at the last Snapshot or Restore
+	needsFull  atomic.Bool // the store has failed, and may lack an increment
+}
+
+type journalSink struct {
+	raft.SnapshotSink
+	journal *journal
+}
+
+// increment leads from one state of a journal to a later one. One that begins at the empty state is a full snapshot.
+type increment struct {
+	journal  *journal
+	from, to string
+}
+
+func (j *journal) Snapshot() (raft.FSMSnapshot, error) {
+	i := increment{j, j.handedOver, j.state()}
+	if j.handedOver = i.to; j.needsFull.Swap(false) {
+		i.from = ""
+	}
+	return i, nil
+}
+
+func (i increment) Persist(sink raft.SnapshotSink) error {
+	j := i.journal
+	if _, isOwn := sink.(journalSink); !isOwn || !j.has(i.from) {
+		j.history.fail(lostIncrement, "a sink of type %T cannot continue %q", sink, i.from)
+	}
+	if i.from != "" {
+		j.history.count(incrementStored)
+	}
+	return writing(i.to).Persist(sink)
+}
+
+func (i increment) Release() {
+	if j := i.journal; !j.has(i.to) && !j.needsFull.Load() && !j.hasCrashed() {
+		j.history.fail(lostIncrement, "%q was released, and is not stored", i.to)
+	}
+}
+
+// has reports whether an increment can continue a state.
+func (j *journal) has(state string) bool {
+	return state == "" || j.shelf.find(func(s *shelfSink) bool { return s.String() == state }) != nil
+}
+
+func (j *journal) Restore(r io.ReadCloser) error {
+	err := j.ledger.Restore(r)
+	j.handedOver = j.state()
+	return err
+}
+
+func (j *journal) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	sink, err := j.SnapshotStore.Create(version, index, term, c, at, t)
+	if j.noting(err) != nil {
+		return nil, err
+	}
+	return journalSink{sink, j}, nil
+}
+
+// noting returns the result of a call to the store, and asks for a full snapshot if that has failed.
+func (j *journal) noting(err error) error {
+	if err != nil {
+		j.needsFull.Store(true)
+	}
+	return err
+}
+
+func (s journalSink) Write(p []byte) (int, error) {
+	n, err := s.SnapshotSink.Write(p)
+	return n, s.journal.noting(err)
+}
+
+func (s journalSink) Close() error { return s.journal.noting(s.SnapshotSink.Close()) }
