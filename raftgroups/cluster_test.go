@@ -89,7 +89,11 @@ func (c *cluster) boot(id string, drive *crashtest.Disk) *machine {
 	config := c.config
 	config.ID, config.Stream = id, countedStream{m.stream, &c.sent}
 	var err error
-	m.Host, err = open(config, hookedDisk{m.drive, m})
+	var files vfs.FS = hookedDisk{m.drive, m}
+	if drive.Room == smallDisk {
+		files = sizedDisk{hookedDisk{m.drive, m}}
+	}
+	m.Host, err = open(config, files)
 	must(c, err)
 	c.hosts[id] = m
 	return m

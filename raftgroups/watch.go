@@ -39,7 +39,6 @@ func (h *Host) watch() {
 		select {
 		case <-calls:
 			h.callPeers(ctx)
-			h.measureSpace()
 		case <-looks:
 			if stats := h.log.Stats(); stats.Err != nil {
 				h.abandon(stats.Err)

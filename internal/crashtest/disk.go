@@ -120,6 +120,13 @@ func (d *Disk) Damage(path string) {
 	}
 }
 
+// Free returns Room, also while the disk is in use.
+func (d *Disk) Free() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.Room
+}
+
 // OpenFiles returns the number of open file handles.
 func (d *Disk) OpenFiles() (count int) {
 	d.mu.Lock()

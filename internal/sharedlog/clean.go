@@ -2,8 +2,11 @@ package sharedlog
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"time"
 
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
@@ -21,6 +24,10 @@ const (
 	// of copying live data out of an old segment. Scattered entries would otherwise hold up all groups for tens
 	// of thousands of reads.
 	readCost = 1 << 10
+
+	// unreadableAfter is how long reads of the oldest segment must keep failing before the entries that they concern are
+	// given up. The log would otherwise grow without bound.
+	unreadableAfter = time.Minute
 )
 
 // cleaning tracks the progress of copying the live data out of the oldest segment, so that its file can be
@@ -30,6 +37,8 @@ type cleaning struct {
 	groups []*group // the groups that may still have live data in the segment
 	asked  bool     // some groups were asked to take a snapshot
 	failed bool     // a failure was logged
+
+	failingSince time.Time // when reads of the segment began to fail; zero if the last step could read everything
 }
 
 // oldestNeeded returns the sequence number of the oldest segment file with data that a group still needs, or
@@ -49,7 +58,7 @@ func (l *Log) removeOld() {
 		l.mu.Lock()
 		l.segments = l.segments[1:]
 		l.mu.Unlock()
-		l.dir.RetireOldest(!l.space.isFull)
+		l.dir.RetireOldest(!l.space.isFull && !l.isTight.Load())
 	}
 }
 
@@ -62,6 +71,9 @@ func (l *Log) needsCleaning() bool {
 	limit := max(minSegments*l.options.SegmentSize, 2*live)
 	if l.cleaning.of == l.segments[0] && l.cleaning.asked {
 		limit += graceSegments * l.options.SegmentSize
+	}
+	if l.isTight.Load() {
+		limit = min(limit, live+live/3+l.options.SegmentSize)
 	}
 	return size > limit || l.segments[0].live == 0
 }
@@ -125,13 +137,19 @@ func (l *Log) cleanStep(budget int64) error {
 	if m.from.live == 0 {
 		return l.writeRecord(m.record)
 	}
+	since := l.cleaning.failingSince
+	m.givesUp = !since.IsZero() && time.Since(since) >= unreadableAfter
 	err := m.from.ReadNow(func(f io.ReaderAt) error {
 		for ; len(groups) > 0; groups = groups[1:] {
 			l.mu.Lock()
 			g := *groups[0] // only the flusher changes the runs that the copy shares
 			l.mu.Unlock()
-			if err := m.move(f, &g); err != nil || m.budget <= 0 {
+			if err := m.move(f, &g); err != nil {
+				l.noteUnreadable(&g)
 				return err
+			}
+			if m.budget <= 0 {
+				break
 			}
 		}
 		return nil
@@ -143,7 +161,24 @@ func (l *Log) cleanStep(budget int64) error {
 		return err
 	}
 	l.cleaning.groups = groups
+	if len(m.lost) == 0 {
+		l.cleaning.failingSince = time.Time{}
+	}
+	for _, name := range slices.Compact(m.lost) {
+		l.options.Logger.Error("entries of a group cannot be read from the shared log, and count as damaged from now on", "group", name, "file", m.from.Name)
+	}
 	return nil
+}
+
+// noteUnreadable notes a failed read of a group's entries. At the first it asks for a snapshot, which may make them needless.
+func (l *Log) noteUnreadable(g *group) {
+	if !l.cleaning.failingSince.IsZero() {
+		return
+	}
+	l.cleaning.failingSince = time.Now()
+	if g.open && l.options.NeedsSnapshot != nil {
+		l.options.NeedsSnapshot(g.name)
+	}
 }
 
 // mover builds one record of live data copied from the oldest segment, so that the segment can be removed.
@@ -151,6 +186,9 @@ type mover struct {
 	from   *segment
 	record []byte
 	budget int64 // bytes that may still be added
+
+	givesUp bool     // an entry that cannot be read is written as a damaged one
+	lost    []string // the group of each such entry
 }
 
 // move copies a group's live entries and stable values from the old segment into the new record, until the
@@ -168,7 +206,7 @@ func (m *mover) move(f io.ReaderAt, g *group) error {
 		default:
 			index := max(r.index, g.first)
 			m.record = operation{kind: opEntries, bounds: g.bounds, index: index}.append(m.record, g.name)
-			if err := m.copyFrames(f, r.frames[index-r.index:]); err != nil {
+			if err := m.copyFrames(f, g.name, r.frames[index-r.index:]); err != nil {
 				return err
 			}
 		}
@@ -181,7 +219,7 @@ func (m *mover) move(f io.ReaderAt, g *group) error {
 //
 // Frames keep their checksums, so an entry that was damaged on the disk remains an error for its own group and does not
 // stop the cleaning. Their lengths come from the index, because a damaged one would make the whole record malformed.
-func (m *mover) copyFrames(f io.ReaderAt, frames []wal.Place) (err error) {
+func (m *mover) copyFrames(f io.ReaderAt, group string, frames []wal.Place) error {
 	n := 0
 	for ; n < len(frames) && m.budget > 0; n++ {
 		m.budget -= int64(frames[n].Size)
@@ -190,7 +228,7 @@ func (m *mover) copyFrames(f io.ReaderAt, frames []wal.Place) (err error) {
 		}
 	}
 	start := len(m.record)
-	if m.record, err = appendFrames(m.record, f, frames[:n]); err != nil {
+	if err := m.read(f, group, frames[:n]); err != nil {
 		return err
 	}
 	b := m.record[start:]
@@ -199,5 +237,22 @@ func (m *mover) copyFrames(f io.ReaderAt, frames []wal.Place) (err error) {
 		b = b[p.Size:]
 	}
 	sealPayload(m.record, start)
+	return nil
+}
+
+// read appends frames of the old segment to the record. If the mover gives up, zeros stand for each that cannot be read:
+// they fail its checksum, and are no entry.
+func (m *mover) read(f io.ReaderAt, group string, frames []wal.Place) error {
+	record, err := appendFrames(m.record, f, frames)
+	switch {
+	case err == nil:
+		m.record = record
+	case !m.givesUp:
+		return err
+	case len(frames) == 1:
+		m.record, m.lost = append(m.record, make([]byte, frames[0].Size)...), append(m.lost, group)
+	default:
+		return errors.Join(m.read(f, group, frames[:len(frames)/2]), m.read(f, group, frames[len(frames)/2:]))
+	}
 	return nil
 }

@@ -29,6 +29,8 @@ type group struct {
 	bounds       // as readers see them: first is ahead of the disk while the group is in Log.trimmed
 	runs   []run // where the entries are, sorted by index; changed only by durable operations
 
+	held int64 // the size of the entries in runs
+
 	values []byte   // the encoded stable values; replaced, never modified
 	home   *segment // holds the values; nil if there are none
 	open   bool     // a Store exists
@@ -89,7 +91,9 @@ func (g *group) drop(from, to uint64) int {
 	i := g.split(from)
 	j := g.split(to)
 	for _, r := range g.runs[i:j] {
-		r.in.live -= g.overhead() + totalSize(r.frames)
+		size := totalSize(r.frames)
+		r.in.live -= g.overhead() + size
+		g.held -= size
 	}
 	g.runs = slices.Delete(g.runs, i, j)
 	return i
@@ -99,7 +103,9 @@ func (g *group) drop(from, to uint64) int {
 // positions of the same entries. They must be in the last segment. It copies r.frames.
 func (g *group) put(r run) {
 	i := g.drop(r.index, r.next())
-	r.in.live += totalSize(r.frames)
+	size := totalSize(r.frames)
+	r.in.live += size
+	g.held += size
 	if i > 0 && g.runs[i-1].in == r.in && g.runs[i-1].next() == r.index {
 		g.runs[i-1].frames = append(g.runs[i-1].frames, r.frames...)
 		return

@@ -1,0 +1,199 @@
+package raftgroups
+
+import (
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft/internal/again"
+	"github.com/hashicorp/raft/internal/sharedlog"
+	"github.com/hashicorp/raft/internal/snapdir"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/raftnode"
+)
+
+// This file frees space on a tight disk. The group that holds the most bytes in the shared log takes a snapshot and
+// compacts its log, and snapshots older than a log's base are deleted. Groups take turns, so that the disk needs room
+// for one more snapshot and not for one of each.
+
+const (
+	// minHeld is the number of bytes in the log below which a snapshot's own files would take more than it frees.
+	minHeld = 16 << 10
+
+	// turnSilences is how long the other groups wait for the snapshot of one, in units of Config.Silence. Its FSM may hang.
+	turnSilences = 10
+
+	// The pauses of a group whose turns free nothing.
+	firstPause = time.Second
+	maxPause   = 5 * time.Minute
+)
+
+// tenant is a running group as a user of the host's disk. It is the [vfs.SharedDisk] of its node.
+type tenant struct {
+	keeper    *spaceKeeper
+	store     *sharedlog.Store
+	snapshots *snapdir.Store
+	node      *raftnode.Node // set before the keeper knows the tenant
+
+	base   atomic.Pointer[string] // the ID of the snapshot on which the log stands; nil if there is none
+	isBusy atomic.Bool            // the node has yet to finish its last turn
+
+	// Owned by the keeper.
+	sized, pruned *string // the last base whose size was read, and whose predecessors were deleted
+	expected      int64   // the size of the next snapshot: somewhat more than the base's
+	goal          uint64  // the last turn has helped once the log begins at this index
+	retryAt       time.Time
+	turns         again.Caution
+}
+
+// newTenant makes the node that will use these stores follow the keeper.
+func (k *spaceKeeper) newTenant(store *sharedlog.Store, snapshots any) *tenant {
+	t := &tenant{keeper: k, store: store, snapshots: snapdir.Of(snapshots)}
+	t.snapshots.Watch = vfs.SpaceWatch{Measure: k.host.measure, LimitsLog: true, Shared: t}
+	return t
+}
+
+func (t *tenant) Stage() *vfs.DiskStage { return t.keeper.stage.Load() }
+
+func (t *tenant) Fits(bytes int64) bool { return t.keeper.spent.Load()+bytes <= t.keeper.limit.Load() }
+
+func (t *tenant) Spend(bytes int64) {
+	if t.keeper.spent.Add(bytes) >= t.keeper.measureAt.Load() {
+		t.keeper.lookSoon()
+	}
+}
+
+func (t *tenant) StandOn(id string) {
+	t.base.Store(&id)
+	t.keeper.hasNewBase.Store(true)
+}
+
+func (k *spaceKeeper) add(group string, t *tenant, node *raftnode.Node) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t.node, k.tenants[group] = node, t
+	k.hasNewBase.Store(true)
+}
+
+func (k *spaceKeeper) remove(group string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.tenants, group)
+	k.hasNewBase.Store(true)
+}
+
+func (k *spaceKeeper) all() []*tenant {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Collect(maps.Values(k.tenants))
+}
+
+// readSizes updates the expected sizes of the next snapshots, if any group has a new base.
+func (k *spaceKeeper) readSizes() {
+	if !k.hasNewBase.Swap(false) {
+		return
+	}
+	k.largest = 0
+	for _, t := range k.all() {
+		if base := t.base.Load(); base != t.sized {
+			size := t.snapshots.SizeOf(*base)
+			t.sized, t.expected = base, size+size/8
+		}
+		k.largest = max(k.largest, t.expected)
+	}
+}
+
+func (k *spaceKeeper) endPauses() {
+	for _, t := range k.all() {
+		t.retryAt = time.Time{}
+	}
+}
+
+// chores are the next steps that free space. Either group may be nil.
+type chores struct {
+	prune   *tenant           // the group whose old snapshots are deleted
+	compact *tenant           // the group whose turn it is
+	held    sharedlog.Holding // what that group holds
+	aside   int64             // the space that commands must leave to the snapshots of the groups that wait for a turn
+}
+
+// plan chooses the next chores. A snapshot that is not expected to fit waits until the disk is full: it may then use
+// the margin, and it is the only way out.
+func (k *spaceKeeper) plan(stage vfs.DiskStage, isFull bool) (c chores) {
+	if !stage.Tight && !isFull {
+		return c
+	}
+	var total int64
+	margin, now := margin(stage.Space), time.Now()
+	for _, t := range k.all() {
+		if t.sized != t.pruned && (c.prune == nil || t.expected > c.prune.expected) {
+			c.prune = t
+		}
+		held := t.store.Holding()
+		if held.Bytes < minHeld || !isFull && held.Bytes < t.expected/16 || !t.isReady(held, now) {
+			continue
+		}
+		if total += held.Bytes; t.expected <= stage.Free {
+			c.aside = max(c.aside, t.expected)
+		}
+		if held.Bytes > c.held.Bytes && (isFull || t.expected <= stage.Free-2*margin) {
+			c.compact, c.held = t, held
+		}
+	}
+	if total < margin/2 && !isFull {
+		c.compact = nil
+	}
+	return c
+}
+
+// isReady reports whether a group may have a turn: its last one has helped, or its pause is over.
+func (t *tenant) isReady(held sharedlog.Holding, now time.Time) bool {
+	return !t.isBusy.Load() && isRunning(t.node) && (held.First >= t.goal || !now.Before(t.retryAt))
+}
+
+// begin starts a goroutine that does the chores, and then has the keeper look again.
+func (k *spaceKeeper) begin(c chores) {
+	var base string
+	if t := c.prune; t != nil {
+		t.pruned, base = t.sized, *t.sized
+	}
+	if t := c.compact; t != nil {
+		if c.held.First >= t.goal {
+			t.turns.Helped()
+		} else {
+			t.turns.InVain()
+		}
+		t.goal, t.retryAt = (c.held.First+c.held.Next+1)/2, time.Now().Add(t.turns.Needs(firstPause, maxPause))
+	}
+	k.isFreeing.Store(true)
+	k.host.goroutines.Go(func() {
+		if c.prune != nil {
+			c.prune.snapshots.RemoveOlderThan(base, k.host.closing)
+		}
+		if c.compact != nil {
+			k.giveTurn(c.compact, c.held)
+		}
+		k.isFreeing.Store(false)
+		k.lookSoon()
+	})
+}
+
+// giveTurn has a group shrink its log, and waits for that unless it takes too long.
+func (k *spaceKeeper) giveTurn(t *tenant, held sharedlog.Holding) {
+	done := make(chan struct{})
+	t.isBusy.Store(true)
+	go func() { // ends with the node at the latest
+		defer close(done)
+		defer t.isBusy.Store(false)
+		vfs.CompactLog(t.node.Raft)
+		if s := t.node.Status(); s.SnapshotIndex+1 < (held.First+held.Next+1)/2 && s.AppliedIndex > s.SnapshotIndex {
+			_ = t.node.Snapshot().Error() // the node logs a failure
+		}
+	}()
+	select {
+	case <-done:
+	case <-time.After(turnSilences * k.host.config.Silence):
+	case <-k.host.closing:
+	}
+}

@@ -1,0 +1,49 @@
+package raft
+
+import (
+	"github.com/hashicorp/raft/internal/snapdir"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file is R35 for a node that shares its disk with many others. Their host measures the disk, decides its stage,
+// and asks for snapshots. The node reads the stage whenever it needs it, so an idle one is never woken for it.
+
+func init() {
+	snapdir.Of = func(snapshots any) *snapdir.Store { return &snapshots.(*FileSnapshotStore).files }
+	vfs.CompactLog = func(node any) { node.(*Raft).report(spaceMeasuredEvent{}) }
+}
+
+// hostDisk returns the host's watch of the disk, or nil if the node has its own or none.
+func (w *spaceWatch) hostDisk() vfs.SharedDisk {
+	if w.store == nil {
+		return nil
+	}
+	return w.store.Watch.Shared
+}
+
+// followHost takes over the stage of a shared disk, and reports whether the disk is shared.
+func (w *spaceWatch) followHost() bool {
+	disk := w.hostDisk()
+	if disk != nil {
+		s := disk.Stage()
+		w.last.Space, w.tight, w.low, w.full = s.Space, s.Tight, s.Low, s.Full || w.refused
+	}
+	return disk != nil
+}
+
+// flushShared tells the host what the node has appended, and on which snapshot its log stands.
+func (w *spaceWatch) flushShared(disk vfs.SharedDisk, v storageView) {
+	if w.appended > w.last.written {
+		disk.Spend(w.appended - w.last.written)
+		w.last.written = w.appended
+	}
+	if v.base != w.last.base {
+		disk.StandOn(v.base)
+		w.last.base = v.base
+	}
+	w.refused = v.outage.isFull()
+	if w.followHost(); w.full {
+		w.toForward.refuse(ErrDiskFull)
+	}
+	w.setSnapshotFloor(v)
+}
