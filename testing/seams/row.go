@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/hashicorp/raft/testing/seams/histories/finding"
 )
 
 // row is a fact and where it did not hold: with hashicorp/raft, and with this library.
@@ -18,10 +20,11 @@ type breach struct{ history, example string }
 
 func (r *row) same(other *row) bool { return r.part == other.part && r.fact == other.fact }
 
-// differences returns where a fact holds with hashicorp/raft alone.
+// differences returns where a fact holds with hashicorp/raft alone. A history must work here even if it does not there.
 func (r *row) differences() []breach {
 	return slices.DeleteFunc(slices.Clone(r.broken[1]), func(here breach) bool {
-		return slices.ContainsFunc(r.broken[0], func(there breach) bool { return there.history == here.history })
+		return r.fact != finding.Works(here.history) &&
+			slices.ContainsFunc(r.broken[0], func(there breach) bool { return there.history == here.history })
 	})
 }
 

@@ -30,6 +30,8 @@ var facts = []fact{
 	{"LogStore", "one call to write at a time", oneAtATime("LogStore", "StoreLogs", "DeleteRange")},
 	{"LogStore", "entries are stored behind the last, and deleted at one of the ends", succeeds("LogStore", "StoreLogs", "DeleteRange")},
 	{"LogStore", "entries stay as they are once they were handed over", leftAlone("LogStore")},
+	{"LogStore", "no commit index is staged unless RestoreCommittedLogs is set", nothingStaged},
+	{"LogStore", "a staged commit index does not pass the entries that are stored with it", stagedWithinLog},
 	{"StableStore", "one call to write at a time", oneAtATime("StableStore", "Set", "SetUint64")},
 	{"StableStore", "values stay as they are once they were handed over", leftAlone("StableStore")},
 	{"StableStore", "only CurrentTerm, LastVoteTerm and LastVoteCand are set", threeKeys},
@@ -37,6 +39,8 @@ var facts = []fact{
 	{"SnapshotStore", "Create is given the service's own transport", succeeds("SnapshotStore", "Create")},
 	{"SnapshotStore", "what is opened is read", opened("Read")},
 	{"SnapshotStore", "what is opened is closed", opened("Close")},
+	{"SnapshotStore", "an increment continues the snapshot that is listed first", succeeds("SnapshotStore", "increment")},
+	{"SnapshotSink", "is closed or cancelled", sinksEnd},
 	{"SnapshotSink", "ID is asked for after Close", idAfterClose},
 	{"SnapshotSink", "nothing is written after Close", nothingAfter("SnapshotSink", "Close", "Write")},
 

@@ -1,7 +1,6 @@
 package histories
 
 import (
-	"bytes"
 	"fmt"
 	"sync"
 	"time"
@@ -53,7 +52,35 @@ var histories = []history{
 	{"messages carry no names", habits{namesNobody: true, bareTransport: true}, handedOver},
 	{"the transport encodes addresses", habits{encodesPeers: true}, threeWrite},
 	{"the transport reuses requests", habits{reusesRequests: true}, handedOver},
+	{"the LogStore could track the commit index", habits{tracksCommit: true}, aloneAgain},
+	{"a snapshot follows a restore, FirstIndex is in the gap", habits{countsFirst: true}, proven(restored)},
+	{"increments: servers join", increments, proven(joinsBySnapshot)},
+	{"increments: a follower is overtaken", increments, proven(overtaken)},
+	{"increments: the StableStore knows three keys", habits{incremental: true, threeKeys: true}, proven(overtaken)},
+	{"increments: a follower refuses a snapshot once", increments, proven(refusedByFollower)},
+	{"increments: a backup is restored", increments, proven(restored)},
+	{"increments: the LogStore reads ranges", habits{incremental: true, readsRanges: true}, proven(restored)},
+	{"increments: a server is recovered", increments, proven(recovered)},
+
+	// hashicorp/raft does not get through the rest.
+	{"increments: a snapshot is taken for a follower", increments, proven(takenForPeer)},
+	{"increments: the log is full", increments, proven(logFull)},
+	{"increments: the disk is full", increments, proven(diskFull)},
+	{"increments: an archive is restored", increments, proven(archiveRestored)},
+	{"increments: a restore is refused", increments, proven(refusedByLeader)},
+	{"increments: a restore is lost", increments, proven(restoreLost)},
+	{"increments: a restore is lost, the LogStore reads ranges", habits{incremental: true, readsRanges: true}, proven(restoreLost)},
+	{"increments: a switchover", increments, proven(switchedOver)},
+	{"increments: a switchover is cancelled", increments, proven(switchoverCancelled)},
+	{"new chains: a restore is refused", newChains, proven(refusedByLeader)},
+	{"new chains: a switchover", newChains, proven(switchedOver)},
+	{"new chains: a switchover is cancelled", newChains, proven(switchoverCancelled)},
 }
+
+var (
+	increments = habits{incremental: true}
+	newChains  = habits{incremental: true, wholeAfterRestore: true}
+)
 
 func threeWrite(s *story) {
 	all := s.cluster("a", "b", "c")
@@ -193,7 +220,7 @@ func restored(s *story) {
 	state := l.backup()
 	then := len(s.written)
 	s.write(5, l)
-	s.must("Restore", l.Restore(&raft.SnapshotMeta{Version: 1, Size: int64(len(state))}, bytes.NewReader(state), 0))
+	s.must("Restore", l.restore(state))
 	s.written = s.written[:then]
 	s.write(5, all...)
 	s.agree(all...)

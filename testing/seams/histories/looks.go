@@ -34,9 +34,35 @@ func threeKeys(r *record, see see) {
 	}
 }
 
-// opened wants each snapshot that was opened to get a call.
+// nothingStaged looks at histories that never set RestoreCommittedLogs, which all are.
+func nothingStaged(r *record, see see) {
+	for _, e := range r.calls("LogStore", "StoreLogs", "StageCommitIndex") {
+		see(e.call == "StoreLogs", e)
+	}
+}
+
+func stagedWithinLog(r *record, see see) {
+	for _, calls := range r.each("LogStore", "StoreLogs", "StageCommitIndex") {
+		for i, e := range calls[1:] {
+			if staged := calls[i]; staged.call == "StageCommitIndex" {
+				see(e.call == "StoreLogs" && staged.index <= e.last, staged)
+			}
+		}
+	}
+}
+
+func sinksEnd(r *record, see see) {
+	for _, calls := range r.each("SnapshotSink") {
+		see(slices.ContainsFunc(calls, func(e *event) bool { return e.call == "Close" || e.call == "Cancel" }), calls[0])
+	}
+}
+
+// opened wants each snapshot that was opened to get a call. Neither library reads what it fails to send.
 func opened(and string) func(*record, see) {
 	return func(r *record, see see) {
+		if and == "Read" && slices.ContainsFunc(r.calls("Transport", "InstallSnapshot"), func(e *event) bool { return e.err != nil }) {
+			return
+		}
 		for _, calls := range r.each("snapshot reader") {
 			see(slices.ContainsFunc(calls, func(e *event) bool { return e.call == and }), calls[0])
 		}

@@ -2,6 +2,7 @@ package histories
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -20,8 +21,11 @@ type machine struct {
 
 	handles sync.WaitGroup // snapshots that have not been released
 
+	refusesOnce atomic.Bool // the next Restore discards the state and fails
+
 	mu    sync.Mutex
 	state []string
+	saved int // how many commands of the state the next increment leaves out
 }
 
 func (m *machine) Apply(l *raft.Log) any {
@@ -67,7 +71,9 @@ func (m *machine) asksRaft(l *raft.Log) {
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	e := m.called("Snapshot", 0, "")
 	m.handles.Add(1)
-	return &picture{m.record.part(m.server, "FSMSnapshot"), m, m.commands()}, e.returns(nil)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return &picture{m.record.part(m.server, "FSMSnapshot"), m, slices.Clone(m.state), m.handOver()}, e.returns(nil)
 }
 
 func (m *machine) commands() []string {
@@ -84,9 +90,15 @@ func (m *machine) Restore(from io.ReadCloser) error {
 	}
 	var state []string
 	err := json.NewDecoder(from).Decode(&state)
+	if m.refusesOnce.Swap(false) {
+		state, err = nil, errors.New("refused")
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.state = state
+	m.state, m.saved = state, len(state)
+	if m.service.wholeAfterRestore {
+		m.saved = 0
+	}
 	return e.returns(err)
 }
 
@@ -95,15 +107,23 @@ type picture struct {
 	part
 	machine *machine
 	state   []string
+	omitted int // how many commands of the state Persist leaves out
 }
 
 func (p *picture) Persist(to raft.SnapshotSink) error {
 	e := p.called("Persist", 0, "")
-	if _, own := to.(*sink); !own {
+	if own, ok := to.(*sink); ok {
+		own.pictured = p.state
+	} else {
 		e.returns(fmt.Errorf("to a %T", to))
 	}
-	if err := json.NewEncoder(to).Encode(p.state); err != nil {
-		return e.returns(err)
+	data, err := p.encode()
+	if err == nil {
+		_, err = to.Write(data)
+	}
+	if err != nil {
+		e.returns(nil) // the sink's event has the error
+		return err
 	}
 	if p.machine.service.leavesSinkOpen {
 		return e.returns(nil)

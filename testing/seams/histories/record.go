@@ -35,6 +35,7 @@ type event struct {
 	err   error
 
 	commit uint64 // in a request: the leader's commit index
+	last   uint64 // in StoreLogs: the last entry
 }
 
 // part is one part of a service. After a restart a server has new ones.

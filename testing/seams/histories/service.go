@@ -12,28 +12,33 @@ import (
 
 // habits are what real services and their parts do, though no document of raft provides for it.
 type habits struct {
-	reusesBuffer    bool // callers encode each command into the same buffer
-	changesCommands bool // the FSM decodes commands in place
-	asksFromFSM     bool // the FSM calls raft
-	locksState      bool // the FSM's snapshots are read transactions, and Restore waits for their end
-	leavesSinkOpen  bool // Persist closes the sink only when it fails
-	batches         bool // the FSM takes batches, and is told configurations
-	configured      bool // the FSM is told configurations
-	smallWrites     bool // the LogStore takes some entries at a time, as transactions of databases do
-	noGaps          bool // the LogStore is a raft.MonotonicLogStore
-	cachesLogs      bool // the LogStore is behind a raft.LogCache
-	threeKeys       bool // the StableStore has a field for each key of hashicorp/raft
-	fullAtFirst     bool // the StableStore has no room for a vote in the first seconds
-	namesLate       bool // the SnapshotStore names snapshots when they are closed
-	tapsAnew        bool // Consumer makes a channel and a goroutine to look at requests
-	noPipelines     bool // the transport has none, and says so in its own words
-	brokenPipelines bool // something between the servers ends long streams
-	hangsUpFirst    bool // the service closes the transport before Shutdown
-	bareTransport   bool // the transport is no more than a raft.Transport
-	namesNobody     bool // messages lose the sender's ID and address on the way
-	encodesPeers    bool // the transport has a form of its own for addresses in messages
-	packsSnapshots  bool // the transport sends fewer bytes than the snapshot has
-	reusesRequests  bool // the transport uses the memory of a request again once it is answered
+	reusesBuffer      bool // callers encode each command into the same buffer
+	changesCommands   bool // the FSM decodes commands in place
+	asksFromFSM       bool // the FSM calls raft
+	locksState        bool // the FSM's snapshots are read transactions, and Restore waits for their end
+	leavesSinkOpen    bool // Persist closes the sink only when it fails
+	batches           bool // the FSM takes batches, and is told configurations
+	configured        bool // the FSM is told configurations
+	incremental       bool // snapshots are increments, see increments.go
+	wholeAfterRestore bool // the first snapshot after a Restore is no increment
+	tracksCommit      bool // the LogStore is a raft.CommitTrackingLogStore, though RestoreCommittedLogs is not set
+	readsRanges       bool // the LogStore tracks the commit index, and is this library's RangeLogStore
+	countsFirst       bool // FirstIndex is the index after the last deleted one even in a gap, as in hashicorp/raft's InmemStore
+	smallWrites       bool // the LogStore takes some entries at a time, as transactions of databases do
+	noGaps            bool // the LogStore is a raft.MonotonicLogStore
+	cachesLogs        bool // the LogStore is behind a raft.LogCache
+	threeKeys         bool // the StableStore has a field for each key of hashicorp/raft
+	fullAtFirst       bool // the StableStore has no room for a vote in the first seconds
+	namesLate         bool // the SnapshotStore names snapshots when they are closed
+	tapsAnew          bool // Consumer makes a channel and a goroutine to look at requests
+	noPipelines       bool // the transport has none, and says so in its own words
+	brokenPipelines   bool // something between the servers ends long streams
+	hangsUpFirst      bool // the service closes the transport before Shutdown
+	bareTransport     bool // the transport is no more than a raft.Transport
+	namesNobody       bool // messages lose the sender's ID and address on the way
+	encodesPeers      bool // the transport has a form of its own for addresses in messages
+	packsSnapshots    bool // the transport sends fewer bytes than the snapshot has
+	reusesRequests    bool // the transport uses the memory of a request again once it is answered
 }
 
 // service is a server with parts of its own, all of which are recorded.
@@ -81,8 +86,15 @@ func (v *service) newParts() parts {
 		v.machine.state = old.commands()
 	}
 	v.trans = newTransport(v)
-	p := parts{v.machine, &logStore{v.part("LogStore"), v.disk, v}, &stableStore{v.part("StableStore"), v.disk, v},
+	logs := &logStore{v.part("LogStore"), v.disk, v}
+	p := parts{v.machine, logs, &stableStore{v.part("StableStore"), v.disk, v},
 		&snapshotStore{v.part("SnapshotStore"), v.disk, v}, v.trans}
+	switch {
+	case v.readsRanges:
+		p.logs = rangeStore{trackingStore{logs}}
+	case v.tracksCommit:
+		p.logs = trackingStore{logs}
+	}
 	if v.cachesLogs {
 		cache, err := raft.NewLogCache(16, p.logs)
 		v.story.must("NewLogCache", err)

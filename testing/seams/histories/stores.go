@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -15,17 +17,21 @@ import (
 
 // disk is what a server finds again after a restart. It keeps copies, as disks do.
 type disk struct {
-	mu          sync.Mutex
-	first, last uint64 // of logs
-	logs        map[uint64]raft.Log
-	values      map[string][]byte
-	numbers     map[string]uint64
-	snapshots   []*snapshotFile // newest first
+	mu             sync.Mutex
+	first, last    uint64 // of logs
+	staged, commit uint64 // the commit index for the next StoreLogs, and that of the last one
+	logs           map[uint64]raft.Log
+	values         map[string][]byte
+	numbers        map[string]uint64
+	snapshots      []*snapshotFile // newest first
+
+	noRoomForLogs, noRoomForSnapshots atomic.Bool
 }
 
 type snapshotFile struct {
-	meta  raft.SnapshotMeta
-	state []byte
+	meta     raft.SnapshotMeta
+	state    []byte
+	isLocked bool // Open fails, though an increment can continue it
 }
 
 func newDisk() *disk {
@@ -36,6 +42,15 @@ func (d *disk) bounds() (first, last uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.first, d.last
+}
+
+// lockSnapshots makes Open fail for the present snapshots.
+func (d *disk) lockSnapshots() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, f := range d.snapshots {
+		f.isLocked = true
+	}
 }
 
 // write changes what is on the disk. That takes a moment, which shows who does not wait for it.
@@ -87,6 +102,7 @@ func (s *logStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{
 func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	last := logs[len(logs)-1].Index
 	e := s.called("StoreLogs", logs[0].Index, fmt.Sprintf("to %d, %v first", last, logs[0].Type))
+	e.last = last
 	e.keeps(func() string { return contents(logs) })
 	if _, has := s.disk.bounds(); has >= logs[0].Index || has > 0 && s.IsMonotonic() && has+1 < logs[0].Index {
 		return e.returns(fmt.Errorf("the last entry is %d", has))
@@ -95,6 +111,10 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 		e.returns(nil)
 		return errors.New("too many entries for a transaction")
 	}
+	if s.disk.noRoomForLogs.Load() {
+		e.returns(nil)
+		return syscall.ENOSPC
+	}
 	return e.returns(s.disk.write(func() {
 		for _, l := range logs {
 			s.disk.logs[l.Index] = copied(l)
@@ -102,7 +122,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 		if s.disk.first == 0 {
 			s.disk.first = logs[0].Index
 		}
-		s.disk.last = last
+		s.disk.last, s.disk.commit = last, s.disk.staged
 	}))
 }
 
@@ -122,9 +142,7 @@ func (s *logStore) DeleteRange(first, last uint64) error {
 		return e.returns(errors.New("neither the log's beginning nor its end"))
 	}
 	return e.returns(d.write(func() {
-		for i := first; i <= last; i++ {
-			delete(d.logs, i)
-		}
+		maps.DeleteFunc(d.logs, func(i uint64, _ raft.Log) bool { return first <= i && i <= last })
 		if first <= d.first {
 			d.first = last + 1
 		}
@@ -134,7 +152,42 @@ func (s *logStore) DeleteRange(first, last uint64) error {
 		if d.first > d.last {
 			d.first, d.last = 0, 0
 		}
+		if len(d.logs) > 0 && !s.service.countsFirst {
+			d.first = slices.Min(slices.Collect(maps.Keys(d.logs)))
+		}
 	}))
+}
+
+// trackingStore is a logStore that is a raft.CommitTrackingLogStore, too.
+type trackingStore struct{ *logStore }
+
+func (s trackingStore) StageCommitIndex(index uint64) error {
+	s.called("StageCommitIndex", index, "").returns(nil)
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	s.disk.staged = index
+	return nil
+}
+
+func (s trackingStore) GetCommitIndex() (uint64, error) {
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	return s.disk.commit, nil
+}
+
+// rangeStore is a trackingStore that is this library's RangeLogStore, too.
+type rangeStore struct{ trackingStore }
+
+func (s rangeStore) ReadsLogsOf() raft.LogStore { return s }
+
+func (s rangeStore) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
+	for i := first; i <= last; i++ {
+		var l raft.Log
+		if err := s.GetLog(i, &l); err != nil || !visit(&l) {
+			return err
+		}
+	}
+	return nil
 }
 
 // stableStore is a raft.StableStore.
@@ -230,7 +283,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	s.disk.mu.Lock()
 	defer s.disk.mu.Unlock()
 	for _, f := range s.disk.snapshots {
-		if f.meta.ID == id {
+		if f.meta.ID == id && !f.isLocked {
 			meta := f.meta
 			e.returns(nil)
 			return &meta, &reader{s.record.part(s.server, "snapshot reader"), bytes.NewReader(f.state)}, nil
@@ -259,10 +312,15 @@ type sink struct {
 	part
 	store *snapshotStore
 	file  *snapshotFile
+
+	pictured []string // the FSM's whole state, to check an increment against
 }
 
 func (s *sink) Write(p []byte) (int, error) {
 	e := s.called("Write", 0, "")
+	if s.store.disk.noRoomForSnapshots.Load() {
+		return 0, e.returns(syscall.ENOSPC)
+	}
 	return len(p), e.returns(s.store.disk.write(func() { s.file.state = append(s.file.state, p...) }))
 }
 
@@ -281,8 +339,12 @@ func (s *sink) name() string {
 func (s *sink) Close() error {
 	e, d := s.called("Close", 0, ""), s.store.disk
 	return e.returns(d.write(func() {
+		s.complete()
 		s.file.meta.ID, s.file.meta.Size = s.name(), int64(len(s.file.state))
 		d.snapshots = slices.Insert(d.snapshots, 0, s.file)
+		if s.store.service.incremental {
+			slices.SortStableFunc(d.snapshots, newestFirst)
+		}
 	}))
 }
 
