@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"net/url"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -67,7 +68,7 @@ func (w *writers) run(ctx context.Context, client uint32, rng *rand.Rand) {
 			p = all[rng.IntN(len(all))]
 		}
 		w.gate.RLock()
-		res := w.send(p, call, client, seq, payload(rng, client, seq))
+		res := w.send(p, call, nil, client, seq, payload(rng, client, seq))
 		w.gate.RUnlock()
 		delay := w.pace
 		if res.Outcome != control.Acked {
@@ -79,9 +80,9 @@ func (w *writers) run(ctx context.Context, client uint32, rng *rand.Rand) {
 
 // send sends one command and records what became of it. A command that was sent
 // is waited for even if the run ends: its outcome is part of the history.
-func (w *writers) send(p *process, call string, client, seq uint32, cmd []byte) control.Result {
+func (w *writers) send(p *process, call string, params url.Values, client, seq uint32, cmd []byte) control.Result {
 	start := w.c.Now()
-	res := p.do(context.Background(), applyTimeout, call, nil, cmd)
+	res := p.do(context.Background(), applyTimeout, call, params, cmd)
 	rec := write{Client: client, Seq: seq, Sum: sum(cmd), Node: p.id, Start: start, End: w.c.Now(), Result: res}
 	w.c.count(func(s *stats) {
 		s.writes[res.Outcome]++
@@ -103,11 +104,28 @@ func (w *writers) send(p *process, call string, client, seq uint32, cmd []byte) 
 func (w *writers) burst(p *process, n, size int) (acked int) {
 	for range n {
 		w.extraSeq++
-		if w.send(p, control.Apply, w.extra, w.extraSeq, command(w.rng, w.extra, w.extraSeq, size)).Outcome == control.Acked {
+		if w.send(p, control.Apply, nil, w.extra, w.extraSeq, command(w.rng, w.extra, w.extraSeq, size)).Outcome == control.Acked {
 			acked++
 		}
 	}
 	return acked
+}
+
+// mark is the command that a restore adds to the state.
+type mark struct {
+	writeID
+	cmd []byte
+}
+
+// newMark returns the next command of burst's client.
+func (w *writers) newMark() mark {
+	w.extraSeq++
+	return mark{writeID{w.extra, w.extraSeq}, command(w.rng, w.extra, w.extraSeq, 1)}
+}
+
+// restore has p restore its own state and a mark, and records that as a write. p cuts itself off from some servers first.
+func (w *writers) restore(p *process, m mark, cutFrom []*process) control.Result {
+	return w.send(p, control.Restore, url.Values{"cut": addresses(cutFrom)}, m.client, m.seq, m.cmd)
 }
 
 // record returns what happened so far.

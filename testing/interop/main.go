@@ -15,6 +15,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -26,6 +27,7 @@ func main() {
 		all       = flag.Bool("all", false, "run the matrix: every scenario in both directions with every release; -mix, -upgrade, -no-prevote and -dir don't count")
 		against   = flag.String("releases", strings.Join(releases, ","), "with -all, the releases")
 		idsOnly   = flag.Bool("ids", false, "run only the part of the matrix in which upgrades must lead to one cluster ID")
+		restoring = flag.Bool("restores", false, "run only the part of the matrix in which restores succeed or lose their leader")
 		parallel  = flag.Int("parallel", 2, "with -all, clusters at a time")
 		mix       = flag.String("mix", "ours,upstream-1.8.0,upstream-1.8.0", "library of each server")
 		upgradeTo = flag.String("upgrade", "", "change all servers to this library and back, instead of the tour")
@@ -43,7 +45,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var err error
-	if *all || *idsOnly {
+	if *all || *idsOnly || *restoring {
 		o.dir = ""
 		m := matrix{releases: split(*against), earlier: split(*against), parallel: *parallel, options: o}
 		for _, name := range ownReleases {
@@ -53,8 +55,12 @@ func main() {
 			}
 			m.earlier = append(m.earlier, name)
 		}
-		if *idsOnly {
-			m.releases, m.short = nil, true
+		m.restorers = slices.DeleteFunc(slices.Clone(m.earlier), func(name string) bool { return name != releases[0] && name != ownReleases[0] })
+		switch {
+		case *idsOnly:
+			m.releases, m.restorers, m.short = nil, nil, true
+		case *restoring:
+			m.releases, m.earlier, m.short, m.everyHeir = nil, nil, true, true
 		}
 		err = m.run(ctx)
 	} else {

@@ -114,11 +114,12 @@ func required(releases []string, short bool) []cell {
 
 // matrix says how to run it.
 type matrix struct {
-	releases []string // the releases of hashicorp/raft that go through all other scenarios
-	earlier  []string // the libraries from which an upgrade must lead to one cluster ID
-	short    bool     // without protocol versions and three libraries at once
-	parallel int      // clusters at a time
-	options           // for all clusters; out takes the lines of all of them
+	releases  []string // the releases of hashicorp/raft that go through all other scenarios
+	earlier   []string // the libraries from which an upgrade must lead to one cluster ID
+	restorers []string // the libraries with which restores are mixed
+	short     bool     // without protocol versions and three libraries at once
+	parallel  int      // clusters at a time
+	options            // for all clusters; out takes the lines of all of them
 }
 
 // run runs all clusters, also after one has failed, and prints the sums and the
@@ -134,7 +135,7 @@ func (m matrix) run(ctx context.Context) error {
 	)
 	out := &sharedWriter{w: m.out}
 	free := make(chan struct{}, m.parallel)
-	for _, j := range slices.Concat(jobs(m.releases, m.short), idJobs(m.earlier)) {
+	for _, j := range slices.Concat(jobs(m.releases, m.short), idJobs(m.earlier), restoreJobs(m.restorers)) {
 		free <- struct{}{}
 		group.Go(func() {
 			defer func() { <-free }()
@@ -148,7 +149,7 @@ func (m matrix) run(ctx context.Context) error {
 		})
 	}
 	group.Wait()
-	want := slices.Concat(required(m.releases, m.short), idCells(m.earlier))
+	want := slices.Concat(required(m.releases, m.short), idCells(m.earlier), restoreCells(m.restorers))
 	fmt.Fprintf(m.out, "\n%v in all\n", time.Since(start).Round(time.Second))
 	sum.print(m.out, false)
 	fmt.Fprintln(m.out)

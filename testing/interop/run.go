@@ -24,6 +24,8 @@ type options struct {
 	story     story         // what is done first
 	duration  time.Duration // then random actions, until then
 	byAddr    bool          // server IDs are addresses, and the protocol version is 2
+	cuttable  bool          // servers can be cut off from each other
+	everyHeir bool          // a lost restore is played with a next leader of each library
 	noPreVote []string      // libraries whose servers don't ask for pre-votes
 	seed      uint64
 	clients   int
@@ -40,6 +42,9 @@ func (o options) flags(lib string) []string {
 	var flags []string
 	if o.byAddr {
 		flags = append(flags, "-protocol=2")
+	}
+	if o.cuttable {
+		flags = append(flags, "-cuttable")
 	}
 	if slices.Contains(o.noPreVote, lib) {
 		flags = append(flags, directly...)

@@ -20,6 +20,12 @@ type disk struct {
 	trans Transport
 }
 
+// The settings of transports over TCP.
+const (
+	maxPool          = 3
+	transportTimeout = 5 * time.Second
+)
+
 func openDisk(o options, lib Library) (*disk, error) {
 	if err := os.MkdirAll(o.dir, 0o755); err != nil {
 		return nil, err
@@ -34,7 +40,7 @@ func openDisk(o options, lib Library) (*disk, error) {
 	}
 	if lib.Listen == nil {
 		lib.Listen = func(addr string) (Transport, error) {
-			return raft.NewTCPTransport(addr, nil, 3, 5*time.Second, os.Stderr)
+			return raft.NewTCPTransport(addr, nil, maxPool, transportTimeout, os.Stderr)
 		}
 	}
 	trans, err := lib.Listen(o.addr)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -30,7 +31,11 @@ func (n *node) handler() http.Handler {
 	post(control.Member, n.member)
 	post(control.Transfer, n.transfer)
 	post(control.Snapshot, func(*http.Request) control.Result { return n.result(n.raft.Snapshot()) })
-	post(control.Restore, func(*http.Request) control.Result { return n.restore() })
+	post(control.Restore, n.restore)
+	post(control.Cut, func(r *http.Request) control.Result {
+		n.network.cutOff(r.URL.Query()["cut"])
+		return control.Result{Outcome: control.Acked}
+	})
 	mux.HandleFunc("GET "+control.GetState, func(w http.ResponseWriter, _ *http.Request) { reply(w, n.status()) })
 	mux.HandleFunc("GET "+control.GetLog, func(w http.ResponseWriter, _ *http.Request) { reply(w, n.log()) })
 	mux.HandleFunc("GET "+control.Applied, func(w http.ResponseWriter, _ *http.Request) { reply(w, n.machine.applied()) })
@@ -148,8 +153,13 @@ func (n *node) transfer(r *http.Request) control.Result {
 // restoreTimeout bounds how long a restore waits to be taken and to be committed.
 const restoreTimeout = 8 * time.Second
 
-// restore takes a snapshot and restores it, as a user does that comes with one.
-func (n *node) restore() control.Result {
+// restore takes a snapshot and restores it, as a user does that comes with one. A command in the request's body is
+// added to the state. The cut comes at the last moment, because a leader without a majority soon steps down.
+func (n *node) restore(r *http.Request) control.Result {
+	cmd, err := io.ReadAll(r.Body)
+	if err != nil {
+		return control.Result{Outcome: control.Refused, Error: err.Error()}
+	}
 	taken := n.raft.Snapshot()
 	if res := n.result(taken); res.Outcome != control.Acked {
 		return res
@@ -159,10 +169,27 @@ func (n *node) restore() control.Result {
 		return control.Result{Outcome: control.Unknown, Error: err.Error()}
 	}
 	defer rc.Close()
-	if err := n.raft.Restore(meta, rc, restoreTimeout); err != nil {
-		return control.Result{Outcome: control.Unknown, Error: err.Error()}
+	res := control.Result{Outcome: control.Acked, Index: meta.Index + 1, Term: meta.Term}
+	var added []byte
+	if len(cmd) > 0 {
+		added = encodeRecord(recordOf(&raft.Log{Index: res.Index, Term: res.Term, Data: cmd}))
 	}
-	return control.Result{Outcome: control.Acked, Term: n.term()}
+	meta.Size += int64(len(added))
+	if cut := r.URL.Query()["cut"]; len(cut) > 0 {
+		n.network.cutOff(cut)
+	}
+	if err := n.raft.Restore(meta, io.MultiReader(rc, bytes.NewReader(added)), restoreTimeout); err != nil {
+		return n.failedRestore(err)
+	}
+	return res
+}
+
+// failedRestore is the result of a Restore that ended with an error. hashicorp/raft returns ErrNotLeader also after the effect.
+func (n *node) failedRestore(err error) control.Result {
+	if n.lib.NoEffect != nil && errors.Is(err, n.lib.NoEffect) {
+		return control.Result{Outcome: control.Refused, Error: err.Error()}
+	}
+	return control.Result{Outcome: control.Unknown, Error: err.Error()}
 }
 
 func (n *node) term() uint64 { return number(n.raft.Stats()["term"]) }
@@ -203,21 +230,40 @@ func (n *node) status() control.Status {
 	return st
 }
 
-// log dumps the log store. What is compacted meanwhile is left out.
+// log dumps the log store. What is compacted meanwhile is left out. It reads from both ends up to a missing entry, because a
+// restore may leave a gap that is too wide to walk through.
 func (n *node) log() []control.Entry {
 	first, _ := n.store.FirstIndex()
 	last, _ := n.store.LastIndex()
-	var entries []control.Entry
-	for i := first; i > 0 && i <= last; i++ {
-		var l raft.Log
-		if err := n.store.GetLog(i, &l); err != nil {
-			continue
+	var head, tail []control.Entry
+	for ; first <= last; first++ {
+		e, ok := n.entry(first)
+		if !ok {
+			break
 		}
-		e := control.Entry{Index: l.Index, Term: l.Term, Type: uint8(l.Type), Sum: sum(l.Data, l.Extensions)}
-		if !l.AppendedAt.IsZero() {
-			e.Appended = l.AppendedAt.UnixNano()
-		}
-		entries = append(entries, e)
+		head = append(head, e)
 	}
-	return entries
+	for ; last > first; last-- {
+		e, ok := n.entry(last)
+		if !ok {
+			break
+		}
+		tail = append(tail, e)
+	}
+	for i := len(tail) - 1; i >= 0; i-- {
+		head = append(head, tail[i])
+	}
+	return head
+}
+
+func (n *node) entry(index uint64) (e control.Entry, ok bool) {
+	var l raft.Log
+	if err := n.store.GetLog(index, &l); err != nil {
+		return e, false
+	}
+	e = control.Entry{Index: l.Index, Term: l.Term, Type: uint8(l.Type), Sum: sum(l.Data, l.Extensions)}
+	if !l.AppendedAt.IsZero() {
+		e.Appended = l.AppendedAt.UnixNano()
+	}
+	return e, true
 }

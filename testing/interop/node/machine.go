@@ -41,10 +41,14 @@ func sum(parts ...[]byte) uint64 {
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
+func recordOf(l *raft.Log) control.Record {
+	client, seq := parseCommand(l.Data)
+	return control.Record{Index: l.Index, Term: l.Term, Client: client, Seq: seq, Sum: sum(l.Data)}
+}
+
 // Apply returns the command's control.Record.
 func (m *machine) Apply(l *raft.Log) interface{} {
-	client, seq := parseCommand(l.Data)
-	rec := control.Record{Index: l.Index, Term: l.Term, Client: client, Seq: seq, Sum: sum(l.Data)}
+	rec := recordOf(l)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.append(rec)

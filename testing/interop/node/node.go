@@ -60,6 +60,7 @@ type node struct {
 	raft    *raft.Raft
 	store   Store
 	machine *machine
+	network *cuttable // reaches the transport only with -cuttable
 }
 
 // Main runs a node as its flags say until it is told to stop, by SIGTERM, or
@@ -78,6 +79,7 @@ type options struct {
 	addr, dir string
 	bootstrap string
 	recovery  string
+	cuttable  bool
 }
 
 func parseFlags(lib Library) options {
@@ -89,6 +91,7 @@ func parseFlags(lib Library) options {
 	flag.StringVar(&o.bootstrap, "bootstrap", "", "ID=ADDR,... of the first configuration, used if the data directory is empty")
 	flag.StringVar(&o.recovery, "recover", "", "peers.json: recover the cluster with this configuration and exit")
 	flag.IntVar((*int)(&conf.ProtocolVersion), "protocol", int(conf.ProtocolVersion), "ProtocolVersion")
+	flag.BoolVar(&o.cuttable, "cuttable", false, "use a TCP transport that can be cut off from other servers")
 	preVote := flag.Bool("prevote", true, "ask for pre-votes, if the library can")
 	flag.DurationVar(&conf.HeartbeatTimeout, "heartbeat", 500*time.Millisecond, "HeartbeatTimeout")
 	flag.DurationVar(&conf.ElectionTimeout, "election", 500*time.Millisecond, "ElectionTimeout")
@@ -111,6 +114,10 @@ func parseFlags(lib Library) options {
 
 func run(lib Library) error {
 	o := parseFlags(lib)
+	network := new(cuttable)
+	if o.cuttable {
+		lib.Listen = network.listen
+	}
 	d, err := openDisk(o, lib)
 	if err != nil {
 		return err
@@ -122,6 +129,7 @@ func run(lib Library) error {
 	if err != nil {
 		return err
 	}
+	n.network = network
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err

@@ -4,7 +4,7 @@
 package control
 
 // Paths of a node's control interface. Parameters are in the query, except that
-// the body of Apply and Propose is the command.
+// the body of Apply, Propose and Restore is a command.
 const (
 	Apply    = "/apply"    // POST, Result
 	Propose  = "/propose"  // POST, Result; like Apply on any server, if its library has that
@@ -13,7 +13,8 @@ const (
 	Member   = "/member"   // POST op, id, addr; Result
 	Transfer = "/transfer" // POST id, addr; Result
 	Snapshot = "/snapshot" // POST, Result
-	Restore  = "/restore"  // POST, Result; a new snapshot of the node's own, as a user's
+	Restore  = "/restore"  // POST cut; Result; a new snapshot of the node's own as a user's, with the body as a further command
+	Cut      = "/cut"      // POST cut; Result; the addresses that a node with -cuttable can't reach from now on
 	GetState = "/status"   // GET, Status
 	GetLog   = "/log"      // GET, []Entry
 	Applied  = "/applied"  // GET, []Record
