@@ -47,7 +47,7 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 			return nil, err
 		}
 		if opts.group != "" {
-			u = u.JoinPath(groupsPath, url.PathEscape(opts.group))
+			u = u.JoinPath(groupPath(opts.group))
 		}
 		c.handlers = append(c.handlers, u)
 	}

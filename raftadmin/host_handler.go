@@ -3,7 +3,6 @@ package raftadmin
 import (
 	"fmt"
 	"net/http"
-	"net/url"
 	"strings"
 
 	"github.com/hashicorp/raft/raftgroups"
@@ -19,6 +18,7 @@ import (
 //	GET  status    the [raftgroups.Status] as JSON
 //	GET  metrics   the host's metrics for Prometheus
 //	groups/NAME/…  the routes of a Handler for one group; NAME is escaped as by [url.PathEscape]
+//	groups-hex/HEX/…  the same with the name in hexadecimal, for names such as ".." or "a/b" that proxies rewrite
 //
 // The host's own routes are public, and reveal the names of the groups.
 type HostHandler struct {
@@ -29,14 +29,9 @@ type HostHandler struct {
 	Authorize func(*http.Request) error
 }
 
-const groupsPath = "groups"
-
 // ServeHTTP selects the route by the last elements of the path, so the handler works wherever it is mounted.
 func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	path := strings.Split(r.URL.EscapedPath(), "/")
-	n := len(path)
-	if n >= 3 && path[n-3] == groupsPath {
-		group, _ := url.PathUnescape(path[n-2]) // EscapedPath returns a valid encoding
+	if group, isFound := groupIn(r.URL.EscapedPath()); isFound {
 		h.serveGroup(w, r, group)
 		return
 	}
@@ -46,7 +41,7 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Cache-Control", "no-store")
-	switch path[n-1] {
+	switch r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:] {
 	case "":
 		servePage(w, hostTemplate, newHostPage(h.Host.Status(), h.Host.Groups()))
 	case "status":

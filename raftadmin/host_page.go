@@ -2,7 +2,6 @@ package raftadmin
 
 import (
 	"fmt"
-	"net/url"
 	"slices"
 
 	"github.com/hashicorp/raft/raftgroups"
@@ -45,7 +44,7 @@ func (p *hostPage) addList(title string, groups []string) {
 	}
 	l := groupList{Title: title, More: max(0, len(groups)-maxLinks)}
 	for _, name := range groups[:len(groups)-l.More] {
-		l.Links = append(l.Links, link{name, groupsPath + "/" + url.PathEscape(name) + "/"})
+		l.Links = append(l.Links, link{name, groupPath(name)})
 	}
 	p.Lists = append(p.Lists, l)
 }

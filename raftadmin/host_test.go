@@ -73,7 +73,7 @@ func TestGroups(t *testing.T) {
 	must(t, err)
 	await("belongs to a cluster yet", "status", "-group", "unfounded", addresses[1])
 	for path, want := range map[string]string{
-		"/raft/":                         `<a href="groups/a%2Fb%20c/">a/b c</a>`,
+		"/raft/":                         `<a href="groups-hex/612f622063/">a/b c</a>`,
 		"/raft/status":                   `"running": 2`,
 		"/raft/metrics":                  "\nraft_groups_running 2\n",
 		"/raft/groups/a%2Fb%20c/metrics": "\nraft_members 2\n",

@@ -1,0 +1,19 @@
+package raftadmin
+
+import (
+	"net/url"
+	"path"
+	"testing"
+)
+
+// A group is found behind a proxy that decodes the path, cleans it and encodes it again.
+func TestGroupPath(t *testing.T) {
+	for _, name := range []string{"a", "groups", "groups-hex", "2e", "a b%2F?#", "\xff", "\x00", ".", "..", "/", "a/../b"} {
+		u, err := url.Parse("http://host/raft/" + groupPath(name) + "status")
+		must(t, err)
+		proxied := url.URL{Path: path.Clean(u.Path)}
+		if got, isFound := groupIn(proxied.EscapedPath()); got != name || !isFound {
+			t.Errorf("%q arrives as %q, at %s", name, got, &proxied)
+		}
+	}
+}
