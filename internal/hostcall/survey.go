@@ -1,0 +1,90 @@
+package hostcall
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+// Answer is what a survey has learned at one address.
+type Answer struct {
+	Asked raft.ServerAddress
+	Page  // the first page, with the replicas of all pages
+	Err   error
+}
+
+// Survey has the hosts at the given addresses describe themselves, and then all hosts that their groups list. It asks
+// each address once, waits for silent ones until ctx is done, and returns the answers sorted by address.
+func Survey(ctx context.Context, call Caller, addresses []raft.ServerAddress) (all []Answer) {
+	asked, answers := map[raft.ServerAddress]bool{}, make(chan Answer)
+	ask := func(address raft.ServerAddress) {
+		if !asked[address] {
+			asked[address] = true
+			go func() { answers <- Ask(ctx, call, address) }()
+		}
+	}
+	for _, address := range addresses {
+		ask(address)
+	}
+	for len(all) < len(asked) {
+		a := <-answers
+		all = append(all, a)
+		for _, r := range a.Replicas {
+			for _, m := range r.Members() {
+				if m.ID != a.ID {
+					ask(m.Address)
+				}
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b Answer) int { return cmp.Compare(a.Asked, b.Asked) })
+	return all
+}
+
+// Ask has one host describe itself and all its groups.
+func Ask(ctx context.Context, call Caller, address raft.ServerAddress) Answer {
+	first, err := call(ctx, address, Request{Kind: Describe})
+	for page := first; err == nil && page.HasMore; {
+		if len(page.Replicas) == 0 {
+			return Answer{Asked: address, Err: errors.New("its list of groups does not end")}
+		}
+		page, err = call(ctx, address, Request{Kind: Describe, After: page.Replicas[len(page.Replicas)-1].Group})
+		first.Replicas = append(first.Replicas, page.Replicas...)
+	}
+	if err != nil {
+		return Answer{Asked: address, Err: err}
+	}
+	return Answer{Asked: address, Page: first}
+}
+
+// Find returns the host's replica of a group, or nil if it stores none.
+func (p *Page) Find(group string) *Replica {
+	i, isFound := slices.BinarySearchFunc(p.Replicas, []byte(group), func(r Replica, name []byte) int { return bytes.Compare(r.Group, name) })
+	if !isFound {
+		return nil
+	}
+	return &p.Replicas[i]
+}
+
+// Members returns the members that the replica lists. It lists none while it does not run.
+func (r *Replica) Members() []raft.Member {
+	if r.Status == nil {
+		return nil
+	}
+	return r.Status.Members
+}
+
+// Groups returns the sorted names of the groups that any of the hosts stores.
+func Groups(answers []Answer) (names []string) {
+	for _, a := range answers {
+		for _, r := range a.Replicas {
+			names = append(names, string(r.Group))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -1,0 +1,79 @@
+package raftgroups
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
+)
+
+// This file answers and sends the requests that concern a whole host.
+
+func init() {
+	hostcall.CallerOf = func(host any) hostcall.Caller { return host.(*Host).desk.call }
+}
+
+// desk is a host's end of the requests of package hostcall.
+type desk struct {
+	host   *Host
+	remote hostcall.Caller
+}
+
+// open starts to answer requests. They end when the host's transport is closed.
+func (d *desk) open(h *Host) error {
+	trans, err := h.network.Group(hostcall.Group)
+	if err != nil {
+		return err
+	}
+	id := raft.ServerID(h.config.ID)
+	d.host, d.remote = h, hostcall.Over(trans, id)
+	hostcall.Serve(trans, id, d.answer)
+	return nil
+}
+
+// call sends a request. One to this host needs no connection, so it works also after the disk has failed.
+func (d *desk) call(ctx context.Context, target raft.ServerAddress, req hostcall.Request) (hostcall.Page, error) {
+	if string(target) == d.host.Address() {
+		return d.answer(req)
+	}
+	return d.remote(ctx, target, req)
+}
+
+func (d *desk) answer(req hostcall.Request) (hostcall.Page, error) {
+	switch req.Kind {
+	case hostcall.Describe:
+		return d.describe(string(req.After))
+	default:
+		return hostcall.Page{}, fmt.Errorf("this host is too old for the request %q", req.Kind)
+	}
+}
+
+// pageGroups is the number of groups in one answer. Each takes about 1 KiB.
+const pageGroups = 500
+
+// describe returns the page of groups that follow the given name.
+func (d *desk) describe(after string) (page hostcall.Page, err error) {
+	page = hostcall.Page{ID: raft.ServerID(d.host.config.ID), Address: d.host.network.LocalAddr()}
+	groups := d.host.Groups()
+	first, isFound := slices.BinarySearch(groups, after)
+	if isFound {
+		first++
+	}
+	end := min(first+pageGroups, len(groups))
+	for _, group := range groups[first:end] {
+		r := hostcall.Replica{Group: []byte(group)}
+		if node := d.host.Node(group); node != nil {
+			status := node.Status()
+			r.Status = &status
+		}
+		page.Replicas = append(page.Replicas, r)
+	}
+	page.HasMore = end < len(groups)
+	if after == "" {
+		page.Status, err = json.Marshal(d.host.Status())
+	}
+	return page, err
+}

@@ -1,0 +1,91 @@
+package raftgroups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
+)
+
+// Memberships asks other hosts which groups have this host's ID among their members, and returns the addresses of the
+// other members of each. After a lost disk, call [Host.Join] with them for each group that [Host.Groups] lacks.
+//
+// hosts has one or more addresses. Memberships goes on to all hosts that share a group with those, and waits for them until
+// ctx is done, or for Config.Silence at most. An error means that groups may be missing, because a host did not answer or
+// a group ran nowhere. The result then has the groups that were found: join those, and ask again later.
+func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]string, error) {
+	var addresses []raft.ServerAddress
+	for _, address := range h.others(hosts) {
+		addresses = append(addresses, raft.ServerAddress(address))
+	}
+	switch {
+	case len(addresses) == 0:
+		return nil, errors.New("raftgroups: memberships: pass the address of another host")
+	case h.isClosing():
+		return nil, fmt.Errorf("raftgroups: memberships: %w", ErrClosed)
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
+	defer cancel()
+	found, err := membershipsOf(raft.ServerID(h.config.ID), hostcall.Survey(ctx, h.desk.call, addresses))
+	if err != nil {
+		return found, fmt.Errorf("raftgroups: memberships: groups may be missing: %w", err)
+	}
+	return found, nil
+}
+
+// membershipsOf returns the groups that list a host according to the others, and the reasons why there may be more.
+func membershipsOf(self raft.ServerID, answers []hostcall.Answer) (map[string][]string, error) {
+	answers = slices.DeleteFunc(answers, func(a hostcall.Answer) bool { return a.ID == self })
+	var gaps []error
+	for _, a := range answers {
+		if a.Err != nil {
+			gaps = append(gaps, fmt.Errorf("%s: %w", a.Asked, a.Err))
+		}
+	}
+	found := map[string][]string{}
+	var stopped []string
+	for _, group := range hostcall.Groups(answers) {
+		newest := newestStatus(answers, group)
+		if newest == nil {
+			stopped = append(stopped, group)
+		} else if others, isMember := otherMembers(newest, self); isMember {
+			found[group] = others
+		}
+	}
+	if len(stopped) > 0 {
+		gaps = append(gaps, fmt.Errorf("%d groups run on no host that has answered, such as %q", len(stopped), stopped[0]))
+	}
+	return found, errors.Join(gaps...)
+}
+
+// newestStatus returns the status of the replica that knows a group's members best, or nil if none runs.
+func newestStatus(answers []hostcall.Answer, group string) *raft.Status {
+	var running []*raft.Status
+	for _, a := range answers {
+		if r := a.Find(group); r != nil && r.Status != nil {
+			running = append(running, r.Status)
+		}
+	}
+	if len(running) == 0 {
+		return nil
+	}
+	return slices.MaxFunc(running, func(a, b *raft.Status) int {
+		return cmp.Or(cmp.Compare(min(len(a.Members), 1), min(len(b.Members), 1)),
+			cmp.Compare(a.Leader.Term, b.Leader.Term), cmp.Compare(a.LastIndex, b.LastIndex))
+	})
+}
+
+func otherMembers(s *raft.Status, self raft.ServerID) (addresses []string, isMember bool) {
+	for _, m := range s.Members {
+		if m.ID == self {
+			isMember = true
+		} else {
+			addresses = append(addresses, string(m.Address))
+		}
+	}
+	return addresses, isMember
+}

@@ -1,0 +1,60 @@
+package raftgroups
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/hostdir"
+)
+
+// A host with a new disk learns its groups from one address, also those that the host there lacks, and joins them.
+func TestMemberships(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		own := slices.Concat(c.found(2, "a", "b", "c"), c.found(2, "b", "c", "d"))
+		c.found(1, "a", "b", "d")
+		c.kill("c")
+		fresh := c.boot("c", crashtest.NewDisk())
+		found, err := fresh.Memberships(c.Context(), "a", "c")
+		must(c, err)
+		if got := slices.Sorted(maps.Keys(found)); !slices.Equal(got, own) {
+			c.Fatalf("the groups are %q, want %q", got, own)
+		}
+		for group, hosts := range found {
+			_, err := fresh.Join(group, new(counter), hosts...)
+			must(c, err)
+			must(c, fresh.WaitJoined(c.Context(), group))
+		}
+		c.kill("b")
+		c.write("c", time.Minute, own...)
+
+		found, err = fresh.Memberships(c.Context(), "a")
+		if err == nil || !strings.Contains(err.Error(), "groups may be missing: b: ") || len(found) != len(own) {
+			c.Errorf("without b: %q, %v", found, err)
+		}
+		if _, err := fresh.Memberships(c.Context(), "c"); err == nil {
+			c.Error("the host's own address is enough")
+		}
+	})
+}
+
+func TestDescribeInPages(t *testing.T) {
+	if len(hostcall.Group) <= hostdir.MaxName {
+		t.Error("a group can have the name of the requests to hosts")
+	}
+	virtual(t, func(c *cluster) {
+		c.start("a", "b")
+		for i := range pageGroups + 1 {
+			must(c, c.hosts["a"].withReplica(string([]byte{0xff, byte(i >> 8), byte(i)}), replica.stopAsking))
+		}
+		a := hostcall.Ask(c.Context(), c.hosts["b"].desk.call, "a")
+		must(c, a.Err)
+		if got := hostcall.Groups([]hostcall.Answer{a}); len(a.Replicas) != pageGroups+1 || !slices.Equal(got, c.hosts["a"].Groups()) {
+			c.Errorf("%d replicas of %d groups have arrived, want %d", len(a.Replicas), len(got), pageGroups+1)
+		}
+	})
+}
