@@ -11,9 +11,12 @@
 //	./shards -dir data4 -raft 127.0.0.1:7004 -http 127.0.0.1:8004 $HOSTS &
 //	curl -X PUT 127.0.0.1:8004/shards/17
 //	curl -X DELETE 127.0.0.1:8001/shards/17
+//
+// A process that is started on an empty directory, after a lost disk, gets its shards back from the others.
 package main
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -24,6 +27,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftadmin"
@@ -41,33 +45,75 @@ type service struct {
 	tables sync.Map // from the name of a shard to its *table
 }
 
-// start opens the stored shards, or all at the first start of a founding host, and returns the routes.
+// start opens the stored shards, joins those that count on this host, and returns the routes. At the first start of a
+// founding host there are neither, and it founds them all.
 func (s *service) start() (http.Handler, error) {
-	names := s.host.Groups()
-	var founders []string // a stored shard is opened without a list
-	if len(names) == 0 && slices.Contains(s.hosts, s.host.Address()) {
-		founders = s.hosts
+	stored := map[string][]string{}
+	for _, name := range s.host.Groups() {
+		stored[name] = nil // a stored shard is opened without a list
+	}
+	err := s.openAll(s.host.Open, stored)
+	refillErr := s.refill()
+	if len(s.host.Groups()) == 0 && slices.Contains(s.hosts, s.host.Address()) {
+		all := map[string][]string{}
 		for i := range shards {
-			names = append(names, strconv.Itoa(i))
+			all[strconv.Itoa(i)] = s.hosts
 		}
+		err = s.openAll(s.host.Open, all)
+	} else if refillErr != nil {
+		go s.keepRefilling(refillErr)
 	}
-	errs := make([]error, len(names))
-	var opened sync.WaitGroup
-	for i, name := range names {
-		opened.Go(func() { errs[i] = s.open(s.host.Open, name, founders) })
-	}
-	opened.Wait()
 	mux := http.NewServeMux()
 	mux.Handle("PUT /keys/{key}", handler(s.put))
 	mux.Handle("GET /keys/{key}", handler(s.get))
 	mux.Handle("PUT /shards/{shard}", handler(s.join))
 	mux.Handle("DELETE /shards/{shard}", handler(s.leave))
 	mux.Handle("/raft/", &raftadmin.HostHandler{Host: s.host}) // status page and metrics
-	return mux, errors.Join(errs...)
+	return mux, err
 }
 
-// open starts a shard with the host's Open or Join.
-func (s *service) open(start func(string, raft.FSM, ...string) (*raftnode.Node, error), shard string, hosts []string) error {
+// refill joins the shards that have this host as a member and that it lacks, as after a lost disk.
+func (s *service) refill() error {
+	if !slices.ContainsFunc(s.hosts, func(address string) bool { return address != s.host.Address() }) {
+		return nil // there is nobody to ask
+	}
+	missing, err := s.host.Memberships(context.Background(), s.hosts...)
+	for _, name := range s.host.Groups() {
+		delete(missing, name)
+	}
+	return errors.Join(err, s.openAll(s.host.Join, missing))
+}
+
+// keepRefilling repeats refill until all hosts have answered, or this one has stopped.
+func (s *service) keepRefilling(err error) {
+	for pause := time.Second; err != nil; pause = min(2*pause, time.Minute) {
+		select {
+		case <-s.host.Done():
+			return
+		case <-time.After(pause):
+		}
+		if err = s.refill(); err != nil && pause == time.Minute {
+			log.Print(err)
+		}
+	}
+}
+
+// starter is the host's Open or Join.
+type starter func(shard string, fsm raft.FSM, hosts ...string) (*raftnode.Node, error)
+
+// openAll starts many shards at once, each with its list of hosts.
+func (s *service) openAll(start starter, lists map[string][]string) (err error) {
+	results := make(chan error)
+	for shard, hosts := range lists {
+		go func() { results <- s.open(start, shard, hosts) }()
+	}
+	for range lists {
+		err = errors.Join(err, <-results)
+	}
+	return err
+}
+
+func (s *service) open(start starter, shard string, hosts []string) error {
 	t := &table{values: map[string][]byte{}}
 	_, err := start(shard, t, hosts...)
 	if err == nil {
@@ -158,5 +204,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	log.Fatal(http.ListenAndServe(*web, routes))
+	go func() { log.Fatal(http.ListenAndServe(*web, routes)) }()
+	<-host.Done() // only a failed disk stops it
+	log.Fatal(host.Err())
 }

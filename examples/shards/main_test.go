@@ -100,3 +100,47 @@ func TestMoveUnderLoad(t *testing.T) {
 		call("d", "PUT", "/shards/100", "", http.StatusServiceUnavailable)
 	})
 }
+
+// A host that has lost its disk gets back the shards that it had, and not the one that it had left.
+func TestRefill(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, founders := &pipenet.Network[raft.ServerAddress]{Buffered: true}, []string{"a", "b", "c"}
+		start := func(id string) *service {
+			host, err := raftgroups.Open(raftgroups.Config{
+				ID: id, Dir: t.TempDir(), Stream: network.Listen(raft.ServerAddress(id)), Logger: slog.New(slog.DiscardHandler),
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { host.Close(context.Background()) })
+			s := &service{host: host, hosts: founders}
+			if _, err := s.start(); err != nil {
+				t.Fatal(err)
+			}
+			return s
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		a, _, c := start("a"), start("b"), start("c")
+		time.Sleep(10 * time.Second) // all three vote in all shards
+		kept, left := shardOf("colour"), shardOf("shape")
+		_, _, err := a.host.Node(kept).Propose(ctx, setCommand("colour", []byte("blue")))
+		if err := errors.Join(err, a.host.Node(left).HaveServerRemoved(ctx, "c"), c.host.Close(ctx)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second) // the others know of the removal
+
+		c = start("c")
+		if groups := c.host.Groups(); len(groups) != shards-1 || slices.Contains(groups, left) {
+			t.Fatalf("the host has the shards %v, want all but %s", groups, left)
+		}
+		if err := c.host.WaitJoined(ctx, kept); err != nil {
+			t.Fatal(err)
+		}
+		r := httptest.NewRequestWithContext(ctx, "GET", "/keys/colour", nil)
+		r.SetPathValue("key", "colour")
+		if value, err := c.get(r); string(value) != "blue" || err != nil {
+			t.Errorf("the value is %q, %v", value, err)
+		}
+	})
+}
