@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -25,7 +26,8 @@ var keyRemoved = []byte("Removed")
 func (h *Host) Remove(group string) error {
 	err := h.reserve(group, func() error {
 		// On a full disk the deletion has to make room first. If that is interrupted, checkWhole refuses the remains.
-		if err := h.withReplica(group, replica.markRemoved); err != nil && !vfs.IsFull(err) {
+		// A damaged replica needs no mark, because it is never started.
+		if err := h.withReplica(group, replica.markRemoved); err != nil && !vfs.IsFull(err) && !errors.Is(err, sharedlog.ErrDamaged) {
 			return err
 		}
 		return h.erase(group)
@@ -52,7 +54,9 @@ func (h *Host) erase(group string) error {
 // groups down.
 func (h *Host) finishRemovals() {
 	for _, group := range h.Groups() {
-		if err := h.finishRemoval(group); err != nil {
+		if err := h.finishRemoval(group); errors.Is(err, sharedlog.ErrDamaged) {
+			h.groupLogger(group).Error("the group's data on this host is damaged", "error", &DamagedReplicaError{err})
+		} else if err != nil {
 			h.groupLogger(group).Error("a removed group is still stored: call Remove again", "error", err)
 		}
 	}

@@ -37,6 +37,19 @@ func (e *HalfRemovedError) Error() string {
 		"call Remove, and then Join if this host is to have the group; only if no other host has the data restore its files from a copy", e.Dir)
 }
 
+// DamagedReplicaError says that a replica can't be started, because damage in the shared log has hit its entries, its
+// term or its vote. It could otherwise break promises that it has forgotten. That lasts until [Host.Remove].
+type DamagedReplicaError struct {
+	Err error // what was found
+}
+
+func (e *DamagedReplicaError) Error() string {
+	return fmt.Sprintf("%v: call Remove, and then Join; only if no other host has the data restore it from a backup", e.Err)
+}
+
+// Unwrap returns Err.
+func (e *DamagedReplicaError) Unwrap() error { return e.Err }
+
 var (
 	// keyBase is the StableStore key of the ID of the snapshot that took the place of the log when that was last
 	// emptied, or of noBase. Earlier releases do not write it, and package raft misses a compaction that comes late.

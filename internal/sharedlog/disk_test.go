@@ -39,7 +39,7 @@ func written(t testing.TB) *crashtest.Disk {
 	return d
 }
 
-// A damaged byte is refused unless it is padding, and so is a missing or foreign segment.
+// A damaged byte is refused unless it is padding or within an entry, and so is a missing or foreign segment.
 func TestDamage(t *testing.T) {
 	good, other := written(t), written(t)
 	for number := range uint64(3) {
@@ -47,13 +47,16 @@ func TestDamage(t *testing.T) {
 		whole := readFile(t, good, name)
 		for at, b := range whole {
 			d := good.Crash(crashtest.Everything)
-			overwrite(t, d, name, at, b^0x10)
+			overwrite(t, d, name, at, b^0x30)
 			l, err := Open("d", small(d))
-			if err != nil || b != 0 {
-				wantErr(t, err, ErrCorrupt)
+			if err == nil && b == 0 && !l.IsDamaged("b") {
+				checkLog(t, storeOf(t, l, "b"), 3)
 				continue
 			}
-			checkLog(t, storeOf(t, l, "b"), 3)
+			if err == nil {
+				err = errOf(l.Store("b"))
+			}
+			wantErr(t, err, ErrCorrupt)
 		}
 		d := good.Crash(crashtest.Everything)
 		overwrite(t, d, name, 0, readFile(t, other, name)...)
@@ -65,7 +68,7 @@ func TestDamage(t *testing.T) {
 	must(t, good.Remove(filepath.Join("d", wal.MarkName)))
 	last := wal.SegmentName("d", 3)
 	overwrite(t, good, last, bytes.Index(readFile(t, good, last), []byte("b/2.")), 0)
-	wantErr(t, errOf(Open("d", small(good))), ErrCorrupt)
+	wantErr(t, errOf(open(t, "d", small(good)).Store("b")), ErrDamaged)
 }
 
 // A killed log knows its last record, whether a group or the cleaning has written it.

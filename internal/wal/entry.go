@@ -81,6 +81,11 @@ func FrameSum(content []byte, index, salt uint64) uint32 {
 	return crc32.Update(seed(salt, index), table, content)
 }
 
+// FrameSyndrome returns the checksum of a whole frame's content, xor the one that the frame holds: 0 if it is intact.
+func FrameSyndrome(frame []byte, index, salt uint64) uint32 {
+	return FrameSum(frame[FrameHead:], index, salt) ^ binary.LittleEndian.Uint32(frame[4:])
+}
+
 // maxFrame is the maximum size in bytes of an encoded log entry. It keeps offsets and lengths within 32 bits.
 const maxFrame = 2 << 30
 

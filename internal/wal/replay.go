@@ -56,6 +56,9 @@ func (r *scanner) replay(end int64, apply Apply) error {
 	r.seek(g.End)
 	for n := 0; g.End != end; {
 		h, body, err := r.record()
+		if err == ErrTorn && d.Mend != nil {
+			h, body, err = r.mend(end >= 0 || n < initial)
+		}
 		switch {
 		case err == nil && (h.Kind == KindState) != (n == 0):
 			err = ErrMisplaced

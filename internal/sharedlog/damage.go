@@ -1,0 +1,177 @@
+package sharedlog
+
+import (
+	"bytes"
+	"fmt"
+	"hash/crc32"
+	"slices"
+
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+// This file confines damage to the groups whose live data it hits.
+//
+// A record with a wrong checksum is applied only if the checksums show where the damage is: within the content of
+// entries, however much, or in one bit anywhere. The heads of all its operations are then known, so no truncation or
+// removal is lost. An entry or a set of values that was hit is never used. If it is still live at the end of the log, its
+// group is damaged: the group's values become malformed. Cleaning carries that mark along like any values, it ends with
+// Remove, and earlier releases refuse the group too.
+
+// ErrDamaged is wrapped by the error of opening a group that may have lost entries or values. It matches ErrCorrupt.
+var ErrDamaged = fmt.Errorf("%w in the data of this group", ErrCorrupt)
+
+// malformed makes stable values unreadable, after them or in their place: it is a varint without an end.
+const malformed = 0xff
+
+// isDamaged reports whether the group's values are malformed.
+func (g *group) isDamaged() bool {
+	isKey := true
+	for b, ok := g.values, true; len(b) > 0; isKey = !isKey {
+		if _, b, ok = wal.CutBytes(b); !ok {
+			return true
+		}
+	}
+	return !isKey
+}
+
+// IsDamaged reports whether Store refuses a group with ErrDamaged.
+func (l *Log) IsDamaged(name string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	g := l.groups[name]
+	return g != nil && g.isDamaged()
+}
+
+// part is an entry or the values of a group in the body of a record.
+type part struct {
+	group    string
+	index    uint64 // 0 for values
+	from, to int
+	syndrome uint32 // an entry's checksum as computed, xor as stored; 0 if it is intact
+}
+
+func (p part) isBad() bool { return p.syndrome != 0 }
+
+// partsOf lists the parts of a body, in order. It fails if the body is malformed.
+func partsOf(body []byte) (parts []part, err error) {
+	for b := body; len(b) > 0; {
+		op, name, rest, err := cutOperation(b)
+		if err != nil {
+			return nil, err
+		}
+		g, end := newGroup(string(name)), len(body)-len(rest)
+		at := end - len(op.payload)
+		if op.kind == opValues {
+			parts = append(parts, part{group: g.name, from: at, to: end})
+		}
+		for index := op.index; op.kind == opEntries && at < end; index++ {
+			size, ok := sizeOf(body[at:end], wal.FrameHead)
+			if !ok || index == 0 {
+				return nil, errMalformed
+			}
+			parts = append(parts, part{g.name, index, at, at + size, wal.FrameSyndrome(body[at:at+size], index, g.salt)})
+			at += size
+		}
+		b = rest
+	}
+	return parts, nil
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// hitEntries returns the entries of a body whose own checksums are wrong, if the rest of the body is intact. Entries and
+// records have the same linear checksum, so the record's can be computed as if each entry had the content that its
+// stored checksum stands for.
+func hitEntries(body []byte, sum uint32) (hit []part, ok bool) {
+	parts, err := partsOf(body)
+	crc, from := uint32(0), 0
+	for _, p := range parts {
+		if p.isBad() {
+			crc, from, hit = crc32.Update(crc, castagnoli, body[from:p.to])^p.syndrome, p.to, append(hit, p)
+		}
+	}
+	return hit, err == nil && crc32.Update(crc, castagnoli, body[from:]) == sum
+}
+
+// hitByBit flips back the one bit that explains a body's checksum, and returns the part that it is in, if any. Other
+// damage points at some bit by chance, so the body must then be well-formed, with all its entries intact.
+func hitByBit(body []byte, sum uint32) (hit []part, ok bool) {
+	bit := flippedBit(crc32.Checksum(body, castagnoli)^sum, len(body))
+	if bit < 0 {
+		return nil, false
+	}
+	at := bit / 8
+	body[at] ^= 1 << (bit % 8)
+	parts, err := partsOf(body)
+	if err != nil || slices.ContainsFunc(parts, part.isBad) {
+		return nil, false
+	}
+	return slices.DeleteFunc(parts, func(p part) bool { return at < p.from || at >= p.to }), true
+}
+
+// flippedBit returns the position of the bit among size bytes that changes their checksum by syndrome, or -1.
+func flippedBit(syndrome uint32, size int) int {
+	change := uint32(1)
+	for bit := 8*size - 1; bit >= 0; bit-- {
+		if change = change>>1 ^ crc32.Castagnoli*(change&1); change == syndrome {
+			return bit
+		}
+	}
+	return -1
+}
+
+// hitEntry is an entry that Open has found damaged.
+type hitEntry struct {
+	group string
+	index uint64
+	in    *wal.Segment
+	at    uint32
+}
+
+// mend is the [wal.Mend] of the log.
+func (l *Log) mend(file *wal.Segment, body []byte, sum uint32) bool {
+	hit, ok := hitEntries(body, sum)
+	if !ok {
+		if hit, ok = hitByBit(body, sum); !ok {
+			return false
+		}
+	}
+	for _, p := range hit {
+		if p.index == 0 {
+			copy(body[p.from:], bytes.Repeat([]byte{malformed}, p.to-p.from))
+		} else {
+			l.hit = append(l.hit, hitEntry{p.group, p.index, file, uint32(file.End + wal.HeadSize + int64(p.from))})
+		}
+	}
+	return true
+}
+
+// markDamaged marks the groups whose damaged entries are live, once all records are applied. The mark counts as data of
+// a segment no later than the entry's, so cleaning writes it before the evidence is gone.
+func (l *Log) markDamaged() {
+	for _, e := range l.hit {
+		g := l.groups[e.group]
+		if g == nil || e.index < g.first || e.index >= g.next {
+			continue
+		}
+		r := g.runs[g.find(e.index)]
+		if r.in.Segment != e.in || r.frames[e.index-r.index].At != e.at {
+			continue // replaced, or moved before it was hit
+		}
+		home := r.in
+		if g.home != nil && g.home.Number < home.Number {
+			home = g.home
+		}
+		g.setValues(home, append(g.values, malformed))
+	}
+	l.hit = nil
+}
+
+// reportDamage logs what Open has read past.
+func (l *Log) reportDamage() {
+	for _, s := range l.segments {
+		if s.IsMended {
+			l.options.Logger.Warn("a file of the shared log is damaged, which costs only the groups whose live data was hit: check the disk", "file", s.Name)
+		}
+	}
+}

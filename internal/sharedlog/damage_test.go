@@ -1,0 +1,154 @@
+package sharedlog
+
+import (
+	"bytes"
+	"errors"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+// eventful returns the disk of a closed log with each history that a damaged record could falsify. Data that begins with
+// "LIVE" and the name of a group is what that group still needs, apart from entries of add.
+func eventful(t *testing.T) *crashtest.Disk {
+	d := crashtest.NewDisk()
+	l := open(t, "d", small(d))
+	vote, cut, gone, again, moved := storeOf(t, l, "v"), storeOf(t, l, "c"), storeOf(t, l, "g"), storeOf(t, l, "a"), storeOf(t, l, "m")
+	key := []byte("k")
+	put := func(s *Store, index uint64, data string) error {
+		return s.StoreLog(&raft.Log{Index: index, Term: 1, Data: []byte(data)})
+	}
+	must(t, errors.Join(put(moved, 1, "LIVEm"), moved.Set(key, []byte("LIVEm"))))
+	l.waitIdle()
+	must(t, l.emptyThrough(l.active()))
+	must(t, errors.Join(
+		vote.Set(key, []byte("DEAD")), vote.Set(key, []byte("LIVEv")),
+		put(cut, 1, "DEAD"), put(cut, 2, "LIVEc"), put(cut, 3, "DEAD"), put(cut, 4, "DEAD"),
+		cut.DeleteRange(3, 4), put(cut, 3, "LIVEc"), cut.DeleteRange(1, 1),
+	))
+	l.waitIdle()
+	must(t, errors.Join(
+		l.roll(), cut.Set(key, []byte("LIVEc")), // values in a later segment than entries
+		put(gone, 1, "DEAD"), gone.Set(key, []byte("DEAD")), gone.Close(), l.Remove("g"),
+		put(again, 1, "DEAD"), again.Close(), l.Remove("a"), put(storeOf(t, l, "a"), 1, "LIVEa"),
+		l.Close(),
+	))
+	return d
+}
+
+// survivors opens a log, fails unless each group is as in want or damaged, and returns the damaged ones.
+func survivors(t *testing.T, d *crashtest.Disk, want map[string]content) (l *Log, damaged []string) {
+	t.Helper()
+	l = open(t, "d", small(d))
+	if got := l.Groups(); len(got) != len(want) {
+		t.Fatalf("the groups are %q", got)
+	}
+	for _, name := range l.Groups() {
+		got, err := contentOf(l, name)
+		if errors.Is(err, ErrDamaged) && l.IsDamaged(name) {
+			damaged = append(damaged, name)
+		} else if err != nil || !got.equal(want[name]) {
+			t.Fatalf("group %q has %v, want %v: %v", name, got, want[name], err)
+		}
+	}
+	return l, damaged
+}
+
+func contents(t *testing.T, d *crashtest.Disk) (all map[string]content, files []string) {
+	l := open(t, "d", small(d.Crash(crashtest.Everything)))
+	all = map[string]content{}
+	for _, name := range l.Groups() {
+		c, err := contentOf(l, name)
+		must(t, err)
+		all[name] = c
+	}
+	for _, s := range l.segments {
+		files = append(files, s.Name)
+	}
+	return all, files
+}
+
+// A flipped bit, wherever it is, brings back no vote, entry or group, and costs at most the group whose data it hits.
+// That group stays refused through restarts and cleaning, until it is removed.
+func TestFlippedBit(t *testing.T) {
+	good := eventful(t)
+	want, files := contents(t, good)
+	for _, name := range files {
+		whole := readFile(t, good, name)
+		for at, b := range whole {
+			d := good.Crash(crashtest.Everything)
+			overwrite(t, d, name, at, b^1<<(at%8))
+			l, damaged := survivors(t, d, want)
+			isLive, isDead := bytes.HasPrefix(whole[at:], []byte("LIVE")), bytes.HasPrefix(whole[at:], []byte("DEAD"))
+			if len(damaged) > 1 || isDead && damaged != nil || isLive && !slices.Equal(damaged, []string{string(whole[at+4])}) {
+				t.Fatalf("a bit of %s at %d costs %q", name, at, damaged)
+			}
+			if damaged != nil || at%16 == 0 {
+				checkLasts(t, l, d, want, damaged)
+			}
+		}
+	}
+}
+
+// checkLasts checks that the same groups are damaged after each step of cleaning and a power cut, and that Remove ends it.
+func checkLasts(t *testing.T, l *Log, d *crashtest.Disk, want map[string]content, damaged []string) {
+	t.Helper()
+	for range 3 {
+		must(t, l.emptyThrough(l.segments[0]))
+		d = d.Crash(crashtest.Nothing)
+		var still []string
+		if l, still = survivors(t, d, want); !slices.Equal(still, damaged) {
+			t.Fatalf("%q were damaged, and after cleaning %q", damaged, still)
+		}
+	}
+	for _, name := range damaged {
+		must(t, errors.Join(l.Remove(name), l.Close()))
+		if !storeOf(t, open(t, "d", small(d)), name).IsEmpty() {
+			t.Fatalf("group %q is not empty after Remove", name)
+		}
+	}
+}
+
+// More damage than a bit is confined only within entries. Elsewhere it might hide whose record it was.
+func TestLargerDamage(t *testing.T) {
+	good := eventful(t)
+	want, files := contents(t, good)
+	for _, c := range []struct {
+		find    string
+		damaged []string // nil: the log is refused
+	}{{"LIVEc", []string{"c"}}, {"LIVEv", nil}, {"\x01\x01c", nil}} {
+		d := good.Crash(crashtest.Everything)
+		overwrite(t, d, files[0], bytes.Index(readFile(t, d, files[0]), []byte(c.find)), 1, 1, 'm') // or gives a truncation to m
+		if c.damaged == nil {
+			wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
+		} else if _, damaged := survivors(t, d, want); !slices.Equal(damaged, c.damaged) {
+			t.Errorf("damage in %q costs %q", c.find, damaged)
+		}
+	}
+}
+
+// The damaged original of an entry that was moved is dead, also if a crash has kept its segment.
+func TestDamageOfMovedOriginal(t *testing.T) {
+	d := crashtest.NewDisk()
+	l := open(t, "d", small(d))
+	must(t, add(storeOf(t, l, "quiet"), 100))
+	l.waitIdle()
+	must(t, l.roll())
+	l.planCleaning()
+	must(t, l.cleanStep(0))
+	d, name := d.Crash(crashtest.Everything), wal.SegmentName("d", 1)
+	overwrite(t, d, name, bytes.Index(readFile(t, d, name), []byte("quiet/1.")), 0)
+	checkLog(t, storeOf(t, open(t, "d", small(d)), "quiet"), 1)
+}
+
+// A last record that a crash may have torn was never acknowledged, and costs its group nothing.
+func TestTornEntryIsNoDamage(t *testing.T) {
+	d, last := written(t), wal.SegmentName("d", 3)
+	must(t, d.Remove(filepath.Join("d", wal.MarkName)))
+	overwrite(t, d, last, bytes.Index(readFile(t, d, last), []byte("b/3.")), 0, 0, 0)
+	checkLog(t, storeOf(t, open(t, "d", small(d)), "b"), 2)
+}

@@ -1,0 +1,69 @@
+package wal
+
+import (
+	"errors"
+	"hash/crc32"
+)
+
+// This file reads past damage, for logs that set Config.Mend. It changes no file: each Open finds the damage again, until
+// the segment is removed.
+
+// Mend is called with the body of a record that was durable, the one at g.End, if the body's checksum is not sum. It may
+// change the body, and reports whether the record can be applied all the same.
+type Mend func(g *Segment, body []byte, sum uint32) bool
+
+// mendBit flips the bit of b that makes isValid true, and reports whether there is one. It is for a few bytes with a
+// checksum of their own.
+func mendBit(b []byte, isValid func() bool) bool {
+	for i := range 8 * len(b) {
+		if b[i/8] ^= 1 << (i % 8); isValid() {
+			return true
+		}
+		b[i/8] ^= 1 << (i % 8)
+	}
+	return false
+}
+
+// parseHeader decodes the header of a segment. isMended says that it had a flipped bit.
+func (d *Dir) parseHeader(b []byte) (h Header, isMended, ok bool) {
+	parse := func() bool {
+		h, ok = ParseHeader(b, d.Magic)
+		return ok
+	}
+	isMended = !parse() && d.Mend != nil && mendBit(b[:HeaderSize], parse)
+	return h, isMended, ok
+}
+
+// mend reads the invalid record at g.End again, and returns it if its head has one flipped bit or Mend accepts its body.
+// A record that a crash may have torn is left alone: nobody has lost it. isSealed says that a crash cannot have.
+func (r *scanner) mend(isSealed bool) (h Head, body []byte, err error) {
+	g, b := r.g, make([]byte, HeadSize)
+	if _, err := r.f.ReadAt(b, g.End); err != nil {
+		return h, nil, tornAtEOF(err)
+	}
+	parse := func() bool {
+		h, err = ParseHead(b, g.Salt, g.End)
+		return err == nil
+	}
+	isHeadWhole := parse()
+	if !isHeadWhole && !mendBit(b, parse) || h.Size() > g.written-g.End || !isSealed && !r.wasDurable() {
+		return h, nil, ErrTorn
+	}
+	body = make([]byte, h.Length)
+	if _, err := r.f.ReadAt(body, g.End+HeadSize); err != nil && len(body) > 0 {
+		return h, nil, tornAtEOF(err)
+	}
+	isBodyWhole := crc32.Checksum(body, table) == h.Sum
+	if !isBodyWhole && !g.dir.Mend(g, body, h.Sum) {
+		return h, nil, ErrTorn
+	}
+	g.IsMended = g.IsMended || !isHeadWhole || !isBodyWhole // a running server may just have finished the record
+	r.seek(g.End + h.Size())
+	return h, body, nil
+}
+
+// wasDurable reports whether the mark or a later record shows that the record at g.End was completely written.
+func (r *scanner) wasDurable() bool {
+	g, m := r.g, r.g.dir.mark
+	return m.Number == g.Number && m.Salt == g.Salt && m.PrevEnd > uint64(g.End) || errors.Is(r.checkTorn(), g.dir.ErrCorrupt)
+}

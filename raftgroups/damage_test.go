@@ -1,0 +1,76 @@
+package raftgroups
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+// flip flips a bit of a text in the first file of a host's log.
+func (c *cluster) flip(m *machine, text []byte) {
+	f, err := m.drive.OpenReadWrite(wal.SegmentName(hostdir.Log(c.config.Dir), 1))
+	must(c, err)
+	content, err := io.ReadAll(f)
+	must(c, err)
+	_, err = f.WriteAt([]byte{text[0] ^ 1}, int64(bytes.Index(content, text)))
+	must(c, errors.Join(err, f.Sync(), f.Close()))
+}
+
+func TestDamagedReplicaReturnsByJoin(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		groups, text := c.found(2, abc...), []byte("acknowledged")
+		hit, spared := groups[0], groups[1]
+		_, _, err := c.hosts["c"].Node(hit).Propose(c.Context(), text)
+		must(c, err)
+		c.kill("c")
+		c.flip(c.hosts["c"], text)
+		c.boot("c", c.hosts["c"].drive.Restart())
+		c.kill("c")
+		m := c.boot("c", c.hosts["c"].drive.Restart())
+		c.open("c", spared)
+		c.write("c", time.Minute, spared)
+
+		_, openErr := m.Open(hit, new(counter))
+		_, joinErr := m.Join(hit, new(counter), "a", "b")
+		if !errors.As(openErr, new(*DamagedReplicaError)) || !errors.As(joinErr, new(*DamagedReplicaError)) || !slices.Equal(m.Status().Damaged, []string{hit}) {
+			c.Fatalf("Open: %v; Join: %v; %+v", openErr, joinErr, m.Status())
+		}
+		must(c, m.Remove(hit))
+		fsm := new(counter)
+		_, err = m.Join(hit, fsm, "a", "b")
+		must(c, errors.Join(err, m.WaitJoined(c.Context(), hit)))
+		if c.write("c", time.Minute, hit); fsm.Load() != 3 || m.Status().Damaged != nil {
+			c.Errorf("%d commands; %+v", fsm.Load(), m.Status())
+		}
+	})
+}
+
+// An entry that is hit while the host runs, and then moved by cleaning, is in a record with a right checksum.
+func TestDamageThatWasMovedFailsOpen(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		m, text := c.bootSmall("a"), []byte("acknowledged")
+		groups := c.found(2, "a")
+		_, _, err := m.Node(groups[0]).Propose(c.Context(), text)
+		must(c, err)
+		c.flip(m, text)
+		for range 40 {
+			must(c, c.propose("a", groups[1], 256<<10))
+			time.Sleep(time.Second)
+		}
+		c.kill("a")
+		if _, err := m.drive.Open(wal.SegmentName(hostdir.Log(c.config.Dir), 1)); err == nil {
+			c.Fatal("the first file was not cleaned")
+		}
+		m = c.boot("a", m.drive.Restart())
+		if _, err := m.Open(groups[0], new(counter)); !errors.As(err, new(*DamagedReplicaError)) {
+			c.Errorf("Open: %v", err)
+		}
+		must(c, m.Remove(groups[0]))
+	})
+}
