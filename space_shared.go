@@ -33,9 +33,9 @@ func (w *spaceWatch) followHost() bool {
 
 // flushShared tells the host what the node has appended, and on which snapshot its log stands.
 func (w *spaceWatch) flushShared(disk vfs.SharedDisk, v storageView) {
-	if w.appended > w.last.written {
-		disk.Spend(w.appended - w.last.written)
-		w.last.written = w.appended
+	if w.appended > w.spent {
+		disk.Spend(w.appended - w.spent)
+		w.spent = w.appended
 	}
 	if v.base != w.last.base {
 		disk.StandOn(v.base)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -32,7 +33,8 @@ type cluster struct {
 	config  Config // the template for all hosts
 	network pipenet.Network[raft.ServerAddress]
 	hosts   map[string]*machine
-	sent    atomic.Int64 // the bytes that the hosts have written to connections that they dialed
+	lookUp  time.Duration // how long each dial takes
+	sent    atomic.Int64  // the bytes that the hosts have written to connections that they dialed
 }
 
 // machine is a host with the parts that survive its restart.
@@ -87,7 +89,7 @@ func (c *cluster) start(ids ...string) {
 func (c *cluster) boot(id string, drive *crashtest.Disk) *machine {
 	m := &machine{drive: drive, fsms: map[string]*counter{}, stream: blackhole.Wrap(c.network.Listen(raft.ServerAddress(id)))}
 	config := c.config
-	config.ID, config.Stream = id, countedStream{m.stream, &c.sent}
+	config.ID, config.Stream = id, countedStream{slowStream{m.stream, c.lookUp}, &c.sent}
 	var err error
 	var files vfs.FS = hookedDisk{m.drive, m}
 	if drive.Room == smallDisk {
@@ -176,6 +178,19 @@ func (c *cluster) await(what string, within time.Duration, holds func() bool) {
 			c.Fatalf("no %s within %v", what, within)
 		}
 	}
+}
+
+// slowStream takes a time to look up the address of each dial.
+type slowStream struct {
+	raft.StreamLayer
+	lookUp time.Duration
+}
+
+func (s slowStream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	if time.Sleep(min(s.lookUp, timeout)); s.lookUp > timeout {
+		return nil, os.ErrDeadlineExceeded
+	}
+	return s.StreamLayer.Dial(to, timeout)
 }
 
 // countedStream counts the bytes that are written to the connections that it dials.

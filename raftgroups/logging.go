@@ -3,6 +3,7 @@ package raftgroups
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"sync"
 )
 
@@ -52,6 +53,11 @@ type limitedHandler struct {
 }
 
 func (h limitedHandler) Handle(ctx context.Context, r slog.Record) error {
+	if r.Level > slog.LevelInfo && isRoutine(r) {
+		if r.Level = slog.LevelInfo; !h.Enabled(ctx, r.Level) {
+			return nil
+		}
+	}
 	if !h.Enabled(ctx, slog.LevelDebug) && !h.limiter.allows(message{r.Level, r.Message}) {
 		return nil
 	}
@@ -64,4 +70,30 @@ func (h limitedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 
 func (h limitedHandler) WithGroup(name string) slog.Handler {
 	return limitedHandler{h.Handler.WithGroup(name), h.limiter}
+}
+
+// isRoutine reports whether a node's warning is part of a healthy founding or join. A single server keeps the levels of
+// hashicorp/raft, but a host founds and joins groups all day.
+func isRoutine(r slog.Record) bool {
+	attr := func(key string) (value string) {
+		r.Attrs(func(a slog.Attr) bool {
+			if a.Key == key {
+				value = a.Value.String()
+			}
+			return a.Key != key
+		})
+		return value
+	}
+	switch r.Message {
+	case "heartbeat timeout reached, starting election":
+		return attr("last-leader-id") == "" // no leader was lost
+	case "failed to get previous log":
+		return attr("last-index") == "0"
+	case "appendEntries rejected, sending older logs":
+		return attr("last-of-peer") == "0"
+	case "failed to appendEntries to": // the entries have overtaken the news of the admission
+		return strings.HasSuffix(attr("error"), "no cluster has taken it in")
+	}
+	isRefusal := strings.HasPrefix(r.Message, "rejecting ") && strings.Contains(r.Message, "vote request")
+	return isRefusal && attr("leader-id") != "" && attr("leader-id") == attr("candidate-id") // it has won meanwhile
 }

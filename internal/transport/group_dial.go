@@ -1,0 +1,73 @@
+package transport
+
+import (
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/hashicorp/raft/internal/frames"
+)
+
+// This file lets the dials of groups outlast the transport's timeout, which a slow name server alone may exceed. Nothing
+// else takes longer for it: calls still fail after that timeout, and a new attempt begins beside the slow one, so a server
+// that returns is reached as soon.
+
+var errStillDialing = fmt.Errorf("no connection yet: %w", os.ErrDeadlineExceeded)
+
+// SetGroupDialTimeout bounds the dials of groups. It has no effect unless it is longer than the transport's timeout.
+func (n *Transport) SetGroupDialTimeout(timeout time.Duration) { n.groupDial.Store(int64(timeout)) }
+
+// dialPatiently returns the result of the first attempt of dialGroups to end. Whenever the transport's timeout passes
+// without one it calls isWanted, and begins another attempt or gives up.
+func (n *Transport) dialPatiently(id, addr string, isWanted func() bool) (*peerConn, error) {
+	timeout := time.Duration(n.groupDial.Load())
+	if n.timeout <= 0 || timeout <= n.timeout {
+		return n.dialGroups(id, addr, n.timeout)
+	}
+	type result struct {
+		conn *peerConn
+		err  error
+	}
+	results, over := make(chan result), make(chan struct{})
+	defer close(over)
+	attempt := func() {
+		conn, err := n.dialGroups(id, addr, timeout)
+		select {
+		case results <- result{conn, err}:
+		case <-over:
+			if err == nil {
+				n.pool.discard(conn)
+			}
+		}
+	}
+	for n.spawn(attempt) {
+		select {
+		case r := <-results:
+			return r.conn, r.err
+		case <-time.After(n.timeout):
+			if !isWanted() {
+				return nil, errStillDialing
+			}
+		}
+	}
+	return nil, n.errors.Shutdown
+}
+
+// failWaiting fails the calls that wait for the link's connection, and frees their requests. The link goes on dialing.
+func (l *groupLink) failWaiting() (goesOn bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range l.calls {
+		c.finish(errStillDialing)
+	}
+	l.queue = frames.NewQueue()
+	return true
+}
+
+// isLinked reports whether groups have a working connection to a server.
+func (n *Transport) isLinked(id, addr string) bool {
+	n.groups.mu.RLock()
+	defer n.groups.mu.RUnlock()
+	l := n.groups.links[linkKey{id: id, addr: addr}]
+	return l != nil && l.isConnected.Load()
+}

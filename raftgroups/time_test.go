@@ -1,0 +1,49 @@
+package raftgroups
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// Votes, entries and snapshots all get through if each dial takes longer than Silence.
+func TestSlowNameServer(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.lookUp = 2 * silence
+		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = 0 }
+		group := c.found(1, abc...)[0]
+		leader, followers := c.roles(group)
+		c.kill(followers[0])
+		c.write(leader, time.Minute, group)
+		must(c, c.hosts[leader].Node(group).Snapshot().Error())
+		c.start(followers[0])
+		c.await("snapshot", 2*time.Minute, func() bool { return c.hosts[followers[0]].fsms[group].Load() == 2 })
+	})
+}
+
+func TestHealthyFoundingAndJoinLogNoWarning(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.config.Logger = slog.New(logHook(func(r slog.Record) {
+			if r.Level >= slog.LevelWarn && c.Context().Err() == nil {
+				r.Attrs(func(a slog.Attr) bool { r.Message += " " + a.String(); return true })
+				c.Error(r.Message)
+			}
+		}))
+		c.start("a", "b", "c", "d")
+		groups := c.found(8, abc...)
+		for _, group := range groups[:4] {
+			c.open("d", group, "a", "b", "c", "d")
+		}
+		for _, group := range groups[4:] {
+			_, err := c.hosts["d"].Join(group, new(counter), abc...)
+			must(c, err)
+		}
+		for _, group := range groups[4:] {
+			must(c, c.hosts["d"].WaitJoined(c.Context(), group))
+		}
+		c.write("d", time.Minute, groups...)
+		time.Sleep(time.Minute)
+	})
+}
