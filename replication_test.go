@@ -270,7 +270,7 @@ func TestRequestsAreSmallAfterABreak(t *testing.T) {
 		if broken {
 			l.noteSession(p, appendAnsweredEvent{err: io.EOF})
 		}
-		if q := l.nextRequest(p, l.log.last.index); len(q.req.Entries) != want {
+		if q := l.nextRequest(p, l.log.last.index, false); len(q.req.Entries) != want {
 			t.Errorf("a pipeline has broken: %t: a request of %d entries, want %d", broken, len(q.req.Entries), want)
 		}
 	}

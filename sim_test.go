@@ -1470,7 +1470,7 @@ func (s *sim) transfer(sv *simServer) {
 		done, err := f.completed()
 		return done && over(err)
 	})
-	sv.node.step(transferCall{&to.id, s.addrOf(to.id), f})
+	sv.node.step(transferCall{id: &to.id, address: s.addrOf(to.id), future: f})
 }
 
 // snapshot asks a server to take one.

@@ -43,6 +43,9 @@ type autoTransfer struct {
 	asked    time.Time  // when the leader last tested whether the followers' disks are faster than its own
 	question uint64     // index of the no-op entry of the running test, 0 if there is none
 	tried    []ServerID // transfer targets already tried during the current write
+
+	isChosen bool      // a caller's transfer has made this server the leader, so priorities do not move it
+	drainAt  time.Time // the earliest time for the next transfer while the Coordinator drains
 }
 
 const (
@@ -120,15 +123,36 @@ func (o *autoTransfer) advance() {
 	case o.transfer != nil || o.restore != nil:
 	case o.question > 0:
 		o.leaveDisk()
-	case o.wantsToYield() && o.commit >= o.start && !o.now.Before(o.election.yieldAt):
+	case o.commit < o.start:
+	case o.conf().Coordinator.drains():
+		if !o.now.Before(o.drainAt) {
+			o.yield()
+		}
+	case o.now.Before(o.election.yieldAt):
+	case o.wantsToYield():
 		o.yield()
+	default:
+		o.balance()
 	}
 }
 
+// drawbacks returns this leader's own reasons not to lead.
+func (o *autoTransfer) drawbacks() Capabilities {
+	return o.writer.drawbacks(o.conf(), o.now) | o.space.capabilities()&drawbackCapabilities
+}
+
+// keepsUp updates a peer's trial, and reports whether the peer has kept up with the log for a HeartbeatTimeout.
+func (o *autoTransfer) keepsUp(p *peer) bool {
+	timeout := o.conf().HeartbeatTimeout
+	p.trial.look(o.now, timeout, p.progress.Match, o.log.last.index, p.isLive(o.now, timeout))
+	return p.trial.passed(o.now, timeout)
+}
+
 // wantsToYield reports whether this leader should transfer leadership if it can: it has AvoidLeadership set,
-// its shared disk stalls, or it is low on disk space.
+// its Coordinator drains, its shared disk stalls, it is low on disk space, or its FSM has no usable state.
 func (o *autoTransfer) wantsToYield() bool {
-	return o.conf().AvoidLeadership || o.conf().Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 || o.work.broken
+	c := o.conf()
+	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 || o.work.broken
 }
 
 // leaveDisk starts a leadership transfer away from a leader whose disk has stalled, once a majority of the
@@ -159,32 +183,40 @@ func (o *autoTransfer) leaveDisk() {
 // not to lead (AvoidLeadership, a slow or full disk), if there is one.
 func (o *autoTransfer) yield() {
 	space := o.space.capabilities() & drawbackCapabilities
-	own, timeout := o.writer.drawbacks(o.conf(), o.now)|space, o.conf().HeartbeatTimeout
+	own, timeout := o.drawbacks(), o.conf().HeartbeatTimeout
 	better := o.others(func(p *peer) bool {
-		p.trial.look(o.now, timeout, p.progress.Match, o.log.last.index, p.isLive(o.now, timeout))
+		keepsUp := o.keepsUp(p)
 		isUrgent := o.conf().Coordinator.isWellIntoStall(p.drawbacksAt) && p.progress.Match >= o.commit && p.seemsAlive(o.now, timeout)
 		if space != 0 && !p.watchesDisk {
 			return false // its disk may be just as full
 		}
-		return p.heartbeatRound > 0 && !p.needsSnapshot && (p.drawbacks < own || o.work.broken) && (isUrgent || p.trial.passed(o.now, timeout))
+		return p.heartbeatRound > 0 && !p.needsSnapshot && (p.drawbacks < own || o.work.broken) && (isUrgent || keepsUp)
 	})
 	best := bestSuccessor(better, o.now, timeout)
 	if best == nil {
 		return
 	}
-	e := &o.election
-	if o.now.Sub(e.yieldAt) >= e.yields.Needs(firstYieldPause, maxYieldPause) {
-		e.yields.Helped() // the previous successor stayed leader long enough
-	} else {
-		e.yields.InVain()
-	}
-	e.yieldAt = o.now.Add(e.yields.Needs(firstYieldPause, maxYieldPause))
 	if space != 0 {
 		o.logger.Warn("this server is short of disk space, transferring leadership", "to", best.server.ID)
 	} else {
 		o.note.yields(best.server)
 	}
-	o.beginTransfer(&transfer{target: best.server, future: newFuture(), own: true}, o.conf().ElectionTimeout)
+	o.yieldTo(best)
+}
+
+// yieldTo starts an automatic leadership transfer, and sets the earliest time for the next.
+func (o *autoTransfer) yieldTo(p *peer) {
+	if e := &o.election; o.conf().Coordinator.drains() {
+		o.drainAt = o.now.Add(2 * o.conf().ElectionTimeout)
+	} else {
+		if o.now.Sub(e.yieldAt) >= e.yields.Needs(firstYieldPause, maxYieldPause) {
+			e.yields.Helped() // the previous successor stayed leader long enough
+		} else {
+			e.yields.InVain()
+		}
+		e.yieldAt = o.now.Add(e.yields.Needs(firstYieldPause, maxYieldPause))
+	}
+	o.beginTransfer(&transfer{target: p.server, future: newFuture(), own: true}, o.conf().ElectionTimeout)
 }
 
 // writeTimes tracks the latency of a server's disk writes, and the backoff that results from stalls and
@@ -245,7 +277,7 @@ func (w *writer) stallsAt(c *Config) time.Time {
 // drawbacks returns, as flags, the reasons why this server should lead only if no better server can:
 // AvoidLeadership is set, or its disk is slow.
 func (w *writer) drawbacks(conf *Config, now time.Time) (c Capabilities) {
-	if conf.AvoidLeadership {
+	if conf.AvoidLeadership || conf.Coordinator.drains() {
 		c |= AvoidsLeadership
 	}
 	if conf.Coordinator != nil {

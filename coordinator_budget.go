@@ -1,0 +1,78 @@
+package raft
+
+import "github.com/hashicorp/raft/internal/budget"
+
+// R40: The entries that the groups of a process hold in memory come out of one budget, and only new proposals and
+// catching up wait for it. Package budget has the rules for sharing.
+//
+//   - Each of a group's proposal queues, and its leader's unapplied entries, are a share of one pool.
+//   - Its other cached entries are a share of a second pool, and are evicted to fit.
+//   - Requests in flight count towards their destination. While too much is in flight to it, a peer gets only durable
+//     entries, which its replicator reads from the disk when their turn has come.
+
+// SetMemoryBudget sets how many bytes of entries the nodes hold together; the default is 64 MiB. A group may exceed its
+// share by one entry, so none starves. Call it before the first node starts.
+func (c *Coordinator) SetMemoryBudget(bytes int) { c.budget.Resize(bytes) }
+
+// proposalShare returns a new share of the memory for proposals, which has no limit without a Coordinator.
+func (c *Coordinator) proposalShare() budget.Share {
+	if c == nil {
+		return budget.Share{}
+	}
+	return budget.Share{Pool: &c.budget.Proposals}
+}
+
+// applyBytes returns how many bytes of entries an FSM gets at a time.
+func (c *Coordinator) applyBytes() int {
+	if c == nil {
+		return maxBatchBytes
+	}
+	return min(c.budget.ApplyBytes(), maxBatchBytes)
+}
+
+// lanesTo returns the limits on what is in flight to a server, or nil without a Coordinator.
+func (c *Coordinator) lanesTo(id ServerID) *budget.Destination {
+	if c == nil {
+		return nil
+	}
+	return c.budget.To(string(id))
+}
+
+// evictEntries removes from the log's cache the entries that the FSM and all reachable followers have, and then those
+// beyond the group's share. A single node keeps megabytes of them, which thousands of groups can't afford.
+func (m *groupMember) evictEntries() {
+	n, counted := m.node, 0
+	hi := min(n.work.applying, n.log.durable)
+	if l := n.leading; l != nil {
+		l.backlog.applied(l.applied())
+		counted = l.backlog.bytes
+		for _, p := range l.peers {
+			if !p.silent {
+				hi = min(hi, p.progress.Match)
+			}
+		}
+	}
+	n.log.evict(hi)
+	limit := counted + m.cache.Limit()
+	if n.log.trimTo(limit); n.log.gone > 0 && (len(n.log.tail) == 0 || n.log.tailBytes+int(n.log.gone) > limit) {
+		n.log.moveTail(0)
+	}
+	m.cache.Hold(max(n.log.tailBytes+int(n.log.gone)-counted, 0))
+}
+
+// awaitTurn waits until a snapshot may be sent to a peer, and reports whether it may. The turn ends with release, or as
+// soon as the transfer is cancelled, since a send may block for long after that.
+func (in *outgoingSnapshot) awaitTurn() (release func(), ok bool) {
+	if in.lanes == nil {
+		return func() {}, true
+	}
+	turn, done := in.lanes.Snapshots.Open(), make(chan struct{})
+	go func() {
+		defer turn.Close()
+		select {
+		case <-in.over:
+		case <-done:
+		}
+	}()
+	return func() { close(done) }, turn.Await(1, in.over)
+}

@@ -1,0 +1,73 @@
+package budget
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+)
+
+func TestHoldersThatAreStuckLeaveRoom(t *testing.T) {
+	const size, item, holders = 1 << 20, 100, 1000
+	var pool Pool
+	pool.Resize(size)
+	for range holders {
+		s, held := Share{Pool: &pool}, 0
+		for !s.IsFull() {
+			held += item
+			s.Hold(held)
+		}
+		if held == 0 {
+			t.Fatal("a holder of nothing must wait")
+		}
+	}
+	if pool.Used() > size+holders*item {
+		t.Errorf("%d bytes are held in a pool of %d", pool.Used(), size)
+	}
+}
+
+func TestShareGrowsWhenOthersShrink(t *testing.T) {
+	var pool Pool
+	pool.Resize(1000)
+	a, b := Share{Pool: &pool}, Share{Pool: &pool}
+	a.Hold(500)
+	if b.Hold(250); !a.IsFull() || !b.IsFull() {
+		t.Errorf("the limits are %d and %d", a.Limit(), b.Limit())
+	}
+	if a.Hold(0); b.Limit() != 500 {
+		t.Errorf("the limit is %d", b.Limit())
+	}
+}
+
+func TestLaneAdmitsInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lane, left := NewLane(10), make(chan struct{})
+		first := lane.Open()
+		first.Add(100) // larger than the lane
+		var admitted []int
+		accounts := []*Account{lane.Open(), lane.Open(), lane.Open()}
+		for i, over := range []chan struct{}{nil, left, nil} {
+			go func() {
+				if accounts[i].Await(10, over) {
+					admitted = append(admitted, i)
+				}
+			}()
+			synctest.Wait()
+		}
+		close(left)
+		for i, step := range []struct {
+			do   func()
+			want []int
+		}{
+			{func() { first.Add(-90) }, nil},
+			{first.Close, []int{0}},
+			{func() { first.Add(-10) }, []int{0}}, // a late answer to a closed session
+			{accounts[0].Close, []int{0, 2}},
+		} {
+			synctest.Wait()
+			step.do()
+			if synctest.Wait(); !slices.Equal(admitted, step.want) {
+				t.Fatalf("step %d: admitted %v, want %v", i, admitted, step.want)
+			}
+		}
+	})
+}

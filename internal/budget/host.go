@@ -1,0 +1,63 @@
+package budget
+
+import "sync"
+
+// DefaultBytes is the size of a host's budget unless its owner sets another.
+const DefaultBytes = 64 << 20
+
+// SnapshotsAtOnce is how many snapshots a host sends to one destination at a time.
+const SnapshotsAtOnce = 4
+
+// Host is the budget of all groups of a process. A leader holds most entries twice, since it keeps their encoding, so
+// the parts add up to less than the whole.
+type Host struct {
+	Proposals Pool // entries that are queued, or appended and not applied
+	Cache     Pool // other entries in memory, which can be read from the disk again
+
+	mu           sync.Mutex
+	size         int
+	destinations map[string]*Destination
+}
+
+// Destination has the lanes to one other host. A slow host therefore holds up no other, and groups that catch up do not
+// hold up those that are current.
+type Destination struct {
+	Current   *Lane // bytes of entries that were sent from memory
+	CatchUp   *Lane // bytes of entries that were read from the disk
+	Snapshots *Lane // transfers
+}
+
+// NewHost returns a budget of DefaultBytes.
+func NewHost() *Host {
+	h := new(Host)
+	h.Resize(DefaultBytes)
+	return h
+}
+
+// Resize sets the size of the budget in bytes. Destinations that were returned before keep their lanes.
+func (h *Host) Resize(bytes int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.size, h.destinations = bytes, map[string]*Destination{}
+	h.Proposals.Resize(bytes / 4)
+	h.Cache.Resize(bytes / 8)
+}
+
+// ApplyBytes returns how many bytes of entries one group may give its FSM at a time.
+func (h *Host) ApplyBytes() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.size / 256
+}
+
+// To returns the lanes to the host with an ID.
+func (h *Host) To(id string) *Destination {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	d := h.destinations[id]
+	if d == nil {
+		d = &Destination{NewLane(h.size / 4), NewLane(h.size / 8), NewLane(SnapshotsAtOnce)}
+		h.destinations[id] = d
+	}
+	return d
+}

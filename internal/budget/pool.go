@@ -1,0 +1,43 @@
+// Package budget divides the memory of one process, and its lines to other hosts, among many Raft groups.
+package budget
+
+import (
+	"math"
+	"sync/atomic"
+)
+
+// Pool is an amount of memory that many holders share. A holder may grow while it has less than the pool has free. So
+// holders that never give anything back leave room for the others, and none waits for another one: a holder of nothing
+// may always take one item, whatever its size. The pool is exceeded by at most that item for each holder.
+type Pool struct{ size, used atomic.Int64 }
+
+// Resize sets the size of the pool in bytes.
+func (p *Pool) Resize(bytes int) { p.size.Store(int64(bytes)) }
+
+// Used returns how many bytes the holders have together.
+func (p *Pool) Used() int { return int(p.used.Load()) }
+
+// Share is one holder's part of a Pool. It is not safe for concurrent use. Without a Pool it has no limit.
+type Share struct {
+	Pool *Pool
+	held int
+}
+
+// Hold records how many bytes the holder has now.
+func (s *Share) Hold(bytes int) {
+	if s.Pool != nil && bytes != s.held {
+		s.Pool.used.Add(int64(bytes - s.held))
+		s.held = bytes
+	}
+}
+
+// Limit returns how many bytes the holder may have: half of those that the others leave.
+func (s *Share) Limit() int {
+	if s.Pool == nil {
+		return math.MaxInt
+	}
+	return max(int(s.Pool.size.Load()-s.Pool.used.Load())+s.held, 0) / 2
+}
+
+// IsFull reports whether the holder must take no further item.
+func (s *Share) IsFull() bool { return s.held > 0 && s.held >= s.Limit() }

@@ -1,0 +1,59 @@
+package raft
+
+import (
+	"errors"
+	"time"
+
+	"github.com/hashicorp/raft/internal/again"
+	"github.com/hashicorp/raft/internal/progress"
+)
+
+// This file decides when a leader sends a peer a snapshot again. The pause grows with the work that was wasted, and ends
+// on evidence that the cause is gone: the peer was unreachable and answers again, or its disk has space again.
+
+// snapshotRetry is the leader's record of its attempts to give one peer a snapshot.
+type snapshotRetry struct {
+	wasted        again.Caution // grows with each transfer that has not helped
+	needsSnapshot bool          // the peer asks for one, although it may lack no entry: its FSM has no usable state, or its history has forked
+	offerAt       time.Time     // the earliest time to interrupt replication for such a peer
+	awaitsNewer   bool          // the peer has refused a snapshot, and this leader is taking another
+}
+
+// The bounds of the pause after transfers that took no time to speak of.
+const (
+	minSnapshotPause = 10 * time.Millisecond
+	maxSnapshotPause = 15 * time.Second
+)
+
+// pauseSnapshots delays the next attempt after a failed one. From the second wasted transfer on, the pause is at least as
+// long as that transfer.
+func (l *leadership) pauseSnapshots(p *peer, failed *outgoingSnapshot, err error) {
+	l.backOff(p, l.conf().HeartbeatTimeout)
+	hasReturned := !p.silent && p.missedAt.After(failed.sent)
+	if !errors.Is(err, errNoneToSend) && !hasReturned {
+		pause := p.wasted.Needs(minSnapshotPause, maxSnapshotPause)
+		if pause > minSnapshotPause {
+			pause = max(pause, min(l.now.Sub(failed.sent), maxTakePause))
+		}
+		p.wasted.InVain()
+		p.retryAt = l.now.Add(pause)
+	}
+	if p.needsSnapshot && p.progress.Match > 0 && p.progress.Match >= l.log.floor.index { // the peer can take entries meanwhile
+		p.offerAt = l.now.Add(max(p.retryAt.Sub(l.now), restoreRetry))
+		p.progress.Restart(p.progress.Match)
+	}
+}
+
+// retrySnapshots ends the pause if a peer's answer to a heartbeat shows that its cause is gone. If the peer asks for a
+// snapshot and an attempt is due, it starts one. The peer gets entries between the attempts, since the majority may depend on it.
+func (l *leadership) retrySnapshots(p *peer, resp *AppendEntriesResponse) {
+	if p.silent || p.drawbacks&^resp.Capabilities&(DiskLow|DiskFull) != 0 {
+		p.wasted.Helped()
+		p.retryAt, p.offerAt = time.Time{}, time.Time{}
+	}
+	p.needsSnapshot = resp.NoRetryBackoff
+	if p.needsSnapshot && p.progress.State != progress.Installing && !l.now.Before(p.offerAt) {
+		p.offerAt = l.now.Add(l.conf().HeartbeatTimeout)
+		p.progress.Install()
+	}
+}

@@ -1,0 +1,89 @@
+package raft
+
+import "slices"
+
+// This file implements Config.LeaderPriority, the last of the reasons for which a leader yields (R25).
+//
+// Each server announces its own priority in its answers to heartbeats, so all servers see one order, and transfers cannot
+// cycle. A server that announces none, such as one of an earlier release, is never a target.
+//
+// A leader that a caller has chosen keeps its place. TimeoutNow cannot say who has asked for a transfer, so the old leader
+// says so in a round of heartbeats before it. A leader that says nothing is taken to act for a caller.
+
+// priorityShift is the position of a priority within Capabilities.
+const priorityShift = 32
+
+// announcePriority returns the Capabilities that tell a leader this server's priority. They are 0 unless one of the two
+// has set a priority.
+func (c *Config) announcePriority(leaders Capabilities) Capabilities {
+	if c.LeaderPriority == 0 && leaders&HasPriority == 0 {
+		return 0
+	}
+	return HasPriority | Capabilities(uint32(c.LeaderPriority))<<priorityShift
+}
+
+// ranking is what a peer's last answer to a heartbeat has said about it as a successor.
+type ranking struct {
+	hasPriority bool
+	priority    int
+	isReplaying bool // its FSM is far behind its log
+}
+
+func rankingOf(c Capabilities) ranking {
+	return ranking{c&HasPriority != 0, int(int32(c >> priorityShift)), c&Replays != 0}
+}
+
+// farBehind is the number of unapplied entries from which a server would keep its clients waiting if it became the leader.
+const farBehind = 256
+
+// replayCapability returns Replays if the FSM is far behind the log's last index, and otherwise 0.
+func (w *fsmWork) replayCapability(applied, last uint64) Capabilities {
+	if w.restore != nil || last >= applied+farBehind {
+		return Replays
+	}
+	return 0
+}
+
+// priorityOffers returns the Capabilities of a heartbeat that concern priorities.
+func (o *autoTransfer) priorityOffers() (c Capabilities) {
+	if o.conf().LeaderPriority != 0 {
+		c |= HasPriority
+	}
+	if t := o.transfer; t != nil && t.announcedIn > 0 && (t.own || t.isYield) {
+		c |= YieldsLeadership
+	}
+	return c
+}
+
+// announceTransfer starts the round of heartbeats that tells the target whether a caller has chosen it.
+func (o *autoTransfer) announceTransfer() {
+	if slices.ContainsFunc(o.peers, func(p *peer) bool { return p.hasPriority }) {
+		o.transfer.announcedIn = o.reads.round + 1
+		o.sendHeartbeats()
+	}
+}
+
+// outranks reports whether a peer should lead because of its priority alone.
+func (o *autoTransfer) outranks(p *peer) bool {
+	return p.hasPriority && p.priority > o.conf().LeaderPriority && !o.isChosen && !p.silent && !p.isReplaying && !p.needsSnapshot &&
+		p.server.Suffrage == Voter && !p.removed() && p.drawbacks <= o.drawbacks()
+}
+
+// wantsToBalance reports whether a peer outranks this leader, and no earlier transfer is too recent.
+func (o *autoTransfer) wantsToBalance() bool {
+	return !o.now.Before(o.election.yieldAt) && slices.ContainsFunc(o.peers, o.outranks)
+}
+
+// balance starts a leadership transfer to the peer with the highest priority, once that has kept up for a while.
+func (o *autoTransfer) balance() {
+	var best *peer
+	for _, p := range o.peers {
+		if o.outranks(p) && o.keepsUp(p) && p.progress.Match >= o.commit && (best == nil || p.priority > best.priority) {
+			best = p
+		}
+	}
+	if best != nil && o.conf().Coordinator.permitsBalancing() {
+		o.logger.Info("another server has a higher priority, transferring leadership", "to", best.server.ID)
+		o.yieldTo(best)
+	}
+}
