@@ -29,8 +29,7 @@ const (
 // long as that transfer.
 func (l *leadership) pauseSnapshots(p *peer, failed *outgoingSnapshot, err error) {
 	l.backOff(p, l.conf().HeartbeatTimeout)
-	hasReturned := !p.silent && p.missedAt.After(failed.sent)
-	if !errors.Is(err, errNoneToSend) && !hasReturned {
+	if !errors.Is(err, errNoneToSend) {
 		pause := p.wasted.Needs(minSnapshotPause, maxSnapshotPause)
 		if pause > minSnapshotPause {
 			pause = max(pause, min(l.now.Sub(failed.sent), maxTakePause))

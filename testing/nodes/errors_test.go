@@ -51,6 +51,7 @@ var libraryErrors = map[string]error{
 	"StoreError":                         &raft.StoreError{Op: "store", Err: errors.New("disk full")},
 	"raftboltdb.ErrKeyNotFound":          raftboltdb.ErrKeyNotFound,
 	"raftgroups.ErrClosed":               raftgroups.ErrClosed,
+	"raftgroups.DamagedReplicaError":     &raftgroups.DamagedReplicaError{},
 	"raftgroups.ForeignReplicaError":     &raftgroups.ForeignReplicaError{},
 	"raftgroups.HalfRemovedError":        &raftgroups.HalfRemovedError{},
 	"raftwal.ErrClosed":                  raftwal.ErrClosed,
