@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // This file words the advice in a Report.
@@ -80,9 +82,11 @@ func (v *view) adviseForeignMember(s *Server) string {
 var suggestedCommand = regexp.MustCompile("`raftctl \\w+")
 
 // addFlags inserts flags into every raftctl command in the advice.
-func (r *Report) addFlags(flags string) {
-	for i, a := range r.Advice {
-		r.Advice[i] = suggestedCommand.ReplaceAllStringFunc(a, func(command string) string { return command + flags })
+func (r *Report) addFlags(flags string) { insertFlags(r.Advice, flags) }
+
+func insertFlags(advice []string, flags string) {
+	for i, a := range advice {
+		advice[i] = suggestedCommand.ReplaceAllStringFunc(a, func(command string) string { return command + flags })
 	}
 }
 
@@ -90,12 +94,15 @@ func (r *Report) addFlags(flags string) {
 func adviseSpace(servers []Server) (advice []string) {
 	for _, s := range servers {
 		if s.lacksSpace() {
-			space := s.Status.Space
-			advice = append(advice, fmt.Sprintf("Give %s more disk space: it has %s free and needs %s. Delete none of its files; it needs no restart.",
-				s.ID, megabytes(space.Free), megabytes(space.Needed)))
+			advice = append(advice, spaceAdvice(s.ID, s.Status.Space))
 		}
 	}
 	return advice
+}
+
+func spaceAdvice(id raft.ServerID, space *raft.Space) string {
+	return fmt.Sprintf("Give %s more disk space: it has %s free and needs %s. Delete none of its files; it needs no restart.",
+		id, megabytes(space.Free), megabytes(space.Needed))
 }
 
 // adviseWithoutMajority returns the advice for a cluster with too few active voters. It mentions a recovery,
@@ -170,7 +177,7 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 		advice = append(advice, fmt.Sprintf("%s: %s", a.address, why))
 	}
 	return append(advice, "Is this the Raft address of a member, not the one for clients? Then ask another member.",
-		"Servers with TLS need `-tls`. A host of many groups answers only with `-group NAME`, and only for a group that it runs.")
+		"Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs.")
 }
 
 // adviseNonmembers returns advice on the servers that were removed and still run.

@@ -16,12 +16,21 @@ import (
 // client is raftctl's connection to a running cluster.
 type client interface {
 	// report returns the current state of the cluster. Of several URLs it ignores those that take longer than patience,
-	// unless all do.
+	// unless all do. If the servers are hosts and no group is selected, the error is errHosts.
 	report(patience time.Duration) (Report, error)
 
 	// apply carries out a change of the members or the leader, and waits for it to finish. r is the result of the
 	// preceding call of report.
 	apply(ctx context.Context, r *Report, op operation) error
+
+	// hosts returns the state of all hosts and groups. It is for servers for which report has returned errHosts.
+	hosts() (*hostsReport, error)
+
+	// removeFrom takes a host out of a group that has a leader in the latest result of hosts. It is safe for concurrent use.
+	removeFrom(ctx context.Context, g *groupVerdict, id raft.ServerID) error
+
+	// drain tells a host to hand its leaderships away, or ends that. It does not wait for them to move.
+	drain(ctx context.Context, h *hostVerdict, undo bool) error
 
 	close()
 }
@@ -48,6 +57,7 @@ func isURL(arg string) bool { return strings.Contains(arg, "://") }
 // options holds the flags with which raftctl selects a group and authenticates itself.
 type options struct {
 	group     string
+	hasGroup  bool // -group was given, though perhaps empty
 	tlsFiles  string
 	tokenFile string
 }
@@ -62,12 +72,24 @@ func clientFlags(f *flag.FlagSet) *options {
 
 // addRaftFlags adds -group and -tls, the flags for connecting to Raft ports, to f.
 func (o *options) addRaftFlags(f *flag.FlagSet) {
-	addGroupFlag(f, &o.group)
+	o.addGroupFlag(f)
 	f.StringVar(&o.tlsFiles, "tls", "", "`files` with your certificate and key, and with the servers' authority: OPS.pem,CA.pem")
 }
 
-func addGroupFlag(f *flag.FlagSet, group *string) {
-	f.StringVar(group, "group", "", "the `NAME` of the group, if the servers are hosts of package raftgroups")
+func (o *options) addGroupFlag(f *flag.FlagSet) {
+	f.Func("group", "the `NAME` of one group, if the servers are hosts of package raftgroups", func(name string) error {
+		o.group, o.hasGroup = name, true
+		return nil
+	})
+}
+
+// checkAllGroups returns an error if a command is about to work on all groups only because -group is empty, as when a
+// script's variable is not set.
+func (o *options) checkAllGroups() error {
+	if o.hasGroup {
+		return errors.New("-group is empty: name a group, or leave the flag out to mean all groups")
+	}
+	return nil
 }
 
 // raftFlags formats the -group and -tls flags in use, each preceded by a space, for the commands that raftctl

@@ -21,7 +21,9 @@ type httpClient struct {
 	token    string
 	flags    string // the -group and -tls flags to repeat in commands suggested to the operator
 	handlers []*url.URL
-	chosen   *url.URL // the URL that delivered the latest status report; changes are sent there
+	chosen   *url.URL  // the URL that delivered the latest status report; changes are sent there
+	group    string    // the selected group, if any
+	hostURLs []hostURL // the handlers that have answered, if they are those of whole hosts
 }
 
 func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
@@ -33,7 +35,7 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &httpClient{flags: opts.raftFlags(), http: &http.Client{
+	c := &httpClient{flags: opts.raftFlags(), group: opts.group, http: &http.Client{
 		Transport: transport,
 		// After a redirect, the 200 of a login page would pass for a successful change.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -79,6 +81,9 @@ func (c *httpClient) report(patience time.Duration) (Report, error) {
 	var failures []error
 	for range c.handlers {
 		r := <-results
+		if errors.Is(r.err, errHosts) && len(reports) == 0 {
+			return Report{}, errHosts
+		}
 		if r.err != nil {
 			failures = append(failures, r.err)
 			continue
@@ -138,13 +143,24 @@ func answersIn(reports []Report) (all []answer) {
 
 func (c *httpClient) fetchReport(ctx context.Context, handler *url.URL) (r Report, err error) {
 	body, err := c.send(ctx, http.MethodGet, handler.JoinPath("status"), nil)
-	if err == nil && (json.Unmarshal(body, &r) != nil || r.Health == "") {
-		err = fmt.Errorf("the answer is not the status of a cluster: does the service have its raftadmin.Handler at %s? A HostHandler needs -group NAME", handler.Redacted())
+	var host struct{ Running *int } // a field of raftgroups.Status
+	switch {
+	case err != nil, json.Unmarshal(body, &r) == nil && r.Health != "":
+		return r, err
+	case json.Unmarshal(body, &host) != nil || host.Running == nil:
+		return r, fmt.Errorf("the answer is not the status of a cluster: does the service have its raftadmin.Handler at %s?", handler.Redacted())
+	case c.group != "":
+		return r, fmt.Errorf("the host is too old to have the URL %s for this name: upgrade it, or name its Raft address", handler.Redacted())
+	default:
+		return r, errHosts
 	}
-	return r, err
 }
 
 func (c *httpClient) apply(ctx context.Context, _ *Report, op operation) error {
+	return c.applyAt(ctx, c.chosen, op)
+}
+
+func (c *httpClient) applyAt(ctx context.Context, handler *url.URL, op operation) error {
 	path, form := "members", url.Values{}
 	switch op.kind {
 	case opAdd:
@@ -156,21 +172,35 @@ func (c *httpClient) apply(ctx context.Context, _ *Report, op operation) error {
 		path = "transfer"
 		form.Set("id", string(op.id))
 	}
-	_, err := c.send(ctx, http.MethodPost, c.chosen.JoinPath(path), form)
+	_, err := c.send(ctx, http.MethodPost, handler.JoinPath(path), form)
 	return err
 }
 
 // maxResponse limits the number of bytes read of a response.
-const maxResponse = 16 << 20
+const maxResponse = 64 << 20
 
 // send makes one request and returns the body of the response. Any status other than 200 is an error.
 func (c *httpClient) send(ctx context.Context, method string, target *url.URL, form url.Values) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, target.String(), strings.NewReader(form.Encode()))
+	contentType := ""
+	if form != nil {
+		contentType = formType
+	}
+	body, err := c.open(ctx, method, target, contentType, strings.NewReader(form.Encode()))
 	if err != nil {
 		return nil, err
 	}
-	if form != nil {
-		req.Header.Set("Content-Type", formType)
+	defer body.Close()
+	return io.ReadAll(io.LimitReader(body, maxResponse))
+}
+
+// open is like send for bodies of any size. The caller closes the result.
+func (c *httpClient) open(ctx context.Context, method string, target *url.URL, contentType string, content io.Reader) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, method, target.String(), content)
+	if err != nil {
+		return nil, err
+	}
+	if contentType != "" {
+		req.Header.Set("Content-Type", contentType)
 	}
 	if c.token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.token)
@@ -179,16 +209,29 @@ func (c *httpClient) send(ctx context.Context, method string, target *url.URL, f
 	if err != nil {
 		return nil, err
 	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if resp.StatusCode == http.StatusOK {
-		return body, err
+		return resp.Body, nil
 	}
+	defer resp.Body.Close()
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponse)) // the status says enough
 	hint := ""
 	if resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusUnauthorized {
 		hint = " (pass credentials with -token-file or -tls)"
 	}
-	return nil, fmt.Errorf("%s: %s: %.1000s%s", target.Redacted(), resp.Status, bytes.TrimSpace(body), hint)
+	return nil, &statusError{resp.StatusCode, fmt.Sprintf("%s: %s: %.1000s%s", target.Redacted(), resp.Status, bytes.TrimSpace(body), hint)}
+}
+
+// statusError is a response with another status than 200.
+type statusError struct {
+	code int
+	text string
+}
+
+func (e *statusError) Error() string { return e.text }
+
+func hasStatusCode(err error, code int) bool {
+	var e *statusError
+	return errors.As(err, &e) && e.code == code
 }
 
 func (c *httpClient) close() { c.http.CloseIdleConnections() }

@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -18,6 +19,7 @@ type raftClient struct {
 	trans   raft.Transport         // carries the requests: network itself, or its transport for the selected group
 	flags   string                 // the -group and -tls flags to repeat in commands suggested to the operator
 	servers []raft.ServerAddress
+	isGroup bool // a group is selected
 }
 
 func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
@@ -28,8 +30,8 @@ func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: &dialer{closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: statusTimeout, Logger: hclog.NewNullLogger(),
 	})
-	c := &raftClient{network: network, trans: network, flags: opts.raftFlags()}
-	if opts.group != "" {
+	c := &raftClient{network: network, trans: network, flags: opts.raftFlags(), isGroup: opts.group != ""}
+	if c.isGroup {
 		if c.trans, err = network.Group(opts.group); err != nil {
 			c.close()
 			return nil, err
@@ -44,6 +46,15 @@ func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
 func (c *raftClient) report(time.Duration) (Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
+	if !c.isGroup {
+		if areHosts, err := c.reachesHosts(ctx); err != nil || areHosts {
+			return Report{}, cmp.Or(err, errHosts)
+		}
+	}
+	if ctx.Err() != nil { // nobody has answered; a moment more tells the silent servers from those that refuse
+		ctx, cancel = context.WithTimeout(context.Background(), refreshInterval)
+		defer cancel()
+	}
 	r := Collect(ctx, c.trans, c.servers...)
 	r.addFlags(c.flags)
 	return r, nil

@@ -65,11 +65,7 @@ func (g groupStore) Close() error { return errors.Join(g.Store.Close(), g.log.Cl
 // inspectHost checks the stored files of all groups of a host for damage, and prints a line for each group.
 // isWhole says that it found none.
 func (c *command) inspectHost(dir string) (isWhole bool, err error) {
-	var groups []*inspection
-	host, err := confirm(func() (host *inspection, err error) {
-		host, groups, err = readHost(dir)
-		return host, err
-	})
+	host, groups, err := confirmHost(dir)
 	if err == nil {
 		err = host.write(c.out, dir)
 	}
@@ -90,6 +86,15 @@ func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%s\t%s\n", quote(g.group), g.term, max(g.last, g.plan.LastIndex), len(g.whole), strings.Join(members, " "), cluster)
 	}
 	return len(host.problems) == 0, t.Flush()
+}
+
+// confirmHost repeats readHost until its findings are not those of a host that changes its files meanwhile.
+func confirmHost(dir string) (host *inspection, groups []*inspection, err error) {
+	host, err = confirm(func() (host *inspection, err error) {
+		host, groups, err = readHost(dir)
+		return host, err
+	})
+	return host, groups, err
 }
 
 // readHost verifies the stored files of every group in a host's directory, in one pass. host collects the

@@ -1,10 +1,17 @@
 package raftadmin
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
+	"net/url"
+	"slices"
 	"strings"
 
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 )
 
@@ -14,18 +21,21 @@ import (
 //
 // The routes below that path are:
 //
-//	GET            the host's status page, with links to the groups
-//	GET  status    the [raftgroups.Status] as JSON
-//	GET  metrics   the host's metrics for Prometheus
-//	groups/NAME/…  the routes of a Handler for one group; NAME is escaped as by [url.PathEscape]
+//	GET               the status page, with the verdict on all hosts and links to the groups
+//	GET  hosts        that verdict as JSON, as raftctl status -json prints it
+//	GET  status       this host's [raftgroups.Status] as JSON
+//	GET  metrics      this host's metrics for Prometheus
+//	POST drain        drains any host: a form with id=ID, or with undo=ID to end that
+//	groups/NAME/…     the routes of a Handler for one group; NAME is escaped as by [url.PathEscape]
 //	groups-hex/HEX/…  the same with the name in hexadecimal, for names such as ".." or "a/b" that proxies rewrite
 //
-// The host's own routes are public, and reveal the names of the groups.
+// The first four routes are public, and reveal the names of the groups.
 type HostHandler struct {
 	Host *raftgroups.Host
 
 	// Authorize returns nil if a request may download or replace a group's data, or change its members or leader.
-	// PathValue("group") of the request names the group.
+	// PathValue("group") of the request names the group. To drain a host, a request must be allowed for each of that
+	// host's groups, or for the empty name if it has none.
 	Authorize func(*http.Request) error
 }
 
@@ -35,23 +45,38 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.serveGroup(w, r, group)
 		return
 	}
+	name := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
+	if name == "drain" {
+		h.drain(w, r)
+		return
+	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", http.MethodGet)
 		http.Error(w, "changes apply to one group: send them to groups/NAME/", http.StatusMethodNotAllowed)
 		return
 	}
 	w.Header().Set("Cache-Control", "no-store")
-	switch r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:] {
+	switch name {
 	case "":
-		servePage(w, hostTemplate, newHostPage(h.Host.Status(), h.Host.Groups()))
+		servePage(w, hostTemplate, h.newPage(h.report(r.Context())))
+	case "hosts":
+		serveJSON(w, h.report(r.Context()))
 	case "status":
 		serveJSON(w, h.Host.Status())
 	case "metrics":
 		status := h.Host.Status()
-		serveMetrics(w, hostMetricsText(&status))
+		serveMetrics(w, hostMetricsText(&status, faultsOf(h.Host)))
 	default:
-		http.Error(w, "a host has status, metrics and groups/NAME/", http.StatusNotFound)
+		http.Error(w, "a host has hosts, status, metrics, drain and groups/NAME/", http.StatusNotFound)
 	}
+}
+
+func (h *HostHandler) address() []raft.ServerAddress {
+	return []raft.ServerAddress{raft.ServerAddress(h.Host.Address())}
+}
+
+func (h *HostHandler) report(ctx context.Context) *hostsReport {
+	return collectHosts(ctx, hostcall.CallerOf(h.Host), h.address())
 }
 
 func (h *HostHandler) serveGroup(w http.ResponseWriter, r *http.Request, group string) {
@@ -60,7 +85,68 @@ func (h *HostHandler) serveGroup(w http.ResponseWriter, r *http.Request, group s
 		http.Error(w, fmt.Sprintf("the group %q does not run on this host", group), http.StatusNotFound)
 		return
 	}
+	(&Handler{Raft: node.Raft, Authorize: h.Authorize, group: group}).ServeHTTP(w, forGroup(r, group))
+}
+
+// forGroup returns a copy of a request whose PathValue names a group.
+func forGroup(r *http.Request, group string) *http.Request {
 	r = r.Clone(r.Context())
 	r.SetPathValue("group", group)
-	(&Handler{Raft: node.Raft, Authorize: h.Authorize, group: group}).ServeHTTP(w, r)
+	return r
+}
+
+// drain serves a request to drain a host, or to end that. It does not wait for the leaderships to move.
+func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodPost {
+		w.Header().Set("Allow", http.MethodPost)
+		http.Error(w, "this path takes POST alone", http.StatusMethodNotAllowed)
+		return
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxForm))
+	form, formErr := url.ParseQuery(string(body))
+	id := raft.ServerID(form.Get("id") + form.Get("undo"))
+	if err != nil || formErr != nil || len(form) != 1 || id == "" {
+		http.Error(w, "the body must be a form with id=ID, or with undo=ID", http.StatusBadRequest)
+		return
+	}
+	call := hostcall.CallerOf(h.Host)
+	target, err := h.findHost(r.Context(), call, id)
+	if err := h.authorizeAll(r, body, target.Replicas); err != nil {
+		http.Error(w, err.Error(), http.StatusForbidden)
+		return
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusConflict)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), statusTimeout)
+	defer cancel()
+	respond(w, "The host has the request.", askToDrain(ctx, call, target.Asked, form.Has("undo")))
+}
+
+// findHost returns the answer of the host with an ID.
+func (h *HostHandler) findHost(ctx context.Context, call hostcall.Caller, id raft.ServerID) (hostcall.Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	answers := hostcall.Survey(ctx, call, h.address())
+	i := slices.IndexFunc(answers, func(a hostcall.Answer) bool { return a.ID == id })
+	if i < 0 {
+		return hostcall.Answer{}, errors.New("no host with that ID answers: see raftctl status")
+	}
+	return answers[i], nil
+}
+
+// authorizeAll calls Authorize for each of a host's groups. Each call can read the request's body.
+func (h *HostHandler) authorizeAll(r *http.Request, body []byte, replicas []hostcall.Replica) error {
+	if len(replicas) == 0 {
+		replicas = make([]hostcall.Replica, 1)
+	}
+	for _, replica := range replicas {
+		each := forGroup(r, string(replica.Group))
+		each.Body = io.NopCloser(strings.NewReader(string(body)))
+		if err := (&Handler{Authorize: h.Authorize}).authorize(each); err != nil {
+			return fmt.Errorf("group %q: %w", replica.Group, err)
+		}
+	}
+	return nil
 }

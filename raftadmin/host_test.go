@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -65,7 +66,7 @@ func TestGroups(t *testing.T) {
 	await("h1 leads.", "transfer", "-group", group, "h1", addresses[1])
 	await("All is well.", "status", "-group", group, addresses[0])
 	await("only for a group that it runs", "status", "-group", "none", addresses[0])
-	await("needs -group NAME", "status", web.URL)
+	await("All is well.", "status", web.URL)
 	_, err = h2.Open("other", new(rafttest.MockFSM), addresses[1])
 	must(t, err)
 	await("no member of this cluster: shut this group's node down", append([]string{"status", "-group", "other"}, addresses...)...)
@@ -95,7 +96,7 @@ func TestGroups(t *testing.T) {
 	await("h2  "+addresses[1], "inspect", "-group", group, dir)
 	await("no such group", "inspect", "-group", "none", dir)
 	await("name the directory above", "inspect", dir+"/shared")
-	await("choose one with -group", "recover", dir)
+	await("has most in 1 group: 'a/b c'", "recover", dir)
 	await("recover -yes -group 'a/b c' ", "recover", "-group", group, dir)
 	if !maps.Equal(contents(t, dir), before) {
 		t.Error("reading the directory has changed it")
@@ -110,19 +111,19 @@ func TestGroups(t *testing.T) {
 func TestJudgeHost(t *testing.T) {
 	for _, tt := range []struct {
 		status raftgroups.Status
-		health Health
+		level  Level
 		text   string
 	}{
-		{raftgroups.Status{Peers: []raftgroups.Peer{{ID: "h2"}}}, Well, "has a leader."},
-		{raftgroups.Status{Peers: []raftgroups.Peer{{ID: "h2", Unreachable: 1}}}, Degraded, "h2 does not answer"},
-		{raftgroups.Status{Disk: raftgroups.Disk{Stalled: true}}, Degraded, "hangs"},
-		{raftgroups.Status{Running: 2, Stopped: []string{"a"}}, Degraded, "only 2 of its 3"},
-		{raftgroups.Status{Running: 2, Stopped: []string{"a"}, Leaderless: []string{"b"}}, Stopped, "in 1 of 2"},
-		{raftgroups.Status{Running: 1, Joining: []raftgroups.Joining{{Group: "a", Foreign: true}}}, Degraded, `can't join the group "a"`},
-		{raftgroups.Status{Disk: raftgroups.Disk{Error: "I/O error"}}, Stopped, "I/O error"},
+		{raftgroups.Status{Disk: raftgroups.Disk{Space: &raft.Space{}}}, Good, "up to date"},
+		{raftgroups.Status{Disk: raftgroups.Disk{Stalled: true}}, Warning, "hangs"},
+		{raftgroups.Status{Disk: raftgroups.Disk{Space: &raft.Space{Low: true}}}, Warning, "filling up"},
+		{raftgroups.Status{Disk: raftgroups.Disk{Space: &raft.Space{Low: true, Full: true}}}, Bad, "is full"},
+		{raftgroups.Status{Running: 2, Stopped: []string{"a"}}, Warning, "only 2 of its 3"},
+		{raftgroups.Status{Running: 1, Joining: []raftgroups.Joining{{Group: "a", Foreign: true}}}, Warning, `can't join the group "a"`},
+		{raftgroups.Status{Disk: raftgroups.Disk{Error: "I/O error"}}, Bad, "I/O error"},
 	} {
-		if health, text := judgeHost(&tt.status); health != tt.health || !strings.Contains(text, tt.text) {
-			t.Errorf("%+v: %s, %q; want %s, %q", tt.status, health, text, tt.health, tt.text)
+		if level, text := judgeHost(&tt.status); level != tt.level || !strings.Contains(text, tt.text) {
+			t.Errorf("%+v: %s, %q; want %s, %q", tt.status, level, text, tt.level, tt.text)
 		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 // is 1 if any path is damaged and 2 if any can't be read.
 func (c *command) inspect(name string, args []string) (exit int, err error) {
 	f := c.flagsOf(name)
-	var group string
-	addGroupFlag(f, &group)
+	var opts options
+	opts.addGroupFlag(f)
 	entries := f.Bool("log", false, "print the entries of the log, too")
 	if err := parse(f, args); err != nil {
 		return 2, err
@@ -29,7 +29,7 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 		if i > 0 {
 			fmt.Fprintln(c.out)
 		}
-		isWhole, err := c.inspectOne(path, group, *entries)
+		isWhole, err := c.inspectOne(path, &opts, *entries)
 		if err != nil {
 			fmt.Fprintf(c.errors, "raftctl %s: %v\n", name, err)
 			exit = 2
@@ -42,14 +42,17 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 
 // inspectOne verifies and describes one backup, or the files of one server or host. If entries is set it also
 // prints the log.
-func (c *command) inspectOne(path, group string, entries bool) (isWhole bool, err error) {
+func (c *command) inspectOne(path string, opts *options, entries bool) (isWhole bool, err error) {
 	if isArchive(path) {
 		return c.inspectArchive(path), nil
 	}
-	if group == "" && !entries && isHostDir(path) {
+	if opts.group == "" && !entries && isHostDir(path) {
+		if err := opts.checkAllGroups(); err != nil {
+			return false, err
+		}
 		return c.inspectHost(path)
 	}
-	l, err := verify(path, group)
+	l, err := verify(path, opts.group)
 	if err != nil {
 		return false, err
 	}

@@ -44,8 +44,11 @@ func subcommands() []subcommand {
 	return []subcommand{
 		{"status", "[-json] [-restart ID] ADDR...", "report the health of the cluster and what to do", (*command).status},
 		{"add", "ID NEW-ADDR ADDR...", "add the server ID at NEW-ADDR; it becomes a voter when it has caught up", (*command).change},
-		{"remove", "ID ADDR...", "remove the server ID from the cluster", (*command).change},
+		{"remove", "[-yes] ID ADDR...", "remove the server ID from the cluster, or with -yes the host ID from all groups", (*command).change},
 		{"transfer", "[ID] ADDR", "transfer leadership to the server ID, or to one that the leader chooses", (*command).change},
+		{"drain", "[-undo] ID ADDR...", "move all leaderships away from the host ID, and keep them away until it restarts", (*command).drain},
+		{"backup", "DIR URL...", "back up all groups of the hosts into a new directory", (*command).backup},
+		{"restore", "[-yes] DIR URL...", "replace the state of the hosts' groups with such a backup", (*command).restore},
 		{"inspect", "[-log] PATH...", "describe and verify a server's directory, a copy of it, or a backup", (*command).inspect},
 		{"recover", "[-yes] [-id ID] DIR...", "after losing the majority for good, continue with the most complete directory", (*command).recover},
 	}
@@ -71,7 +74,7 @@ func (c *command) run(args []string) int {
 		fmt.Fprintf(c.errors, "  raftctl %s %s\n        %s\n", s.name, s.usage, s.about)
 	}
 	fmt.Fprintln(c.errors, "ADDR is the Raft address of any member, or the URL of its raftadmin.Handler.")
-	fmt.Fprintln(c.errors, "For hosts of many groups, add -group NAME. raftctl COMMAND -h lists all flags.")
+	fmt.Fprintln(c.errors, "On hosts a command covers all groups, or one with -group NAME. raftctl COMMAND -h lists all flags.")
 	if len(args) == 1 && (args[0] == "help" || args[0] == "-h" || args[0] == "-help" || args[0] == "--help") {
 		return 0
 	}
@@ -113,7 +116,7 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	defer client.close()
-	r, err := client.report(statusPatience)
+	r, err := statusOf(client, opts)
 	if err != nil {
 		return 2, err
 	}
@@ -131,4 +134,22 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 	default:
 		return r.ExitStatus(), r.Write(c.out)
 	}
+}
+
+// verdict is the report on a cluster, or that on hosts.
+type verdict interface {
+	ExitStatus() int
+	Write(io.Writer) error
+	mayRestart(raft.ServerID) error
+}
+
+func statusOf(client client, opts *options) (verdict, error) {
+	r, err := client.report(statusPatience)
+	if !errors.Is(err, errHosts) {
+		return &r, err
+	}
+	if err := opts.checkAllGroups(); err != nil {
+		return nil, err
+	}
+	return client.hosts()
 }

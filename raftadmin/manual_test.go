@@ -43,6 +43,14 @@ func captures(pattern, text string) (all []string) {
 	return all
 }
 
+// manualBlocks returns the manual's blocks of commands for a single cluster, and those for hosts.
+func manualBlocks(t *testing.T) (single, forHosts []string) {
+	const block = "(?s)```sh\n(.*?)```"
+	before, rest, _ := strings.Cut(readManual(t), "\n## What changes with many groups?")
+	section, after, _ := strings.Cut(rest, "\n## ")
+	return captures(block, before+after), captures(block, section)
+}
+
 // The blocks of commands run in order against one cluster, which must be healthy again after each.
 func TestManual(t *testing.T) {
 	needTools(t, "bash", "curl")
@@ -52,7 +60,7 @@ func TestManual(t *testing.T) {
 		name, content, _ := strings.Cut(file, "\n")
 		s.write(name, []byte(content))
 	}
-	blocks := captures("(?s)```sh\n(.*?)```", manual)
+	blocks, _ := manualBlocks(t)
 	if len(blocks) < 10 {
 		t.Fatalf("found only %d blocks of commands", len(blocks))
 	}

@@ -3,6 +3,7 @@ package raftadmin
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -25,7 +26,7 @@ type memberMetric struct {
 }
 
 func metrics() []metric {
-	return []metric{
+	return slices.Concat([]metric{
 		{"raft_has_leader", "1 if this server is the leader or is in contact with one.", func(s *raft.Status) (float64, bool) {
 			return number(s.Leader.ID != "" && s.Role != raft.RoleStopped), true
 		}},
@@ -53,17 +54,24 @@ func metrics() []metric {
 		{"raft_last_write_seconds", "The duration of the latest finished disk write.", func(s *raft.Status) (float64, bool) {
 			return s.LastWriteTime.Seconds(), s.LastWriteTime.Duration > 0
 		}},
+	}, spaceMetrics(), []metric{
+		{"raft_store_failed", helpStoreFailed, func(s *raft.Status) (float64, bool) {
+			return number(s.StoreError != ""), true
+		}},
+		{"raft_disputed_index", helpDisputed, func(s *raft.Status) (float64, bool) {
+			return float64(s.DisputedIndex), true
+		}},
+	})
+}
+
+// spaceMetrics returns the metrics of a disk's space, which a host has too.
+func spaceMetrics() []metric {
+	return []metric{
 		spaceMetric("raft_disk_total_bytes", "The size of the file system with this server's directory.", func(s *raft.Space) float64 { return float64(s.Total) }),
 		spaceMetric("raft_disk_free_bytes", "The free space on that file system.", func(s *raft.Space) float64 { return float64(s.Free) }),
 		spaceMetric("raft_disk_needed_bytes", "The free space that the next snapshot needs.", func(s *raft.Space) float64 { return float64(s.Needed) }),
 		spaceMetric("raft_disk_low", "1 if the next snapshot may not fit.", func(s *raft.Space) float64 { return number(s.Low) }),
 		spaceMetric("raft_disk_full", "1 if the log has no space left.", func(s *raft.Space) float64 { return number(s.Full) }),
-		{"raft_store_failed", helpStoreFailed, func(s *raft.Status) (float64, bool) {
-			return number(s.StoreError != ""), true
-		}},
-		{"raft_disputed_index", "The last of the committed entries that the leader contradicts; 0 if there is none.", func(s *raft.Status) (float64, bool) {
-			return float64(s.DisputedIndex), true
-		}},
 	}
 }
 
@@ -79,7 +87,7 @@ func spaceMetric(name, help string, value func(*raft.Space) float64) metric {
 
 func memberMetrics() []memberMetric {
 	return []memberMetric{
-		{"raft_member_reachable", "1 if the server answers this leader.", func(r *raft.Replication) (float64, bool) { return number(r.Phase != phaseUnreachable), true }},
+		{"raft_member_reachable", helpReachable, func(r *raft.Replication) (float64, bool) { return number(r.Phase != phaseUnreachable), true }},
 		{"raft_member_behind", "How many entries of this leader's log the server lacks.", func(r *raft.Replication) (float64, bool) {
 			return float64(r.Behind), r.Match > 0 || r.Behind > 0
 		}},
@@ -144,10 +152,28 @@ const (
 	helpWriteAge    = "The age of the disk write in progress; 0 if there is none."
 	helpWriteTime   = "The typical duration of recent disk writes."
 	helpStoreFailed = "1 if a store or the state machine of this server has failed."
+	helpDisputed    = "The last of the committed entries that the leader contradicts; 0 if there is none."
+	helpReachable   = "1 if the server answers this leader."
 )
 
+// groupFaults sums up the faults of a host's groups that the host's status lacks.
+type groupFaults struct {
+	hasStoreError bool
+	disputedIndex uint64 // the highest of any group
+}
+
+func faultsOf(host *raftgroups.Host) (f groupFaults) {
+	for _, group := range host.Groups() {
+		if node := host.Node(group); node != nil {
+			s := node.Status()
+			f.hasStoreError, f.disputedIndex = f.hasStoreError || s.StoreError != "", max(f.disputedIndex, s.DisputedIndex)
+		}
+	}
+	return f
+}
+
 // hostMetricsText renders the status of a host. No metric has a label for the group, since there may be thousands.
-func hostMetricsText(s *raftgroups.Status) string {
+func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
 	var g gaugeWriter
 	g.write("raft_groups_running", "The number of groups that run on this host.", "", float64(s.Running))
 	g.write("raft_groups_leading", "The number of groups that this host leads.", "", float64(s.Leading))
@@ -158,11 +184,20 @@ func hostMetricsText(s *raftgroups.Status) string {
 	for _, p := range s.Peers {
 		g.write("raft_groups_unreachable", "The number of groups led by this host in which the other host does not answer.", p.ID, float64(p.Unreachable))
 	}
+	for _, p := range s.Peers {
+		g.write("raft_member_reachable", helpReachable, p.ID, number(p.Unreachable == 0 && !slices.Contains(s.Silent, p.ID)))
+	}
+	for _, m := range spaceMetrics() {
+		if value, isKnown := m.value(&raft.Status{Space: s.Disk.Space}); isKnown {
+			g.write(m.name, m.help, "", value)
+		}
+	}
+	g.write("raft_disputed_index", helpDisputed, "", float64(faults.disputedIndex))
 	g.write("raft_write_age_seconds", helpWriteAge, "", s.Disk.WriteAge.Seconds())
 	if s.Disk.WriteTime.Duration > 0 {
 		g.write("raft_write_time_seconds", helpWriteTime, "", s.Disk.WriteTime.Seconds())
 	}
-	g.write("raft_store_failed", helpStoreFailed, "", number(s.Disk.Error != ""))
+	g.write("raft_store_failed", helpStoreFailed, "", number(s.Disk.Error != "" || faults.hasStoreError))
 	return g.text.String()
 }
 

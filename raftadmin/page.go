@@ -62,16 +62,22 @@ func newPage(r Report) page {
 		}
 		p.Rows = append(p.Rows, next)
 	}
-	for _, a := range r.Advice {
+	p.Advice = phrasesOf(r.Advice)
+	return p
+}
+
+// phrasesOf splits each line of advice into prose and commands.
+func phrasesOf(advice []string) (lines [][]phrase) {
+	for _, a := range advice {
 		var phrases []phrase
 		for i, text := range strings.Split(a, "`") {
 			if text != "" {
 				phrases = append(phrases, phrase{text, i%2 == 1})
 			}
 		}
-		p.Advice = append(p.Advice, phrases)
+		lines = append(lines, phrases)
 	}
-	return p
+	return lines
 }
 
 func (h *Handler) page(w http.ResponseWriter, r *http.Request) {

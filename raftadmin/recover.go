@@ -34,6 +34,15 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	if f.NArg() == 0 {
 		return 2, errors.New("from what? name the directories of all servers that are left")
 	}
+	if opts.group == "" && slices.ContainsFunc(f.Args(), isHostDir) {
+		if id != "" {
+			return 2, errors.New("the directory of a host records its ID: leave -id out")
+		}
+		if err := opts.checkAllGroups(); err != nil {
+			return 2, err
+		}
+		return 0, c.recoverHosts(&opts, f.Args(), *yes)
+	}
 	r, err := c.planRecovery(f.Args(), opts.group, raft.ServerID(id))
 	if err != nil {
 		return 2, err
@@ -48,8 +57,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	}
 	defer client.close()
 	if alive := findAlive(client.trans, &r.plan); len(alive) > 0 {
-		return 2, fmt.Errorf("nothing is changed: %s. Two clusters would go on from the same data. "+
-			"If most servers can run again start them, else stop those that do", strings.Join(alive, "; "))
+		return 2, refuseForAlive(alive)
 	}
 	if r.isDamaged() {
 		originals, err := r.salvage()
@@ -68,6 +76,11 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	fmt.Fprintf(c.out, "%s leads alone at its next start. Start the others on empty directories only, never on what they had. "+
 		"Keep their old directories, which alone may have the lost writes.\n", r.self.ID)
 	return 0, nil
+}
+
+func refuseForAlive(alive []string) error {
+	return fmt.Errorf("nothing is changed: %s. Two clusters would go on from the same data. "+
+		"If most servers can run again start them, else stop those that do", strings.Join(alive, "; "))
 }
 
 // recovery describes a surviving server's directory from which a cluster that has lost its majority could
@@ -112,6 +125,15 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 	if len(all) == 0 {
 		return nil, errors.New("none of these directories can be used: keep them, start a new cluster, and restore a backup into it")
 	}
+	most, err := chooseAmong(all, id)
+	if err != nil {
+		return nil, err
+	}
+	return most, c.describeLoss(most, all)
+}
+
+// chooseAmong returns the directory with the most up-to-date log. id is the value of the -id flag.
+func chooseAmong(all []recovery, id raft.ServerID) (*recovery, error) {
 	most := slices.MaxFunc(all, func(a, b recovery) int {
 		return cmp.Or(cmp.Compare(a.plan.LastTerm, b.plan.LastTerm), cmp.Compare(a.plan.LastIndex, b.plan.LastIndex),
 			cmp.Compare(len(b.problems), len(a.problems)))
@@ -122,7 +144,7 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 	if err := most.identify(id); err != nil {
 		return nil, err
 	}
-	return &most, c.describeLoss(&most, all)
+	return &most, nil
 }
 
 // identify sets r.self to the member that owns the directory. id is the value of the -id flag.
@@ -144,11 +166,8 @@ func (r *recovery) identify(id raft.ServerID) error {
 	return fmt.Errorf("%s is no member of the cluster that %s names: %s", cmp.Or(r.id, id), r.path, strings.Join(members, ", "))
 }
 
-// describeLoss prints which entries a recovery loses. It returns an error if a majority of the voters still have
-// their data, so that no recovery is needed.
-func (c *command) describeLoss(most *recovery, all []recovery) error {
-	var lost []string
-	voters, left := 0, 0
+// countSurvivors returns the sorted members whose data is lost, and how many of the voters still have theirs.
+func countSurvivors(most *recovery, all []recovery) (lost []string, left, voters int) {
 	whole := slices.DeleteFunc(slices.Clone(all), func(r recovery) bool { return r.isDamaged() })
 	for _, r := range whole {
 		if r.id == "" && r.path != most.path {
@@ -168,6 +187,13 @@ func (c *command) describeLoss(most *recovery, all []recovery) error {
 		}
 	}
 	slices.Sort(lost)
+	return lost, left, voters
+}
+
+// describeLoss prints which entries a recovery loses. It returns an error if a majority of the voters still have
+// their data, so that no recovery is needed.
+func (c *command) describeLoss(most *recovery, all []recovery) error {
+	lost, left, voters := countSurvivors(most, all)
 	if left > voters/2 {
 		return fmt.Errorf("%d of %d voters have their data: start them as they are, and nothing is lost", left, voters)
 	}
@@ -208,22 +234,41 @@ func findAlive(trans raft.Transport, plan *raft.RecoveryPlan) (alive []string) {
 // returns "" if the member is down or has no data, or if an unrelated cluster has taken its address.
 func describeLife(ctx context.Context, trans raft.Transport, s raft.Server, plan *raft.RecoveryPlan) string {
 	status, err := raft.AskStatus(ctx, trans, s.Address)
-	isForeign := err == nil && status.Cluster != 0 && plan.Cluster != 0 && status.Cluster != plan.Cluster
 	switch {
-	case err == nil && status.LastIndex == 0:
+	case err == nil:
+		return describeRunning(&status, s, plan)
+	case errors.Is(err, errors.ErrUnsupported):
+		return fmt.Sprintf("%s runs at %s", s.ID, s.Address)
+	case isListening(s.Address):
+		return describeListener(s)
+	default:
 		return ""
-	case err == nil && status.Term >= plan.LastTerm+recoveryLeap:
+	}
+}
+
+// describeRunning is describeLife for a member's address at which a server has reported its status.
+func describeRunning(status *raft.Status, s raft.Server, plan *raft.RecoveryPlan) string {
+	switch {
+	case status.LastIndex == 0:
+		return ""
+	case status.Term >= plan.LastTerm+recoveryLeap:
 		return fmt.Sprintf("%s runs at %s, and seems to have been recovered already", status.ID, s.Address)
-	case isForeign:
+	case status.Cluster != 0 && plan.Cluster != 0 && status.Cluster != plan.Cluster:
 		return ""
-	case err == nil, errors.Is(err, errors.ErrUnsupported):
+	default:
 		return fmt.Sprintf("%s runs at %s", s.ID, s.Address)
 	}
-	conn, err := new(dialer).Dial(s.Address, statusTimeout)
-	if err != nil {
-		return ""
+}
+
+func isListening(address raft.ServerAddress) bool {
+	conn, err := new(dialer).Dial(address, statusTimeout)
+	if err == nil {
+		_ = conn.Close() // nothing was sent
 	}
-	_ = conn.Close() // nothing was sent
+	return err == nil
+}
+
+func describeListener(s raft.Server) string {
 	return fmt.Sprintf("something takes connections at %s, the address of %s, and does not answer", s.Address, s.ID)
 }
 

@@ -36,17 +36,21 @@ func (r *Report) Write(w io.Writer) error {
 		}
 		t.Flush() // writing to a strings.Builder can't fail
 	}
-	if len(r.Advice) > 0 {
-		fmt.Fprintln(&b)
-		for _, a := range r.Advice {
-			fmt.Fprintln(&b, strings.ReplaceAll(a, "`", ""))
-		}
-	}
+	writeAdvice(&b, r.Advice)
 	if r.Cluster != 0 {
 		fmt.Fprintf(&b, "\nThe cluster's ID is %v.\n", r.Cluster)
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+func writeAdvice(b *strings.Builder, advice []string) {
+	if len(advice) > 0 {
+		fmt.Fprintln(b)
+	}
+	for _, a := range advice {
+		fmt.Fprintln(b, strings.ReplaceAll(a, "`", ""))
+	}
 }
 
 // mayRestart returns nil if the server may be restarted now, or else the reason why not.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/hostcall"
@@ -20,6 +21,9 @@ func init() {
 type desk struct {
 	host   *Host
 	remote hostcall.Caller
+
+	mu         sync.Mutex
+	isDraining bool
 }
 
 // open starts to answer requests. They end when the host's transport is closed.
@@ -46,9 +50,33 @@ func (d *desk) answer(req hostcall.Request) (hostcall.Page, error) {
 	switch req.Kind {
 	case hostcall.Describe:
 		return d.describe(string(req.After))
+	case hostcall.Drain, hostcall.Undrain:
+		d.setDraining(req.Kind == hostcall.Drain)
+		return d.emptyPage(), nil
 	default:
 		return hostcall.Page{}, fmt.Errorf("this host is too old for the request %q", req.Kind)
 	}
+}
+
+func (d *desk) setDraining(isDraining bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.isDraining == isDraining {
+		return
+	}
+	d.isDraining = isDraining
+	d.host.coordinator.SetDraining(isDraining)
+	if isDraining {
+		d.host.config.Logger.Info("an operator drains this host: it transfers the leadership of all its groups")
+	} else {
+		d.host.config.Logger.Info("the drain has ended: this host may lead groups")
+	}
+}
+
+func (d *desk) emptyPage() hostcall.Page {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return hostcall.Page{ID: raft.ServerID(d.host.config.ID), Address: d.host.network.LocalAddr(), IsDraining: d.isDraining}
 }
 
 // pageGroups is the number of groups in one answer. Each takes about 1 KiB.
@@ -56,8 +84,7 @@ const pageGroups = 500
 
 // describe returns the page of groups that follow the given name.
 func (d *desk) describe(after string) (page hostcall.Page, err error) {
-	page = hostcall.Page{ID: raft.ServerID(d.host.config.ID), Address: d.host.network.LocalAddr()}
-	groups := d.host.Groups()
+	page, groups := d.emptyPage(), d.host.Groups()
 	first, isFound := slices.BinarySearch(groups, after)
 	if isFound {
 		first++

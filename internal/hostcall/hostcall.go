@@ -22,6 +22,8 @@ type Kind string
 
 const (
 	Describe Kind = "describe" // the state of the host and of its groups
+	Drain    Kind = "drain"    // hand all leaderships away, and avoid new ones
+	Undrain  Kind = "undrain"  // end a Drain
 )
 
 // Request is a request to a host.
@@ -32,11 +34,12 @@ type Request struct {
 
 // Page is a host's answer. Names of groups are bytes, because they need not be UTF-8.
 type Page struct {
-	ID       raft.ServerID      `json:"id"`
-	Address  raft.ServerAddress `json:"address"`
-	Status   json.RawMessage    `json:"status,omitempty"` // a raftgroups.Status, on the first page
-	Replicas []Replica          `json:"replicas,omitempty"`
-	HasMore  bool               `json:"more,omitempty"` // further groups follow on the next page
+	ID         raft.ServerID      `json:"id"`
+	Address    raft.ServerAddress `json:"address"`
+	IsDraining bool               `json:"draining,omitempty"`
+	Status     json.RawMessage    `json:"status,omitempty"` // a raftgroups.Status, on the first page
+	Replicas   []Replica          `json:"replicas,omitempty"`
+	HasMore    bool               `json:"more,omitempty"` // further groups follow on the next page
 }
 
 // Replica is a group that a host stores.

@@ -1,0 +1,38 @@
+package hostcall
+
+import (
+	"context"
+	"strings"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/dial"
+)
+
+// Heartbeats is the name of the group on which the hosts of all releases take batched heartbeats.
+const Heartbeats = ""
+
+// badBatch is how a raft.Coordinator refuses any other request.
+const badBatch = "the request is no batch of heartbeats"
+
+// AreHosts reports whether the first of the servers that answers is a host, of any release. trans is the transport of
+// [Heartbeats]. A request for no group can't tell: a host leaves it unanswered.
+func AreHosts(ctx context.Context, trans *raft.GroupTransport, servers []raft.ServerAddress) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan error, len(servers))
+	for _, address := range servers {
+		go func() {
+			_, err := raft.AskStatus(ctx, trans, address)
+			answers <- err
+		}()
+	}
+	for range servers {
+		switch err := <-answers; {
+		case err == nil, isAbsent(err), dial.IsHangUp(err):
+			return false
+		case strings.Contains(err.Error(), badBatch):
+			return true
+		}
+	}
+	return false
+}

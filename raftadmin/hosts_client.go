@@ -1,0 +1,175 @@
+package raftadmin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+// This file has the methods with which both kinds of client reach whole hosts.
+
+// errHosts is the error of client.report if the servers are hosts, and no group is selected.
+var errHosts = errors.New("these are hosts of many groups: this command needs -group NAME")
+
+// reachesHosts reports whether the first server that answers is a host.
+func (c *raftClient) reachesHosts(ctx context.Context) (bool, error) {
+	trans, err := c.network.Group(hostcall.Heartbeats)
+	if err != nil {
+		return false, err
+	}
+	defer trans.Close()
+	return hostcall.AreHosts(ctx, trans, c.servers), nil
+}
+
+// asHostCaller calls use with a Caller over the client's connections.
+func (c *raftClient) asHostCaller(use func(hostcall.Caller) error) error {
+	trans, err := c.network.Group(hostcall.Group)
+	if err != nil {
+		return err
+	}
+	defer trans.Close()
+	return use(hostcall.Over(trans, ""))
+}
+
+func (c *raftClient) hosts() (r *hostsReport, err error) {
+	err = c.asHostCaller(func(call hostcall.Caller) error {
+		r = collectHosts(context.Background(), call, c.servers)
+		insertFlags(r.Advice, c.flags)
+		return nil
+	})
+	return r, err
+}
+
+func (c *raftClient) removeFrom(ctx context.Context, g *groupVerdict, id raft.ServerID) error {
+	trans, err := c.network.Group(g.Name)
+	if err != nil {
+		return err
+	}
+	defer trans.Close()
+	return raft.AskToRemove(ctx, trans, g.report.leader().Address, id)
+}
+
+func (c *raftClient) drain(ctx context.Context, h *hostVerdict, undo bool) error {
+	return c.asHostCaller(func(call hostcall.Caller) error { return askToDrain(ctx, call, h.Address, undo) })
+}
+
+func askToDrain(ctx context.Context, call hostcall.Caller, address raft.ServerAddress, undo bool) error {
+	req := hostcall.Request{Kind: hostcall.Drain}
+	if undo {
+		req.Kind = hostcall.Undrain
+	}
+	_, err := call(ctx, address, req)
+	return err
+}
+
+// hostURL is the URL of a host's handler.
+type hostURL struct {
+	id raft.ServerID
+	*url.URL
+}
+
+// findHosts returns the URLs that answer, with the IDs of their hosts.
+func (c *httpClient) findHosts() (found []hostURL, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
+	defer cancel()
+	statuses, failures := make([]raftgroups.Status, len(c.handlers)), make([]error, len(c.handlers))
+	var requests sync.WaitGroup
+	for i, handler := range c.handlers {
+		requests.Go(func() { failures[i] = c.fetch(ctx, handler.JoinPath("status"), &statuses[i]) })
+	}
+	requests.Wait()
+	for i, s := range statuses {
+		if s.ID != "" {
+			found = append(found, hostURL{s.ID, c.handlers[i]})
+		}
+	}
+	if len(found) == 0 {
+		return nil, fmt.Errorf("no host answers: %w", errors.Join(failures...))
+	}
+	return found, nil
+}
+
+func (c *httpClient) fetch(ctx context.Context, target *url.URL, value any) error {
+	body, err := c.send(ctx, http.MethodGet, target, nil)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(body, value)
+}
+
+// hosts returns the report of the first host that has groups: one on a new disk knows no other hosts.
+func (c *httpClient) hosts() (r *hostsReport, err error) {
+	if c.hostURLs == nil {
+		if c.hostURLs, err = c.findHosts(); err != nil {
+			return nil, err
+		}
+	}
+	var failures []error
+	for _, host := range c.hostURLs {
+		next, err := c.fetchHosts(host.URL)
+		if err != nil {
+			failures = append(failures, err)
+			continue
+		}
+		if r, c.chosen = next, host.URL; len(r.Groups) > 0 {
+			break
+		}
+	}
+	if r == nil {
+		return nil, errors.Join(failures...)
+	}
+	return r, nil
+}
+
+func (c *httpClient) fetchHosts(handler *url.URL) (*hostsReport, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), urlTimeout+refreshTimeout)
+	defer cancel()
+	r := new(hostsReport)
+	if err := c.fetch(ctx, handler.JoinPath("hosts"), r); hasStatusCode(err, http.StatusNotFound) {
+		return nil, fmt.Errorf("the host at %s is too old for commands on whole hosts: upgrade it, or use -group NAME", handler.Redacted())
+	} else if err != nil {
+		return nil, err
+	}
+	for i := range r.Groups {
+		r.Groups[i].Name, _ = groupIn(r.Groups[i].Path)
+	}
+	return r, nil
+}
+
+// hostOf returns one of the named hosts that runs a group, if possible its leader.
+func (c *httpClient) hostOf(g *groupVerdict) (hostURL, error) {
+	i := slices.IndexFunc(c.hostURLs, func(h hostURL) bool { return h.id == g.Leader })
+	if i < 0 {
+		i = slices.IndexFunc(c.hostURLs, func(h hostURL) bool { m := g.member(h.id); return m != nil && m.Runs && m.Voter })
+	}
+	if i < 0 {
+		return hostURL{}, fmt.Errorf("no host that you have named runs it as a voter: add the URL of %s", g.Leader)
+	}
+	return c.hostURLs[i], nil
+}
+
+func (c *httpClient) removeFrom(ctx context.Context, g *groupVerdict, id raft.ServerID) error {
+	host, err := c.hostOf(g)
+	if err != nil {
+		return err
+	}
+	return c.applyAt(ctx, host.JoinPath(groupPath(g.Name)), operation{kind: opRemove, id: id})
+}
+
+func (c *httpClient) drain(ctx context.Context, h *hostVerdict, undo bool) error {
+	field := "id"
+	if undo {
+		field = "undo"
+	}
+	_, err := c.send(ctx, http.MethodPost, c.chosen.JoinPath("drain"), url.Values{field: {string(h.ID)}})
+	return err
+}

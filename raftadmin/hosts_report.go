@@ -1,0 +1,293 @@
+package raftadmin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+// This file makes one report on all hosts and their groups. Each host describes all its groups in one answer, and
+// judge rates each group as it does a single cluster.
+
+// hostsReport is what raftctl status prints for hosts, and what a HostHandler serves at hosts.
+type hostsReport struct {
+	Health  Health         `json:"health"`
+	Summary string         `json:"summary"`
+	Hosts   []hostVerdict  `json:"hosts"`
+	Groups  []groupVerdict `json:"groups"`
+	Advice  []string       `json:"advice"`
+	At      time.Time      `json:"at"`
+}
+
+// hostVerdict describes one host.
+type hostVerdict struct {
+	ID      raft.ServerID      `json:"id"`
+	Address raft.ServerAddress `json:"address"`
+	Level   Level              `json:"level"`
+	State   string             `json:"state"`
+
+	Groups   int    `json:"groups"`  // the number of groups of which the host is a member
+	Leading  int    `json:"leading"` // the number of groups that it leads
+	Behind   uint64 `json:"behind"`  // the entries that it lacks, in all groups together
+	Draining bool   `json:"draining,omitempty"`
+
+	Disk  *raftgroups.Disk `json:"disk,omitempty"`  // nil if the host has not answered
+	Error string           `json:"error,omitempty"` // why it has not
+
+	troubled int // the number of groups in which the host is not well
+}
+
+// groupVerdict is the part of a group's Report that the commands for hosts need.
+type groupVerdict struct {
+	Name     string          `json:"name"`
+	Path     string          `json:"path"` // below a HostHandler; unlike Name it is exact for names that are not UTF-8
+	Health   Health          `json:"health"`
+	Summary  string          `json:"summary"`
+	Conflict string          `json:"conflict,omitempty"`
+	Leader   raft.ServerID   `json:"leader,omitempty"`
+	Members  []memberVerdict `json:"members"`
+
+	report Report
+}
+
+// memberVerdict describes a member of a group.
+type memberVerdict struct {
+	ID      raft.ServerID `json:"id"`
+	Voter   bool          `json:"voter"`
+	Runs    bool          `json:"runs"`    // the group's node on that host has reported its status
+	Restart bool          `json:"restart"` // as in Server
+}
+
+func (g *groupVerdict) member(id raft.ServerID) *memberVerdict {
+	if i := slices.IndexFunc(g.Members, func(m memberVerdict) bool { return m.ID == id }); i >= 0 {
+		return &g.Members[i]
+	}
+	return nil
+}
+
+func (r *hostsReport) host(id raft.ServerID) *hostVerdict {
+	if i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return h.ID == id }); i >= 0 {
+		return &r.Hosts[i]
+	}
+	return nil
+}
+
+const (
+	// The hosts answer at slightly different times, so a change of leader looks like two leaders or none. Such groups are
+	// judged again, up to maxRefreshes times within refreshTimeout.
+	maxRefreshes   = 3
+	refreshTimeout = time.Second
+)
+
+// collectHosts asks the named hosts, and all that share a group with them, and returns the report.
+func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.ServerAddress) *hostsReport {
+	first, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	hosts := hostcall.Survey(first, call, named)
+	names, groups := hostcall.Groups(hosts), map[string][]answer{}
+	for _, name := range names {
+		groups[name] = answersOn(name, hosts, named)
+	}
+	ctx, cancel = context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	unsettled := slices.Clone(names)
+	for range maxRefreshes {
+		unsettled = slices.DeleteFunc(unsettled, func(name string) bool { return newView(groups[name], time.Now()).isSettled() })
+		if len(unsettled) == 0 {
+			break
+		}
+		time.Sleep(refreshInterval)
+		again := hostcall.Survey(ctx, withoutSilent(call, hosts), named)
+		if ctx.Err() != nil {
+			break
+		}
+		hosts = again
+		for _, name := range unsettled {
+			groups[name] = answersOn(name, hosts, named)
+		}
+	}
+	r := &hostsReport{At: time.Now()}
+	for _, name := range names {
+		r.Groups = append(r.Groups, judgeGroup(name, groups[name], r.At))
+	}
+	r.addHosts(hosts)
+	r.summarize(hosts)
+	return r
+}
+
+// withoutSilent returns a Caller that repeats the errors of an earlier survey, and does not wait for those hosts again.
+func withoutSilent(call hostcall.Caller, earlier []hostcall.Answer) hostcall.Caller {
+	return func(ctx context.Context, target raft.ServerAddress, req hostcall.Request) (hostcall.Page, error) {
+		if err := errorAt(earlier, target); err != nil {
+			return hostcall.Page{}, err
+		}
+		return call(ctx, target, req)
+	}
+}
+
+// errorAt returns why the host at an address has not answered, or nil if it has or was not asked.
+func errorAt(hosts []hostcall.Answer, address raft.ServerAddress) error {
+	if i := slices.IndexFunc(hosts, func(a hostcall.Answer) bool { return a.Asked == address }); i >= 0 {
+		return hosts[i].Err
+	}
+	return nil
+}
+
+var errNotRunning = errors.New("the group does not run there")
+
+// answersOn returns what each host has said about one group.
+func answersOn(group string, hosts []hostcall.Answer, named []raft.ServerAddress) (answers []answer) {
+	for i := range hosts {
+		h := &hosts[i]
+		a := answer{address: h.Asked, err: cmp.Or(h.Err, errNotRunning), isNamed: slices.Contains(named, h.Asked)}
+		if r := h.Find(group); r != nil && r.Status != nil {
+			a.status, a.err = r.Status, nil
+		} else if errors.Is(h.Err, hostcall.ErrTooOld) {
+			a.err = errors.ErrUnsupported
+		}
+		answers = append(answers, a)
+	}
+	return answers
+}
+
+func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
+	r := judge(answers, now)
+	g := groupVerdict{Name: name, Path: groupPath(name), Health: r.Health, Summary: r.Summary, Conflict: r.Conflict, report: r}
+	if !slices.ContainsFunc(answers, func(a answer) bool { return a.status != nil }) {
+		g.Summary = "It is stored, and runs on no host that answers."
+	}
+	if leader := r.leader(); leader != nil {
+		g.Leader = leader.ID
+	}
+	for _, s := range r.Servers {
+		g.Members = append(g.Members, memberVerdict{ID: s.ID, Voter: s.Voter, Runs: s.Status != nil, Restart: s.Restart})
+	}
+	return g
+}
+
+// addHosts adds the hosts that have answered, and the other members of the groups.
+func (r *hostsReport) addHosts(answers []hostcall.Answer) {
+	for _, a := range answers {
+		if a.Err == nil && r.host(a.ID) == nil {
+			r.Hosts = append(r.Hosts, answeringHost(&a))
+		}
+	}
+	for _, g := range r.Groups {
+		for _, s := range g.report.Servers {
+			if r.host(s.ID) == nil {
+				r.Hosts = append(r.Hosts, silentHost(&s, errorAt(answers, s.Address)))
+			}
+			r.host(s.ID).count(&s, g.Leader)
+		}
+	}
+	for i := range r.Hosts {
+		if h := &r.Hosts[i]; h.Level == Good && h.troubled > 0 {
+			h.Level, h.State = Warning, "needs attention in "+countGroups(h.troubled)
+		}
+	}
+	slices.SortFunc(r.Hosts, func(a, b hostVerdict) int { return cmp.Compare(a.ID, b.ID) })
+}
+
+// count adds one of the host's memberships.
+func (h *hostVerdict) count(s *Server, leader raft.ServerID) {
+	h.Groups++
+	if s.ID == leader {
+		h.Leading++
+	}
+	if s.Behind != nil {
+		h.Behind += *s.Behind
+	}
+	if s.Level != Good {
+		h.troubled++
+	}
+}
+
+func answeringHost(a *hostcall.Answer) hostVerdict {
+	h := hostVerdict{ID: a.ID, Address: a.Asked, Draining: a.IsDraining}
+	var status raftgroups.Status
+	if err := json.Unmarshal(a.Status, &status); err != nil {
+		h.Level, h.State, h.Error = Unknown, "not known: its status can't be read", err.Error()
+		return h
+	}
+	h.Disk = &status.Disk
+	if h.Level, h.State = judgeHost(&status); h.Level == Good && h.Draining {
+		h.State = "is drained"
+	}
+	return h
+}
+
+// silentHost describes a member that has not answered. err is nil if another host has answered at its address.
+func silentHost(s *Server, err error) hostVerdict {
+	h := hostVerdict{ID: s.ID, Address: s.Address, Level: Bad, Error: "another host has its address"}
+	if err != nil {
+		h.Error = cause(err)
+	}
+	if h.State = "does not answer: " + h.Error; errors.Is(err, hostcall.ErrTooOld) {
+		h.Level, h.State = Unknown, "not known: "+h.Error
+	}
+	return h
+}
+
+// judgeHost rates what a host says about itself, and describes its worst problem in a few words.
+func judgeHost(s *raftgroups.Status) (Level, string) {
+	foreign := slices.IndexFunc(s.Joining, func(j raftgroups.Joining) bool { return j.Foreign })
+	switch space := s.Disk.Space; {
+	case s.Disk.Error != "":
+		return Bad, "has stopped: " + s.Disk.Error
+	case space != nil && space.Full:
+		return Bad, "its disk is full"
+	case s.Disk.Stalled:
+		return Warning, "its disk hangs, or did so within the last minute"
+	case foreign >= 0:
+		return Warning, fmt.Sprintf("can't join the group %q: %s", s.Joining[foreign].Group, s.Joining[foreign].Reason)
+	case space != nil && space.Low:
+		return Warning, "its disk is filling up: the next snapshot may not fit"
+	case s.Disk.WriteTime.Duration > slowWrite:
+		return Warning, "its disk is slow"
+	case len(s.Stopped) > 0:
+		return Warning, fmt.Sprintf("runs only %d of its %d groups", s.Running, s.Running+len(s.Stopped))
+	default:
+		return Good, "up to date"
+	}
+}
+
+// summarize sets the verdict and the advice.
+func (r *hostsReport) summarize(answers []hostcall.Answer) {
+	var unwell []string
+	for _, h := range r.Hosts {
+		if h.Level != Good {
+			unwell = append(unwell, string(h.ID))
+		}
+	}
+	groups := map[Health]int{}
+	for _, g := range r.Groups {
+		groups[g.Health]++
+	}
+	r.Health, r.Advice = Degraded, r.advise()
+	switch {
+	case len(r.Hosts) == 0:
+		r.Health, r.Summary = Stopped, "It is not known whether writes work: no host reports its status."
+		r.Advice = adviseWithoutHosts(answers)
+	case groups[Stopped] > 0:
+		r.Health, r.Summary = Stopped, fmt.Sprintf("Nothing can be written in %d of %s.", groups[Stopped], countGroups(len(r.Groups)))
+	case len(r.Groups) == 0:
+		r.Summary = "No host that answers has a group."
+	case len(unwell) > 0:
+		r.Summary = "Writes work in all groups."
+	case groups[Degraded] > 0:
+		r.Summary = fmt.Sprintf("Writes work in all groups, but not all is well in %d of them.", groups[Degraded])
+	default:
+		r.Health, r.Summary = Well, "All is well."
+	}
+	if len(unwell) > 0 {
+		r.Summary += " " + subject(unwell, "needs", "need") + " attention."
+	}
+}

@@ -1,0 +1,258 @@
+package raftadmin
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// hostSite is a site whose machines n1, n2, … run hosts of many groups.
+type hostSite struct {
+	site
+	groups    map[string][]string // the founders of each group
+	authorize func(*http.Request) error
+	hasTLS    bool
+
+	hosts sync.Map // from an ID to its running *raftgroups.Host
+	fsms  sync.Map // from an ID and a group to the *rafttest.MockFSM
+}
+
+// newHostSite starts the founders of the groups, and waits until all is well.
+func newHostSite(t *testing.T, groups map[string][]string, options ...func(*hostSite)) *hostSite {
+	mux := http.NewServeMux()
+	web := httptest.NewServer(mux)
+	s := &hostSite{site: site{t: t, dir: t.TempDir(), addresses: freeAddresses(t, 4), web: web.URL}, groups: groups, authorize: requireToken}
+	for _, option := range options {
+		option(s)
+	}
+	t.Cleanup(func() {
+		web.Close()
+		for id := range s.hosts.Range {
+			s.stop(id.(string))
+		}
+	})
+	mux.HandleFunc("/{id}/raft/", func(w http.ResponseWriter, r *http.Request) {
+		if host := s.host(r.PathValue("id")); host != nil {
+			(&HostHandler{Host: host, Authorize: s.authorize}).ServeHTTP(w, r)
+		} else {
+			http.Error(w, "the host is down", http.StatusBadGateway)
+		}
+	})
+	mux.HandleFunc("/{id}/systemctl/{verb}", func(w http.ResponseWriter, r *http.Request) {
+		var err error
+		if r.PathValue("verb") != "start" {
+			s.stop(r.PathValue("id"))
+		}
+		if r.PathValue("verb") != "stop" {
+			err = s.start(r.PathValue("id"))
+		}
+		respond(w, "", err)
+	})
+	s.write("token", []byte("me\n"))
+	for _, ids := range groups {
+		for _, id := range ids {
+			if s.host(id) == nil {
+				must(t, s.start(id))
+			}
+		}
+	}
+	s.awaitWell()
+	return s
+}
+
+// withTLS makes the hosts refuse plain connections, and gives raftctl a certificate.
+func withTLS(s *hostSite) {
+	var err error
+	s.authority, err = certs.NewAuthority("hosts")
+	must(s.t, err)
+	ca, _, caErr := s.authority.PEM()
+	ops, opsErr := s.authority.Issue("ops")
+	must(s.t, errors.Join(caErr, opsErr))
+	cert, key, err := certs.PEM(ops)
+	must(s.t, err)
+	s.write("ca.pem", ca)
+	s.write("ops.pem", append(cert, key...))
+	s.hasTLS = true
+}
+
+func (s *hostSite) address(id string) string { return s.addresses[id[1]-'1'] }
+
+func (s *hostSite) dirOf(id string) string { return filepath.Join(s.dir, id, "myservice") }
+
+func (s *hostSite) host(id string) *raftgroups.Host {
+	host, _ := s.hosts.Load(id)
+	h, _ := host.(*raftgroups.Host)
+	return h
+}
+
+// start does what a service does: it opens the stored groups, and otherwise joins those that list it, or founds them.
+func (s *hostSite) start(id string) error {
+	config := raftgroups.Config{ID: id, Dir: s.dirOf(id), Advertise: s.address(id), Silence: time.Second, Logger: slog.New(slog.DiscardHandler)}
+	if s.hasTLS {
+		config.TLS = &raft.TransportTLS{Config: func() (*tls.Config, error) { return s.authority.Config(id) }}
+	}
+	host, err := raftgroups.Open(config)
+	if err != nil {
+		return err
+	}
+	s.hosts.Store(id, host)
+	stored := host.Groups()
+	memberships, _ := host.Memberships(s.t.Context(), s.addresses...) // some hosts are down
+	for group, founders := range s.groups {
+		fsm := new(rafttest.MockFSM)
+		s.fsms.Store([2]string{id, group}, fsm)
+		switch {
+		case slices.Contains(stored, group):
+			_, err = host.Open(group, fsm)
+		case memberships[group] != nil:
+			_, err = host.Join(group, fsm, memberships[group]...)
+		case slices.Contains(founders, id):
+			var join []string
+			for _, founder := range founders {
+				join = append(join, s.address(founder))
+			}
+			_, err = host.Open(group, fsm, join...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *hostSite) stop(ids ...string) {
+	for _, id := range ids {
+		if host, isRunning := s.hosts.LoadAndDelete(id); isRunning {
+			if err := host.(*raftgroups.Host).Close(context.Background()); err != nil {
+				s.t.Error(err)
+			}
+		}
+	}
+}
+
+// lose stops hosts and deletes their disks.
+func (s *hostSite) lose(ids ...string) {
+	s.stop(ids...)
+	for _, id := range ids {
+		must(s.t, os.RemoveAll(s.dirOf(id)))
+	}
+}
+
+// raftctl runs a command line in which @ID is a Raft address, URL/ID a handler, DIR/ID the directory of a host, and
+// ./NAME a file of the site.
+func (s *hostSite) raftctl(line string) (exit int, output string) {
+	args := strings.Fields(line)
+	for i, arg := range args {
+		switch {
+		case strings.HasPrefix(arg, "@"):
+			args[i] = s.address(arg[1:])
+		case strings.HasPrefix(arg, "URL/"):
+			args[i] = s.web + arg[3:] + "/raft/"
+		case strings.HasPrefix(arg, "DIR/"):
+			args[i] = s.dirOf(arg[4:])
+		case strings.HasPrefix(arg, "./"):
+			args[i] = filepath.Join(s.dir, arg)
+		}
+	}
+	if s.hasTLS {
+		args = slices.Insert(args, 1, "-tls", filepath.Join(s.dir, "ops.pem")+","+filepath.Join(s.dir, "ca.pem"))
+	}
+	var out bytes.Buffer
+	exit = (&command{&out, &out}).run(args)
+	return exit, out.String()
+}
+
+func hasAll(text string, parts []string) bool {
+	return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(text, part) })
+}
+
+// expect runs a command once, and checks its exit status and parts of its output.
+func (s *hostSite) expect(line string, want int, parts ...string) string {
+	s.t.Helper()
+	exit, output := s.raftctl(line)
+	if exit != want || !hasAll(output, parts) {
+		s.t.Fatalf("raftctl %s: exit status %d, want %d with %q:\n%s", line, exit, want, parts, output)
+	}
+	return output
+}
+
+// await repeats a command until it has the exit status and the output.
+func (s *hostSite) await(line string, want int, parts ...string) {
+	s.t.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for now := range time.Tick(50 * time.Millisecond) {
+		exit, output := s.raftctl(line)
+		if exit == want && hasAll(output, parts) {
+			return
+		}
+		if now.After(deadline) {
+			s.t.Fatalf("raftctl %s: exit status %d, want %d with %q:\n%s", line, exit, want, parts, output)
+		}
+	}
+}
+
+// awaitWell waits until all founders of each group are its voters, and all is well.
+func (s *hostSite) awaitWell() {
+	s.t.Helper()
+	s.awaitVoters()
+	s.await("status @n1", 0)
+}
+
+func (s *hostSite) awaitVoters() {
+	s.t.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for group, founders := range s.groups {
+		for now := range time.Tick(10 * time.Millisecond) {
+			members := s.host(founders[0]).Node(group).Status().Members
+			if len(members) == len(founders) && !slices.ContainsFunc(members, func(m raft.Member) bool { return !m.Voter }) {
+				break
+			}
+			if now.After(deadline) {
+				s.t.Fatalf("%q has the members %+v", group, members)
+			}
+		}
+	}
+}
+
+// propose writes a command to groups through a host.
+func (s *hostSite) propose(id, command string, groups ...string) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	for _, group := range groups {
+		_, _, err := s.host(id).Node(group).Propose(ctx, []byte(command))
+		must(s.t, err)
+	}
+}
+
+// expectState checks the commands that groups have on a host after a linearizable read.
+func (s *hostSite) expectState(id, want string, groups ...string) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	for _, group := range groups {
+		_, err := s.host(id).Node(group).ReadIndex(ctx)
+		must(s.t, err)
+		fsm, _ := s.fsms.Load([2]string{id, group})
+		if got := fmt.Sprintf("%s", fsm.(*rafttest.MockFSM).Logs()); got != want {
+			s.t.Errorf("%q on %s has %s, want %s", group, id, got, want)
+		}
+	}
+}

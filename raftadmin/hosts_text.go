@@ -1,0 +1,216 @@
+package raftadmin
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
+)
+
+// This file words the report on hosts.
+
+func countGroups(n int) string {
+	if n == 1 {
+		return "1 group"
+	}
+	return fmt.Sprintf("%d groups", n)
+}
+
+// someOf lists the first few of many groups.
+func someOf(groups []string) string {
+	const most = 5
+	var names []string
+	for _, name := range groups[:min(most, len(groups))] {
+		names = append(names, quote(name))
+	}
+	if len(groups) > most {
+		names = append(names, fmt.Sprintf("%d more", len(groups)-most))
+	}
+	return and(names)
+}
+
+// trouble is a verdict that some groups have in common.
+type trouble struct {
+	health  Health
+	summary string
+	groups  []string
+}
+
+// troubles returns the groups that need attention by their verdict, those without writes first.
+func (r *hostsReport) troubles() (all []trouble) {
+	index := map[string]int{}
+	for _, g := range r.Groups {
+		if g.Health == Well {
+			continue
+		}
+		i, isKnown := index[g.Summary]
+		if !isKnown {
+			i, index[g.Summary], all = len(all), len(all), append(all, trouble{health: g.Health, summary: g.Summary})
+		}
+		all[i].groups = append(all[i].groups, g.Name)
+	}
+	slices.SortStableFunc(all, func(a, b trouble) int { return cmp.Compare(b.health.exitStatus(), a.health.exitStatus()) })
+	return all
+}
+
+// advise returns what to do, the most urgent first.
+func (r *hostsReport) advise() (advice []string) {
+	i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return h.Disk != nil })
+	if i < 0 {
+		return nil
+	}
+	address := quote(r.Hosts[i].Address)
+	for _, h := range r.Hosts {
+		switch {
+		case h.Level == Unknown:
+			advice = append(advice, fmt.Sprintf("Upgrade %s. Until then, ask about one group at a time, with -group NAME.", h.ID))
+		case h.Disk == nil:
+			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good, replace it, or take it out: `raftctl remove %s %s`", h.ID, quote(h.ID), address))
+		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
+			advice = append(advice, spaceAdvice(h.ID, h.Disk.Space))
+		case h.Draining:
+			advice = append(advice, fmt.Sprintf("To let %s lead again: `raftctl drain -undo %s %s`", h.ID, quote(h.ID), address))
+		}
+	}
+	if troubles := r.troubles(); len(troubles) > 0 {
+		advice = append(advice, fmt.Sprintf("For the advice on one group: `raftctl status -group %s %s`", quote(troubles[0].groups[0]), r.addressOf(troubles[0].groups[0], address)))
+	}
+	return advice
+}
+
+// addressOf returns the quoted address of a host that runs a group, or fallback if none does.
+func (r *hostsReport) addressOf(group, fallback string) string {
+	for _, s := range r.group(group).report.Servers {
+		if s.Status != nil {
+			return quote(s.Address)
+		}
+	}
+	return fallback
+}
+
+// group returns the group with a name, or nil.
+func (r *hostsReport) group(name string) *groupVerdict {
+	i, isFound := slices.BinarySearchFunc(r.Groups, name, func(g groupVerdict, name string) int { return cmp.Compare(g.Name, name) })
+	if !isFound {
+		return nil
+	}
+	return &r.Groups[i]
+}
+
+// adviseWithoutHosts explains why no host has reported its status.
+func adviseWithoutHosts(answers []hostcall.Answer) (advice []string) {
+	for _, a := range answers {
+		advice = append(advice, fmt.Sprintf("%s: %s", a.Asked, cause(a.Err)))
+	}
+	if slices.ContainsFunc(answers, func(a hostcall.Answer) bool { return errors.Is(a.Err, hostcall.ErrTooOld) }) {
+		advice = append(advice, "Upgrade the hosts. Until then, ask about one group at a time, with -group NAME.")
+	}
+	return advice
+}
+
+// DiskText describes the host's disk for the table of hosts.
+func (h hostVerdict) DiskText() string {
+	if h.Disk == nil {
+		return "-"
+	}
+	text := span(h.Disk.WriteTime.Round(100 * time.Microsecond))
+	if h.Disk.Space != nil {
+		text += ", " + megabytes(h.Disk.Space.Free) + " free"
+	}
+	return text
+}
+
+// maxTroubles limits the lines on groups that need attention.
+const maxTroubles = 20
+
+func (r *hostsReport) ExitStatus() int { return r.Health.exitStatus() }
+
+func (r *hostsReport) Write(w io.Writer) error {
+	var b strings.Builder
+	fmt.Fprintln(&b, r.Summary)
+	if len(r.Hosts) > 0 {
+		t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+		fmt.Fprintln(t, "\nHOST\tADDRESS\tGROUPS\tLEADS\tBEHIND\tDISK\tSTATE")
+		for _, h := range r.Hosts {
+			behind := "-"
+			if h.Disk != nil {
+				behind = fmt.Sprint(h.Behind)
+			}
+			fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%s\t%s\t%s\n", h.ID, h.Address, h.Groups, h.Leading, behind, h.DiskText(), h.State)
+		}
+		t.Flush() // writing to a strings.Builder can't fail
+	}
+	troubles := r.troubles()
+	if len(troubles) > 0 {
+		fmt.Fprintln(&b)
+	}
+	for _, t := range troubles[:min(maxTroubles, len(troubles))] {
+		fmt.Fprintf(&b, "%s (%s): %s\n", countGroups(len(t.groups)), someOf(t.groups), t.summary)
+	}
+	if len(troubles) > maxTroubles {
+		fmt.Fprintln(&b, "More groups need attention: -json lists all.")
+	}
+	writeAdvice(&b, r.Advice)
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// find returns the host with an ID, or an error that lists the hosts. It recognizes an address typed in place of an ID.
+func (r *hostsReport) find(id raft.ServerID) (*hostVerdict, error) {
+	if h := r.host(id); h != nil {
+		return h, nil
+	}
+	if len(r.Hosts) == 0 {
+		return nil, fmt.Errorf("no host reports its status: %s", strings.Join(r.Advice, "; "))
+	}
+	var ids []string
+	for _, h := range r.Hosts {
+		if string(h.Address) == string(id) {
+			return nil, fmt.Errorf("%s is the address of %s: name the host by its ID", id, h.ID)
+		}
+		ids = append(ids, string(h.ID))
+	}
+	return nil, fmt.Errorf("no host has the ID %s: they are %s", id, and(ids))
+}
+
+// mayRestart returns nil if every group is known to keep a majority without a host, or else the reason why not.
+func (r *hostsReport) mayRestart(id raft.ServerID) error {
+	h, err := r.find(id)
+	if err != nil {
+		return err
+	}
+	if h.Disk == nil {
+		return fmt.Errorf("it is not known which groups need %s: %s", id, h.Error)
+	}
+	var needy []string
+	for _, g := range r.Groups {
+		if m := g.member(id); m != nil && !m.Restart || g.Health == Stopped {
+			needy = append(needy, g.Name)
+		}
+	}
+	if len(needy) > 0 {
+		return fmt.Errorf("without %s, writes would not work in %s: %s", id, countGroups(len(needy)), someOf(needy))
+	}
+	return nil
+}
+
+// checkComplete returns an error if the report may lack groups, because enough hosts are silent to have one among them.
+func (r *hostsReport) checkComplete() error {
+	var silent []string
+	for _, h := range r.Hosts {
+		if h.Disk == nil {
+			silent = append(silent, string(h.ID))
+		}
+	}
+	if slices.ContainsFunc(r.Groups, func(g groupVerdict) bool { return len(g.Members) > 0 && len(g.Members) <= len(silent) }) {
+		return fmt.Errorf("%s not answer, so groups that no other host has are left out", subject(silent, "does", "do"))
+	}
+	return nil
+}
