@@ -91,7 +91,7 @@ func isRoutine(r slog.Record) bool {
 		return attr("last-index") == "0"
 	case "appendEntries rejected, sending older logs":
 		return attr("last-of-peer") == "0"
-	case "failed to appendEntries to": // the entries have overtaken the news of the admission
+	case "failed to appendEntries to", "failed to heartbeat to": // the request has overtaken the news of the admission
 		return strings.HasSuffix(attr("error"), "no cluster has taken it in")
 	}
 	isRefusal := strings.HasPrefix(r.Message, "rejecting ") && strings.Contains(r.Message, "vote request")

@@ -2,6 +2,7 @@ package raftgroups
 
 import (
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -46,4 +47,25 @@ func TestHealthyFoundingAndJoinLogNoWarning(t *testing.T) {
 		c.write("d", time.Minute, groups...)
 		time.Sleep(time.Minute)
 	})
+}
+
+// The same messages remain warnings if something is wrong.
+func TestOnlyRoutineIsLowered(t *testing.T) {
+	const notTakenIn = "this server has no state, and no cluster has taken it in"
+	for _, c := range []struct{ message, key, routine, wrong string }{
+		{"heartbeat timeout reached, starting election", "last-leader-id", "", "a"},
+		{"failed to get previous log", "last-index", "0", "7"},
+		{"appendEntries rejected, sending older logs", "last-of-peer", "0", "7"},
+		{"failed to appendEntries to", "error", notTakenIn, "connection refused"},
+		{"failed to heartbeat to", "error", notTakenIn, "connection refused"},
+		{"rejecting vote request since our last term is greater", "leader-id", "a", "b"},
+	} {
+		var levels []slog.Level
+		logger := slog.New(limitedHandler{logHook(func(r slog.Record) { levels = append(levels, r.Level) }), new(repeatLimiter)})
+		logger.Warn(c.message, c.key, c.routine, "candidate-id", "a")
+		logger.Warn(c.message, c.key, c.wrong, "candidate-id", "a")
+		if !slices.Equal(levels, []slog.Level{slog.LevelInfo, slog.LevelWarn}) {
+			t.Errorf("%s: %v", c.message, levels)
+		}
+	}
 }
