@@ -42,7 +42,7 @@ type forks struct {
 
 // forkMarks are the facts of R39 that survive a restart. They are stored with the unrestored snapshots.
 type forkMarks struct {
-	confirmed entryID // a base that is committed, although the LogStore may lack its last entry
+	confirmed entryID // an entry that is committed, although the LogStore may not say so: the base, or the last one at a shutdown
 	disputed  entryID // the last committed entry, if a leader contradicts it
 
 	// A switchover replaces the base from by the snapshot to, which sorts below it. While voidIn is not 0, the stored log
@@ -69,11 +69,30 @@ func (f *forks) mark(m forkMarks) {
 // load resumes after a restart. isJoined says that the LogStore has the base's last entry, and stored is its commit index.
 func (f *forks) load(isJoined bool, stored uint64) {
 	base := f.log.snap
+	if f.log.contains(f.marks.confirmed) {
+		stored = max(stored, f.marks.confirmed.index)
+	}
 	f.lastCommit = min(stored, f.log.last.index)
 	f.isTentative = !isJoined && f.marks.confirmed != base && max(f.lastCommit, f.fsm.last.index) <= base.index
 	if d := f.marks.disputed; d.index > 0 && f.log.contains(d) {
 		f.commit, f.isTentative, f.dispute = max(f.commit, d.index), false, &disputeError{d}
 	}
+}
+
+// rememberCommit stores the last committed entry at a shutdown. The LogStore gets the commit index only together with
+// the next entries, so the last acknowledged writes would otherwise have no protection after a restart.
+func (f *forks) rememberCommit() {
+	w, last := f.writer, f.lastCommitted()
+	isSettled := f.failure == nil && f.storeOutage == nil && w.inFlightBatch == nil && w.pending.empty() && !f.hidesState() && f.switchover == nil
+	if w.tracker == nil || !isSettled || last.index <= max(f.lastCommit, f.log.snap.index) {
+		return
+	}
+	f.spawn(func() {
+		if record, err := loadUnrestored(f.stable); err == nil {
+			record.marks.confirmed = last
+			_ = record.save(f.stable) // the commit index of the LogStore is true as well
+		}
+	})
 }
 
 // knownCommit returns the commit index to tell followers and the LogStore.

@@ -60,8 +60,9 @@ func (s *Server) isDisputing() bool { return s.Status != nil && s.Status.Dispute
 func adviseDisputes(servers []Server) (advice []string) {
 	for _, s := range servers {
 		if s.isDisputing() {
-			advice = append(advice, fmt.Sprintf("%[1]s may have the last copy of acknowledged writes: copy its directory first, then choose. "+
-				"To keep those writes and lose all later ones, stop all servers and run `raftctl recover DIR` on the directory of %[1]s alone. "+
+			advice = append(advice, fmt.Sprintf("%[1]s may have the last copy of acknowledged writes: stop it and copy its directory, then choose. "+
+				"To keep those writes and lose all later ones, stop all servers, run `raftctl recover -yes DIR` on the directory of %[1]s alone, "+
+				"and start the others on new directories only. "+
 				"To keep the later ones, remove %[1]s and add it again on a new directory.", s.ID))
 		}
 	}

@@ -116,7 +116,7 @@ func TestJudge(t *testing.T) {
 		{"a disk that hangs", of(3).change(3, hang), Degraded, "Writes work without n3. One more failure stops them.", "ggb*",
 			[]string{"See to n3: its disk hangs: a write takes 4 s so far. Writes go on while it is stopped."}},
 		{"a server with the last copy", of(3).change(3, func(s *raft.Status) { s.DisputedIndex = 7 }), Degraded,
-			"Writes work without n3. One more failure stops them.", "ggb*", []string{"n3 may have the last copy of acknowledged writes: copy its directory first"}},
+			"Writes work without n3. One more failure stops them.", "ggb*", []string{"n3 may have the last copy of acknowledged writes: stop it and copy its directory"}},
 		{"a slow disk", of(3).change(1, func(s *raft.Status) { s.WriteTime.Duration = time.Second }), Degraded, "Writes work. n1 needs attention.", "w*g*g*", []string{"See to n1: its disk is slow."}},
 		{"a snapshot that is being installed", of(3).replication(1, func(r *raft.Replication) { r.Phase, r.SnapshotSent, r.SnapshotSize = "installing", 0, 5e8 }),
 			Degraded, "Writes work. n1 needs attention. One more failure stops them.", "w*gg", []string{"Wait for n1 to catch up.", "Restart no server"}},

@@ -130,6 +130,17 @@ func TestLastCopyIsKept(t *testing.T) {
 	})
 }
 
+// The commit index reaches the LogStore only with the next entry, and the last write has none.
+func TestLastCopyIsKeptAfterAShutdown(t *testing.T) {
+	bubble(t, options{config: func(c *raft.Config) { c.RestoreCommittedLogs = true }}, func(t *testing.T, c *cluster) {
+		keeper, _ := c.loseMajority()
+		keeper.restart()
+		c.net.Heal()
+		clear(c.history.commands)
+		keeper.expectDispute()
+	})
+}
+
 // The two ways out of a dispute.
 func TestDisputeEnds(t *testing.T) {
 	t.Run("the cluster is recovered from the last copy", func(t *testing.T) {
