@@ -19,6 +19,7 @@ func captureGlobal(t *testing.T) func() []string {
 	if _, err := metrics.NewGlobal(conf, sink); err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { _, _ = metrics.NewGlobal(conf, new(metrics.BlackholeSink)) }) // later tests run in virtual time
 	return func() []string {
 		var names []string
 		for _, interval := range sink.Data() {
