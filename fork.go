@@ -82,7 +82,7 @@ func (f *forks) load(isJoined bool, stored uint64) {
 // rememberCommit stores the last committed entry at a shutdown. The LogStore gets the commit index only together with
 // the next entries, so the last acknowledged writes would otherwise have no protection after a restart.
 func (f *forks) rememberCommit() {
-	w, last := f.writer, f.lastCommitted()
+	w, last := &f.writer, f.lastCommitted()
 	isSettled := f.failure == nil && f.storeOutage == nil && w.inFlightBatch == nil && w.pending.empty() && !f.hidesState() && f.switchover == nil
 	if w.tracker == nil || !isSettled || last.index <= max(f.lastCommit, f.log.snap.index) {
 		return

@@ -44,8 +44,9 @@ type autoTransfer struct {
 	question uint64     // index of the no-op entry of the running test, 0 if there is none
 	tried    []ServerID // transfer targets already tried during the current write
 
-	isChosen bool      // a caller's transfer has made this server the leader, so priorities do not move it
-	drainAt  time.Time // the earliest time for the next transfer while the Coordinator drains
+	isChosen  bool // a caller's transfer has made this server the leader, so priorities do not move it
+	electedAt time.Time
+	drainAt   time.Time // the earliest time for the next transfer while the Coordinator drains
 }
 
 const (
@@ -131,7 +132,7 @@ func (o *autoTransfer) advance() {
 	case o.now.Before(o.election.yieldAt):
 	case o.wantsToYield():
 		o.yield()
-	default:
+	case o.wantsToBalance():
 		o.balance()
 	}
 }

@@ -69,9 +69,14 @@ func (o *autoTransfer) outranks(p *peer) bool {
 		p.server.Suffrage == Voter && !p.removed() && p.drawbacks <= o.drawbacks()
 }
 
-// wantsToBalance reports whether a peer outranks this leader, and no earlier transfer is too recent.
+// settleTimeouts is the number of heartbeat timeouts for which a new leader ignores priorities. The fault that has caused
+// its election may not be over, and clients have just had one interruption.
+const settleTimeouts = 10
+
+// wantsToBalance reports whether a peer outranks this leader, and neither its election nor an earlier transfer is too recent.
 func (o *autoTransfer) wantsToBalance() bool {
-	return !o.now.Before(o.election.yieldAt) && slices.ContainsFunc(o.peers, o.outranks)
+	isSettled := o.now.Sub(o.electedAt)/settleTimeouts >= o.conf().HeartbeatTimeout
+	return isSettled && !o.now.Before(o.election.yieldAt) && slices.ContainsFunc(o.peers, o.outranks)
 }
 
 // balance starts a leadership transfer to the peer with the highest priority, once that has kept up for a while.

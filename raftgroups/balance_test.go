@@ -28,7 +28,7 @@ func TestLeadersReturnToARestartedHost(t *testing.T) {
 			}
 			must(t, c.hosts["c"].Close(c.Context()))
 			c.start("c")
-			time.Sleep(30 * time.Second)
+			time.Sleep(45 * time.Second)
 			if maps.Equal(c.leaders("a", groups), first) == isDisabled {
 				t.Errorf("BalanceDisabled is %t; the leaders were %v, and are %v", isDisabled, first, c.leaders("a", groups))
 			}

@@ -28,6 +28,7 @@ func TestDamagedReplicaReturnsByJoin(t *testing.T) {
 		hit, spared := groups[0], groups[1]
 		_, _, err := c.hosts["c"].Node(hit).Propose(c.Context(), text)
 		must(c, err)
+		c.write("c", time.Minute, spared) // a damaged end would keep the whole host down
 		c.kill("c")
 		c.flip(c.hosts["c"], text)
 		c.boot("c", c.hosts["c"].drive.Restart())

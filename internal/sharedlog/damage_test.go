@@ -35,7 +35,7 @@ func eventful(t *testing.T) *crashtest.Disk {
 		l.roll(), cut.Set(key, []byte("LIVEc")), // values in a later segment than entries
 		put(gone, 1, "DEAD"), gone.Set(key, []byte("DEAD")), gone.Close(), l.Remove("g"),
 		put(again, 1, "DEAD"), again.Close(), l.Remove("a"), put(storeOf(t, l, "a"), 1, "LIVEa"),
-		l.Close(),
+		storeOf(t, l, "z").Set(key, []byte("LAST")), l.Close(),
 	))
 	return d
 }
@@ -82,6 +82,9 @@ func TestFlippedBit(t *testing.T) {
 		for at, b := range whole {
 			d := good.Crash(crashtest.Everything)
 			overwrite(t, d, name, at, b^1<<(at%8))
+			if last := bytes.Index(whole, []byte("LAST")); last >= 0 && at > last-wal.HeadSize && at < last+wal.HeadSize {
+				continue // a damaged end fails Open
+			}
 			l, damaged := survivors(t, d, want)
 			isLive, isDead := bytes.HasPrefix(whole[at:], []byte("LIVE")), bytes.HasPrefix(whole[at:], []byte("DEAD"))
 			if len(damaged) > 1 || isDead && damaged != nil || isLive && !slices.Equal(damaged, []string{string(whole[at+4])}) {

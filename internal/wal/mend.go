@@ -54,12 +54,19 @@ func (r *scanner) mend(isSealed bool) (h Head, body []byte, err error) {
 		return h, nil, tornAtEOF(err)
 	}
 	isBodyWhole := crc32.Checksum(body, table) == h.Sum
-	if !isBodyWhole && !g.dir.Mend(g, body, h.Sum) {
+	if !isBodyWhole && (r.endsLog(h) || !g.dir.Mend(g, body, h.Sum)) {
 		return h, nil, ErrTorn
 	}
 	g.IsMended = g.IsMended || !isHeadWhole || !isBodyWhole // a running server may just have finished the record
 	r.seek(g.End + h.Size())
 	return h, body, nil
+}
+
+// endsLog reports whether the record at g.End is the last one that the mark covers. A log with a damaged end is refused
+// whole, as one whose end is cut or zeroed: no later record shows that the damage ends there.
+func (r *scanner) endsLog(h Head) bool {
+	g, m := r.g, r.g.dir.mark
+	return m.Number == g.Number && m.Salt == g.Salt && m.PrevEnd == uint64(g.End+h.Size())
 }
 
 // wasDurable reports whether the mark or a later record shows that the record at g.End was completely written.
