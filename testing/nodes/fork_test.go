@@ -99,7 +99,7 @@ func (c *cluster) loseMajority() (keeper, lead *node) {
 	c.net.Heal()
 	c.isolate(keeper)
 	followers[1].start()
-	clear(c.history.commands) // the loss is on purpose
+	c.history.forget() // the loss is on purpose
 	lead = c.leaderOf(followers...)
 	lead.apply("later")
 	return keeper, lead
@@ -124,7 +124,7 @@ func TestLastCopyIsKept(t *testing.T) {
 
 		lead.fill(10)
 		c.must(lead.Snapshot()) // the leader now offers a snapshot in place of entries
-		clear(c.history.commands)
+		c.history.forget()
 		keeper.restart()
 		keeper.expectDispute()
 	})
@@ -136,7 +136,7 @@ func TestLastCopyIsKeptAfterAShutdown(t *testing.T) {
 		keeper, _ := c.loseMajority()
 		keeper.restart()
 		c.net.Heal()
-		clear(c.history.commands)
+		c.history.forget()
 		keeper.expectDispute()
 	})
 }
@@ -150,7 +150,7 @@ func TestDisputeEnds(t *testing.T) {
 				c.net.Heal()
 				keeper.expectDispute()
 				c.stopAll()
-				clear(c.history.commands)
+				c.history.forget()
 				keeper.recoverWith(hasFSM, raft.Configuration{Servers: []raft.Server{{ID: keeper.id, Address: keeper.addr}}})
 				keeper.start()
 				c.leader().apply("z")
@@ -187,7 +187,7 @@ func TestServerLeftOutOfARecoveryIsAddedAgain(t *testing.T) {
 			survivor.stop()
 			leftOut.fill(10)
 			followers[1].stop()
-			clear(c.history.commands)
+			c.history.forget()
 			c.isolate(leftOut)
 			survivor.recoverWith(hasFSM, raft.Configuration{Servers: []raft.Server{{ID: survivor.id, Address: survivor.addr}}})
 			survivor.start()

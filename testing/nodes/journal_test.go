@@ -30,6 +30,13 @@ func (h *history) record(id raft.ServerID, index uint64, cmd string) {
 	h.commands[index] = cmd
 }
 
+// forget lets a test fork the history on purpose.
+func (h *history) forget() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	clear(h.commands)
+}
+
 func (h *history) violation(format string, args ...any) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
