@@ -7,8 +7,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // A server without a log decides by what all three have said in two rounds, a letter for each: "." has no log, "L" has
@@ -288,7 +289,7 @@ func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 	for _, how := range []string{"one adds the other", "each adds the other", "the other has data"} {
 		t.Run(how, func(t *testing.T) {
 			both, hasData := how == "each adds the other", how == "the other has data"
-			synctest.Test(t, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
 				rafts, fsms, addrs := make([]*Raft, 2), make([]*journal, 2), make([]ServerAddress, 2)
 				var transports []*InmemTransport
 				for i, id := range []ServerID{"a", "b"} {

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 	"weak"
+
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // number is an observation that tests know by its number.
@@ -45,7 +47,7 @@ func count1to(n int) (got []int) {
 // read.
 func TestNotifierLeadership(t *testing.T) {
 	for _, room := range []int{0, 1, 10} {
-		synctest.Test(t, func(t *testing.T) {
+		race.Synctest(t, func(t *testing.T) {
 			notify := make(chan bool, room)
 			n := newNotifier(notify)
 			defer n.stop()
@@ -112,7 +114,7 @@ func TestNotifierObservers(t *testing.T) {
 		{"blocking filter", 0, true, even, true, []int{2, 4, 6}, 3, 0},
 		{"blocking, read at once", 0, true, nil, false, count1to(6), 6, 0},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		race.Synctest(t, func(t *testing.T) {
 			ch := make(chan Observation, tt.room)
 			or := NewObserver(ch, tt.blocking, tt.filter)
 			n := newNotifier(nil)
@@ -149,7 +151,7 @@ func TestNotifierObservers(t *testing.T) {
 
 // A filter alone, without a channel, sees everything.
 func TestNotifierFilterOnly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		var seen []int
 		or := NewObserver(nil, true, func(o *Observation) bool {
 			seen = append(seen, o.Data.(int))
@@ -173,7 +175,7 @@ func TestNotifierFilterOnly(t *testing.T) {
 // An observer that nobody reads has a bounded queue, is counted, and holds up neither
 // the node nor another observer (A9).
 func TestNotifierStuckObserver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		stuck := NewObserver(make(chan Observation), true, nil)
 		never := make(chan struct{})
 		inFilter := NewObserver(nil, false, func(*Observation) bool { <-never; return false })
@@ -212,7 +214,7 @@ func TestNotifierDeregister(t *testing.T) {
 		{"in its filter", false, true},
 		{"in its filter, would wait for room", true, true},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		race.Synctest(t, func(t *testing.T) {
 			var filter FilterFn
 			leave, filtered := make(chan struct{}), 0
 			if tt.inFilter {
@@ -245,7 +247,7 @@ func TestNotifierDeregister(t *testing.T) {
 
 // An observer may leave from within its own filter.
 func TestNotifierDeregisterFromFilter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		n := newNotifier(nil)
 		ch := make(chan Observation, 1)
 		var or *Observer
@@ -265,7 +267,7 @@ func TestNotifierDeregisterFromFilter(t *testing.T) {
 // stop delivers what there is room for, ends all goroutines (or the bubble would
 // never end) and sends nothing afterwards.
 func TestNotifierStop(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		notify := make(chan bool)
 		n := newNotifier(notify)
 		roomy := make(chan Observation, 10)
@@ -301,7 +303,7 @@ func TestNotifierStop(t *testing.T) {
 
 // A filter that does not return delays stop by no more than its timeout.
 func TestNotifierStopWithStuckFilter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		leave := make(chan struct{})
 		ch := make(chan Observation, 10)
 		n := newNotifier(nil)

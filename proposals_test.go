@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // proposal returns a future of an entry that counts size bytes.
@@ -130,7 +132,7 @@ func full() testQueue {
 }
 
 func TestProposalQueueWaitsForRoom(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		q := full()
 		var wg sync.WaitGroup
 		var queued []*logFuture
@@ -183,7 +185,7 @@ func TestProposalQueueFullToTheByte(t *testing.T) {
 
 // A take that leaves the queue above its bound lets nobody in.
 func TestProposalQueueNoRoomYet(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		q := newTestQueue()
 		q.put(proposal("a", 100), 0)
 		q.put(proposal("b", queueBytes), 0)
@@ -198,7 +200,7 @@ func TestProposalQueueNoRoomYet(t *testing.T) {
 }
 
 func TestProposalQueueTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		q := full()
 		f := proposal("late", 100)
 		start := time.Now()
@@ -215,7 +217,7 @@ func TestProposalQueueTimeout(t *testing.T) {
 // Who waits for room gets it before all who come later, so a caller whose turn it is does
 // not run out of time while others are served. Who has left is passed over.
 func TestProposalQueueServesInOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		q := full()
 		impatient := proposal("impatient", 100)
 		for _, f := range []*logFuture{proposal("c", queueBytes), impatient, proposal("d", 100)} {
@@ -242,7 +244,7 @@ func TestProposalQueueServesInOrder(t *testing.T) {
 
 // close completes what is queued, what waits for room and what comes later.
 func TestProposalQueueClose(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		q := newTestQueue()
 		queued, waiting, late := proposal("queued", queueBytes), proposal("waiting", 100), proposal("late", 100)
 		q.put(queued, 0)

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/progress"
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // What has been applied is no backlog any more: a leader that has written as much as it may
@@ -178,7 +178,7 @@ func (t *hangingTransport) AppendEntries(_ ServerID, _ ServerAddress, req *Appen
 // Heartbeats that hang on dead connections do not keep later ones from being sent for
 // longer than a HeartbeatTimeout.
 func TestHungBeatsDoNotMutePeer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		trans := &hangingTransport{hang: time.Minute, calls: make(chan time.Time, 100)}
 		r := &shared{trans: trans, events: make(chan interface{}, 100), ended: make(chan struct{}), stopping: make(chan struct{})}
 		r.config.Store(DefaultConfig())
@@ -396,7 +396,7 @@ func newWatchedNode(t *testing.T, out func(), consumed func(*node)) (*node, *wat
 
 // Heartbeats are answered while main waits, and not while it is in a step.
 func TestHeartbeatsBetweenSteps(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		var r *node
 		steps, waits := 0, 0
 		r, _ = newWatchedNode(t, func() {
@@ -439,7 +439,7 @@ func heartbeatOfB(answer chan<- RPCResponse) RPC {
 
 // What the handler can't answer reaches main, until the node has ended.
 func TestHeartbeatHandler(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		r, trans := newWatchedNode(t, func() {}, func(*node) {})
 		r.start()
 		for range 3 { // the first makes b the leader
@@ -460,7 +460,7 @@ func TestHeartbeatHandler(t *testing.T) {
 
 // A node that has ended refuses heartbeats at once, whatever its observers do.
 func TestHeartbeatWhileObserversEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		r, _ := newWatchedNode(t, func() {}, func(*node) {})
 		seen := false
 		r.api.RegisterObserver(NewObserver(make(chan Observation, 10), false, func(*Observation) bool {

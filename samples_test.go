@@ -2,16 +2,16 @@ package raft_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // A server remembers an hour, and no more: when there were writes, and who led.
 func TestSamples(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		c := rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{
 			Peers: 1, Bootstrap: true, Seed: 1,
 			MakeDisk: func(raft.ServerID) (*rafttest.Disk, error) { return rafttest.NewMemDisk(1), nil },

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // tapedStore is a log store and stable store that writes down what is written to
@@ -611,7 +613,7 @@ func TestWriterProbe(t *testing.T) {
 
 // Compaction deletes in chunks, as large as fit into a few milliseconds.
 func TestWriterCompactsInChunks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
 		if err := r.store.InmemStore.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, 1000))); err != nil {
 			t.Fatal(err)
@@ -704,7 +706,7 @@ func TestWriterCompactsAll(t *testing.T) {
 
 // Compaction comes to its end however many entries are stored beside it, and however long each write takes.
 func TestWriterCompactionKeepsUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
 		r.store.during = func(string) { time.Sleep(3 * time.Millisecond) }
 		for range 100 {
@@ -731,7 +733,7 @@ func TestWriterCompactionKeepsUp(t *testing.T) {
 
 // What every write takes on a disk does not count for the size of a chunk.
 func TestWriterCompactsOnSlowDisk(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
 		must(t, r.store.InmemStore.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, 20_000))))
 		r.log.reset(entryID{20_000, 1})
@@ -980,7 +982,7 @@ func TestWriterCrashInReset(t *testing.T) {
 // The prefix is not deleted before the reset has deleted the suffix: a crash in
 // between would leave a suffix that looks as if it followed the snapshot.
 func TestWriterDoesNotCompactBeforeReset(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "1@1 2@1 3@4 4@4 5@4", false)
 		stopping := make(chan struct{})
 		go func() {
@@ -1016,7 +1018,7 @@ func TestWriterVoteDoesNotWaitForAllEntries(t *testing.T) {
 
 // Some stores write whole files anew whatever they delete.
 func TestWriterCompactsAtOnceWhereThatCostsNoMore(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
 		must(t, r.store.InmemStore.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, 20_000))))
 		r.store.during = func(string) { time.Sleep(30 * time.Millisecond) }

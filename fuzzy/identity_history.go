@@ -7,12 +7,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // This file has the frame of the short histories that test the cluster ID and restores: their random steps, and their record.
@@ -87,7 +87,7 @@ func playHistory(t *testing.T, kind string, seed uint64, set historySettings) ou
 	if set.logger == nil {
 		set.logger = hclog.NewNullLogger()
 	}
-	synctest.Test(t, func(*testing.T) {
+	race.Synctest(t, func(*testing.T) {
 		h := &history{historySettings: set, rng: rand.New(rand.NewPCG(seed, 38)), began: time.Now(), events: map[event]int{}}
 		historyKinds[kind].play(h)
 		h.calls.Wait()

@@ -5,10 +5,10 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // A server that fails just before the collection is reported as failed, although the others notice only later.
@@ -50,7 +50,7 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 			return c
 		}, withoutN1, 3 * refreshInterval},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		race.Synctest(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), statusTimeout)
 			defer cancel()
 			began := time.Now()

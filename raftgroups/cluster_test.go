@@ -11,7 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -19,6 +18,7 @@ import (
 	"github.com/hashicorp/raft/internal/crashtest"
 	"github.com/hashicorp/raft/internal/leaks"
 	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -48,7 +48,7 @@ type machine struct {
 
 // virtual runs a test in virtual time.
 func virtual(t *testing.T, test func(*cluster)) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Hour) }) // connections that were cut time out
 		test(newCluster(t))
 	})

@@ -10,11 +10,11 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -105,7 +105,7 @@ func (s *server) move(t *testing.T, kind int) {
 
 // While clients write, servers are moved from each kind of store to each other. Nothing is lost.
 func TestMoveUnderLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		network := rafttest.NewNetwork(1)
 		var servers []*server
 		var members raft.Configuration

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -160,7 +160,7 @@ func (w *world) propose(s *server, command string, within time.Duration) bool {
 func TestFounding(t *testing.T) {
 	for seed := range uint64(*runs) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
 				w := newWorld(t, seed, []int{3, 3, 3, 5}[seed%4])
 				defer w.end()
 				w.suffer()
@@ -173,7 +173,7 @@ func TestFounding(t *testing.T) {
 // A cluster that has been founded serves as soon as more than half of its voters are up with their disks, also if one of
 // them has heard nothing since it was founded, and the founder is gone.
 func TestFoundedMajority(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3)
 		defer w.end()
 		first, second, third := w.servers[0], w.servers[1], w.servers[2]
@@ -195,7 +195,7 @@ func TestFoundedMajority(t *testing.T) {
 
 // A leader that is shut down has handed its leadership over.
 func TestShutdownHandsOver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3)
 		defer w.end()
 		for _, s := range w.servers {

@@ -5,11 +5,11 @@ import (
 	"path/filepath"
 	"reflect"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -133,7 +133,7 @@ func restoreItself(t *testing.T, leader *raft.Raft) {
 // would vote after the move as if it had promised nothing (R20).
 func TestMoveKeepsWhatNodesNote(t *testing.T) {
 	stores := map[raft.ServerID]notedKeys{}
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		network := rafttest.NewNetwork(1)
 		var members raft.Configuration
 		var nodes []*raft.Raft

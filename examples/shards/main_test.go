@@ -10,17 +10,17 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/raftgroups"
 )
 
 // A shard moves from its leader to a fourth host, and back, while a client writes to it. No write fails or is lost.
 func TestMoveUnderLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		network, founders := &pipenet.Network[raft.ServerAddress]{Buffered: true}, []string{"a", "b", "c"}
 		hosts, routes := map[string]*raftgroups.Host{}, map[string]http.Handler{}
 		for _, id := range []string{"a", "b", "c", "d"} {
@@ -103,7 +103,7 @@ func TestMoveUnderLoad(t *testing.T) {
 
 // A host that has lost its disk gets back the shards that it had, and not the one that it had left.
 func TestRefill(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		network, founders := &pipenet.Network[raft.ServerAddress]{Buffered: true}, []string{"a", "b", "c"}
 		start := func(id string) *service {
 			host, err := raftgroups.Open(raftgroups.Config{

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"github.com/hashicorp/raft/internal/race"
 )
 
 func TestHoldersThatAreStuckLeaveRoom(t *testing.T) {
@@ -39,7 +41,7 @@ func TestShareGrowsWhenOthersShrink(t *testing.T) {
 }
 
 func TestLaneAdmitsInOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		lane, left := NewLane(10), make(chan struct{})
 		first := lane.Open()
 		first.Add(100) // larger than the lane

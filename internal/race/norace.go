@@ -1,6 +1,6 @@
 //go:build !race
 
-// Package race says whether the race detector watches: tests that it makes slow do less then.
+// Package race adapts tests to the race detector: slow ones do less, and bubbles avoid a crash of the runtime.
 package race
 
 const Enabled = false

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/synctest"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/internal/wal"
 )
 
@@ -144,7 +144,7 @@ func TestFullDisk(t *testing.T) {
 
 // A command that does not fit fails neither the vote that shares its flush nor smaller commands after it.
 func TestCommandThatDoesNotFit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		d := crashtest.NewDisk()
 		d.Room = 60 << 10
 		fsys := &quickFS{FS: d}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
 )
@@ -133,7 +134,7 @@ func start(t *testing.T, call func() error) (isDone func() bool) {
 
 // Writes that arrive during a flush share the next one. Reads and Stats do not wait, and Close does.
 func TestSharedFlush(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		fsys := &quickFS{FS: wal.OS}
 		l := open(t, t.TempDir(), Options{FS: fsys})
 		a := storeOf(t, l, "a")
@@ -162,7 +163,7 @@ func TestSharedFlush(t *testing.T) {
 
 // A large call shares the disk with other groups, and a vote overtakes a backlog.
 func TestFairness(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		fsys := &quickFS{FS: wal.OS}
 		l := open(t, t.TempDir(), Options{FS: fsys})
 		large, modest, voter := storeOf(t, l, "large"), storeOf(t, l, "modest"), storeOf(t, l, "voter")
@@ -190,7 +191,7 @@ func TestFairness(t *testing.T) {
 
 // A record that was built before a prefix was deleted does not bring the prefix back.
 func TestDeletionDuringFlush(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		fsys := &quickFS{FS: crashtest.NewDisk()}
 		l := open(t, "d", small(fsys))
 		s := storeOf(t, l, "a")

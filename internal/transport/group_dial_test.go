@@ -6,11 +6,11 @@ import (
 	"os"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // slowNetwork takes a time for each dial.
@@ -28,7 +28,7 @@ func (s *slowNetwork) Dial(addr string, timeout time.Duration) (net.Conn, error)
 }
 
 func TestSlowDial(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		const timeout, patience = time.Second, 30 * time.Second
 		defer time.Sleep(patience) // the attempts that have lost
 		network := &pipenet.Network[string]{Buffered: true}

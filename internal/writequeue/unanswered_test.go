@@ -3,6 +3,8 @@ package writequeue
 import (
 	"testing"
 	"testing/synctest"
+
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // Who reads waits while there is too much, whichever it is, and goes on when something is answered.
@@ -16,7 +18,7 @@ func TestUnansweredWaits(t *testing.T) {
 		"bytes": func(u *Unanswered) { u.Add(1); u.Add(MaxUnansweredBytes - 1) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
 				u, dead := NewUnanswered(), make(chan struct{})
 				if !u.Wait(dead) {
 					t.Fatal("no room to begin with")

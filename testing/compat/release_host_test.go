@@ -10,12 +10,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
@@ -88,7 +88,7 @@ func groupWords(group string, first, last int) string {
 // runHost runs the host in a directory, in virtual time, until use returns.
 func runHost(t *testing.T, dir string, use func(*testing.T, *raftgroups.Host)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		host, err := raftgroups.Open(raftgroups.Config{
 			ID: "n1", Dir: dir, Logger: slog.New(slog.DiscardHandler),
 			Stream: new(pipenet.Network[raft.ServerAddress]).Listen("n1.example:7000"),

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -59,7 +60,7 @@ type node struct {
 // bubble runs a test on a cluster that has been bootstrapped, and ends all its nodes.
 func bubble(t *testing.T, opts options, test func(t *testing.T, c *cluster)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		if opts.size == 0 {
 			opts.size = 3
 		}

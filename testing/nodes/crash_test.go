@@ -17,6 +17,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -400,7 +401,7 @@ func (o owed) check(r *raft.Raft, commands func() ([]string, error)) error {
 // compacts its log, is restored by its user, and starts again. It returns the first
 // thing that a crash does wrong.
 func crashAlone(t *testing.T, onDisk bool, left func(op, path string) bool) (err error) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		w := newWatched(t, rafttest.NewNetwork(1), "x", left)
 		if onDisk {
 			w.disk = &diskJournal{w: w}
@@ -477,7 +478,7 @@ func TestNodeCrashInInstall(t *testing.T) {
 }
 
 func crashInInstall(t *testing.T, onDisk bool) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		net := rafttest.NewNetwork(1)
 		net.SetLatency(time.Millisecond, time.Millisecond)
 		var config raft.Configuration

@@ -15,13 +15,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"go.etcd.io/bbolt"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -152,7 +152,7 @@ func apply(servers []*fileServer, command string) (commands string, err error) {
 
 // live lets n servers live on the files in a directory, each in one of its own: they write and take a snapshot.
 func live(t *testing.T, open func(string) (fileStore, error), dir string, n int, name string) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		net := rafttest.NewNetwork(1)
 		var servers []*fileServer
 		for i := range n {
@@ -303,7 +303,7 @@ func resume(t *testing.T, open func(string) (fileStore, error), dir string, n in
 			want = append(want, fmt.Sprint(name, i))
 		}
 	}
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		net := rafttest.NewNetwork(1)
 		var servers []*fileServer
 		result = "nothing lost"

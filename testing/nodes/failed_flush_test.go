@@ -6,10 +6,10 @@ import (
 	"slices"
 	"syscall"
 	"testing"
-	"testing/synctest"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -77,7 +77,7 @@ func TestFailedFlush(t *testing.T) {
 	for _, failure := range []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.ENODATA} {
 		for after := range 5 { // flushes: of entries, of a new segment, of its name
 			t.Run(fmt.Sprintf("%v after %d", failure, after), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
+				race.Synctest(t, func(t *testing.T) {
 					disk := crashtest.NewDisk()
 					s := startOnDisk(t, disk, nil)
 					if err := s.write(58); err != nil { // nearly a segment

@@ -14,13 +14,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -39,7 +39,7 @@ const (
 // hardly any of it is sent twice, and it keeps its rate. Meanwhile the leader goes on, and its store removes the snapshot for newer ones.
 func TestLargeSnapshot(t *testing.T) {
 	if *snapshotMiB == 0 {
-		synctest.Test(t, func(t *testing.T) {
+		race.Synctest(t, func(t *testing.T) {
 			pipes := new(pipenet.Network[raft.ServerAddress])
 			sendLarge(t, 24<<20, 8<<20, vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, func(addr raft.ServerAddress) raft.StreamLayer { return pipes.Listen(addr) })
 		})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -348,7 +349,7 @@ func TestNodeCatchUp(t *testing.T) {
 // waiting its turn: it would lie behind a gap, or on top of what the failed write was to
 // delete, and the next start would take all of it for one log.
 func TestNoWriteAfterTheLast(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		conf := raft.DefaultConfig()
 		conf.LocalID, conf.LogOutput = "a", io.Discard
 		store := &lastWrite{InmemStore: raft.NewInmemStore()}

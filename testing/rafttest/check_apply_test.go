@@ -3,11 +3,11 @@ package rafttest
 import (
 	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // The suites, applied to what this module has. DiscardSnapshotStore is not among
@@ -122,7 +122,7 @@ func TestCheckTransportOfNetwork(t *testing.T) {
 	})
 	for _, c := range s {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
 				if v := examine(c, t.TempDir(), checkLimit); len(v.findings) > 0 || v.skipped != "" {
 					t.Errorf("%s\nskipped: %s", v.report(c), v.skipped)
 				}

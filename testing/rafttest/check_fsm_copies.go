@@ -7,10 +7,10 @@ import (
 	"runtime/debug"
 	"sort"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // This file compares copies of an FSM that are given the same commands, as the servers of a
@@ -38,7 +38,7 @@ func (m *fsmProbe) effectLater(age time.Duration, log []*raft.Log) (e effect) {
 	done := make(chan struct{})
 	go func() {
 		defer func() { _ = recover() }() // synctest panics if goroutines are left
-		synctest.Test(m.t, func(*testing.T) {
+		race.Synctest(m.t, func(*testing.T) {
 			defer close(done)
 			time.Sleep(age)
 			outside := m.made

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 )
 
 var errFull = errors.New("no space left")
@@ -62,7 +63,7 @@ func must(t *testing.T, err error) {
 func onDisks(t *testing.T, test func(t *testing.T, d *Disk)) {
 	t.Helper()
 	for seed := range uint64(50) {
-		synctest.Test(t, func(t *testing.T) { test(t, NewMemDisk(seed)) })
+		race.Synctest(t, func(t *testing.T) { test(t, NewMemDisk(seed)) })
 	}
 }
 
@@ -137,7 +138,7 @@ func (s slowLogs) StoreLogs(logs []*raft.Log) error {
 // was given, and one that has reached the stores is finished first.
 func TestDiskCrashWaits(t *testing.T) {
 	for _, hang := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
+		race.Synctest(t, func(t *testing.T) {
 			store := raft.NewInmemStore()
 			d := NewDisk(slowLogs{store}, store, raft.NewInmemSnapshotStore(), 2)
 			if hang {
@@ -388,7 +389,7 @@ func TestDiskHang(t *testing.T) {
 	writes := []string{"StoreLog", "StoreLogs", "DeleteRange", "Set", "SetUint64", "SetAll", "Create", "sink.Write", "sink.Close"}
 	for name, end := range map[string]func(*Disk){"release": (*Disk).Release, "crash": (*Disk).Crash} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
 				d, _ := spiedDisk(t)
 				calls := storeCalls(t, d)
 				outcomes := make(chan error)
@@ -418,7 +419,7 @@ func TestDiskHang(t *testing.T) {
 }
 
 func TestDiskLatency(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		d, _ := spiedDisk(t)
 		calls := storeCalls(t, d)
 		d.SetLatency(time.Second, time.Second)

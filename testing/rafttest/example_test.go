@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -145,7 +145,7 @@ func ExampleModel() {
 // How a service is tested: its FSM on five servers, in virtual time. Messages get
 // lost and come twice while leaders crash; no acknowledged word may be forgotten.
 func TestExampleService(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		c := rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{
 			Peers:       5,
 			Bootstrap:   true,

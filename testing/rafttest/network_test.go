@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // party is a server that notes the requests it gets, by their term, and answers each
@@ -73,7 +74,7 @@ func (p *party) ask(to *party, term uint64) (time.Duration, error) {
 // onNetwork runs a test with three parties in a bubble.
 func onNetwork(t *testing.T, test func(t *testing.T, n *Network, a, b, c *party)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		n := NewNetwork(1)
 		test(t, n, join(t, n, "a"), join(t, n, "b"), join(t, n, "c"))
 	})
@@ -295,7 +296,7 @@ func TestNetworkStall(t *testing.T) {
 
 // A server that does not take its requests loses none of them.
 func TestNetworkBacklog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		n := NewNetwork(1)
 		a, lazy := join(t, n, "a"), &party{endpoint: n.join("lazy")}
 		defer lazy.close()
@@ -552,7 +553,7 @@ func TestNetworkSnapshot(t *testing.T) {
 		{"source fails", io.MultiReader(bytes.NewReader(state[:size/2+1]), errReader{broken}), func(*Network) {}, broken, broken, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
 				n := NewNetwork(1)
 				n.SetDuplication(1) // not of these
 				sender := n.join("sender")
@@ -592,7 +593,7 @@ func (r errReader) Read([]byte) (int, error) { return 0, r.err }
 
 // The receiver never reads once the sender's call has returned.
 func TestNetworkSnapshotRevoked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		n := NewNetwork(1)
 		sender := n.join("sender")
 		t.Cleanup(sender.close)

@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
 // inBubble runs a test with a cluster in memory, bootstrapped and in virtual time.
 func inBubble(t *testing.T, opts MakeClusterOpts, test func(t *testing.T, c *Cluster)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		opts.Bootstrap, opts.Seed = true, 1
 		if opts.MakeDisk == nil {
 			opts.MakeDisk = func(raft.ServerID) (*Disk, error) { return NewMemDisk(1), nil }
@@ -228,7 +229,7 @@ func TestMakeDiskFails(t *testing.T) {
 // Clusters that were merged share one network: faults set by either handle reach all
 // servers, and the servers of the two are apart until they are connected.
 func TestMergeNetworks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		a, b := NewNetwork(1), NewNetwork(2)
 		x, y := join(t, a, "x"), join(t, b, "y")
 		b.SetLatency(time.Millisecond, time.Millisecond)
@@ -267,7 +268,7 @@ func TestHeldFSM(t *testing.T) {
 		{storingFSM{}, false, true},
 		{bothFSM{}, true, true},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		race.Synctest(t, func(t *testing.T) {
 			var g gate.Gate
 			g.Hold()
 			held := heldBy(tt.fsm, &g)

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"os"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // This file makes sure that the seed is reported even if a simulation hangs, panics or leaks goroutines.
@@ -32,7 +32,7 @@ func runBubble(t *testing.T, seed uint64, f func(*testing.T)) error {
 				err = fmt.Errorf("rafttest: goroutines are left behind, such as an Apply that never returns, or one that nobody ends: %v", v)
 			}
 		}()
-		synctest.Test(t, f)
+		race.Synctest(t, f)
 		err = nil
 	}()
 	<-done

@@ -1,0 +1,47 @@
+package race
+
+import (
+	"runtime"
+	"sync"
+	"testing"
+	"testing/synctest"
+)
+
+// Synctest is [synctest.Test], made safe for the race detector.
+//
+// Go 1.25 and 1.26 give all timers of a bubble one context of the detector. Two threads that fire timers at the same
+// moment corrupt that context, and the process dies with SIGSEGV. So with the detector the process runs on one thread at a
+// time while a bubble exists. The detector still finds races then, since it judges by synchronization and not by timing.
+func Synctest(t *testing.T, f func(*testing.T)) {
+	t.Helper()
+	if Enabled {
+		bubbles.enter()
+		defer bubbles.leave()
+	}
+	synctest.Test(t, f)
+}
+
+var bubbles singleThread
+
+// singleThread keeps GOMAXPROCS at 1 while it has users.
+type singleThread struct {
+	mu     sync.Mutex
+	users  int
+	before int // GOMAXPROCS before the first user
+}
+
+func (s *singleThread) enter() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.users++; s.users == 1 {
+		s.before = runtime.GOMAXPROCS(1)
+	}
+}
+
+func (s *singleThread) leave() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.users--; s.users == 0 {
+		runtime.GOMAXPROCS(s.before)
+	}
+}

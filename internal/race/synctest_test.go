@@ -1,0 +1,29 @@
+package race
+
+import (
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+)
+
+// With synctest.Test and the race detector, this test crashes on a machine with two cores.
+func TestTimersFireOnManyGoroutines(t *testing.T) {
+	before := runtime.GOMAXPROCS(0)
+	Synctest(t, func(*testing.T) {
+		var wg sync.WaitGroup
+		for range 8 {
+			wg.Go(func() {
+				timer := time.NewTimer(time.Hour)
+				for range 20_000 {
+					timer.Reset(0)
+					<-timer.C
+				}
+			})
+		}
+		wg.Wait()
+	})
+	if got := runtime.GOMAXPROCS(0); got != before {
+		t.Errorf("GOMAXPROCS is %d after the bubble, want %d", got, before)
+	}
+}
