@@ -522,3 +522,19 @@ func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 		}
 	}
 }
+
+// A candidate that hears no answers asks for votes again and again. Its voters draw a new timeout with each vote, so
+// that one of them is soon the first to campaign, even if all had drawn long timeouts.
+func TestVoteDrawsANewTimeout(t *testing.T) {
+	s := newStage(t)
+	s.do([]string{"cluster", "3"})
+	s.now = s.now.Add(5 * time.Second)
+	voter := s.node("n2")
+	longest := 2 * voter.raft.conf().HeartbeatTimeout
+	voter.raft.election.timeout = longest
+	s.timeout(s.node("n1"))
+	s.run(nil)
+	if r := voter.raft; r.hard.vote.id != "n1" || r.election.timeout == longest {
+		t.Errorf("n2 has voted for %q, and its timeout is %v", r.hard.vote.id, r.election.timeout)
+	}
+}
