@@ -60,6 +60,16 @@ func tryAdded(s StableStore, key, value []byte) (refusal, failure error) {
 	return nil, failure
 }
 
+// openAdded reads an added key that the caller may write later. If there is no value yet, it tests the key with empty,
+// since a store may keep the keys of earlier releases and still refuse this one. s must come from checkKeys.
+func openAdded(s StableStore, key, empty []byte) (value []byte, refusal, failure error) {
+	value, refusal, failure = readAdded(s, key)
+	if _, isOurs := batchesOf(s); !isOurs && len(value) == 0 && refusal == nil && failure == nil {
+		refusal, failure = tryAdded(s, key, empty)
+	}
+	return value, refusal, failure
+}
+
 // checkKeys returns the store to use in place of s. If s refuses the added keys, that is a threeKeyStore, and refusal
 // is the reason. A store that has any added key keeps them.
 func checkKeys(s StableStore) (own StableStore, refusal, failure error) {
@@ -113,7 +123,7 @@ func openClusterRecord(s StableStore) (clusterid.Record, error) {
 }
 
 // ownKeys are the StableStore keys that this library uses and hashicorp/raft does not.
-var ownKeys = [][]byte{keyLastVoteID, keyLeasePromise, keyUnrestored, keyAdmission, keyCluster}
+var ownKeys = [][]byte{keyLastVoteID, keyLeasePromise, keyUnrestored, keyAdmission, keyCluster, keyVersion, keyDiverged}
 
 func isOwnKey(key []byte) bool {
 	return slices.ContainsFunc(ownKeys, func(own []byte) bool { return bytes.Equal(key, own) })

@@ -150,10 +150,10 @@ func (o *autoTransfer) keepsUp(p *peer) bool {
 }
 
 // wantsToYield reports whether this leader should transfer leadership if it can: it has AvoidLeadership set,
-// its Coordinator drains, its shared disk stalls, it is low on disk space, or its FSM has no usable state.
+// its Coordinator drains, its shared disk stalls, it is low on disk space, or its FSM has no usable state or has diverged.
 func (o *autoTransfer) wantsToYield() bool {
 	c := o.conf()
-	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 || o.work.broken
+	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 || o.work.broken || o.isDiverged()
 }
 
 // leaveDisk starts a leadership transfer away from a leader whose disk has stalled, once a majority of the
@@ -191,15 +191,19 @@ func (o *autoTransfer) yield() {
 		if space != 0 && !p.watchesDisk {
 			return false // its disk may be just as full
 		}
-		return p.heartbeatRound > 0 && !p.needsSnapshot && (p.drawbacks < own || o.work.broken) && (isUrgent || keepsUp)
+		isBetter := p.drawbacks < own || o.work.broken || o.isDiverged() && p.drawbacks&DiskFull == 0
+		return p.heartbeatRound > 0 && !p.needsSnapshot && p.state&StateDiverged == 0 && isBetter && (isUrgent || keepsUp)
 	})
 	best := bestSuccessor(better, o.now, timeout)
 	if best == nil {
 		return
 	}
-	if space != 0 {
+	switch {
+	case o.isDiverged():
+		o.logger.Warn("this server's state has diverged, transferring leadership", "to", best.server.ID)
+	case space != 0:
 		o.logger.Warn("this server is short of disk space, transferring leadership", "to", best.server.ID)
-	} else {
+	default:
 		o.note.yields(best.server)
 	}
 	o.yieldTo(best)

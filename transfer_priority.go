@@ -65,7 +65,7 @@ func (o *autoTransfer) announceTransfer() {
 
 // outranks reports whether a peer should lead because of its priority alone.
 func (o *autoTransfer) outranks(p *peer) bool {
-	return p.hasPriority && p.priority > o.conf().LeaderPriority && !o.isChosen && !p.silent && !p.isReplaying && !p.needsSnapshot &&
+	return p.hasPriority && p.priority > o.conf().LeaderPriority && !o.isChosen && !p.silent && !p.isReplaying && !p.needsSnapshot && p.state&StateDiverged == 0 &&
 		p.server.Suffrage == Voter && !p.removed() && p.drawbacks <= o.drawbacks()
 }
 

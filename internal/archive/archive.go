@@ -35,6 +35,8 @@ type Origin struct {
 	Cluster string    `json:",omitempty"` // the cluster's ID in hexadecimal, if it had one
 	Group   string    `json:",omitempty"`
 	Time    time.Time `json:",omitzero"`
+
+	RequiredVersion uint64 `json:",omitempty"` // the version of the service that the state may need
 }
 
 // Write writes a backup archive to w: a snapshot's metadata, its state, and the checksums of both. state must

@@ -43,18 +43,19 @@ type cluster struct {
 // node is a server. Its disk and snapshots outlive the Raft that runs on them.
 type node struct {
 	*raft.Raft
-	c     *cluster
-	id    raft.ServerID
-	addr  raft.ServerAddress
-	conf  *raft.Config
-	disk  *disk
-	logs  raft.LogStore // disk, unless prepare has put something before it
-	snaps raft.SnapshotStore
-	fsm   *journal
-	user  func(*journal) raft.FSM             // what NewRaft gets for the journal, nil: the journal
-	wire  func(raft.Transport) raft.Transport // what goes between, nil: nothing
-	up    bool
-	isOld bool // the server behaves like a version without cluster IDs
+	c      *cluster
+	id     raft.ServerID
+	addr   raft.ServerAddress
+	conf   *raft.Config
+	disk   *disk
+	logs   raft.LogStore // disk, unless prepare has put something before it
+	snaps  raft.SnapshotStore
+	fsm    *journal
+	user   func(*journal) raft.FSM                 // what NewRaft gets for the journal, nil: the journal
+	wire   func(raft.Transport) raft.Transport     // what goes between, nil: nothing
+	stable func(raft.StableStore) raft.StableStore // wraps the disk as a StableStore; nil for no wrapper
+	up     bool
+	isOld  bool // the server behaves like a version without cluster IDs
 }
 
 // bubble runs a test on a cluster that has been bootstrapped, and ends all its nodes.
@@ -149,6 +150,9 @@ func (n *node) tryStart() (err error) {
 	var stable raft.StableStore = n.disk
 	if n.isOld {
 		stable = withoutClusterKey{n.disk}
+	}
+	if n.stable != nil {
+		stable = n.stable(stable)
 	}
 	n.Raft, err = raft.NewRaft(n.conf, fsm, n.logs, stable, n.snaps, trans)
 	n.up = err == nil

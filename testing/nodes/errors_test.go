@@ -42,6 +42,7 @@ var libraryErrors = map[string]error{
 	"ErrNotLeader":                       raft.ErrNotLeader,
 	"ErrNotVoter":                        raft.ErrNotVoter,
 	"ErrNothingNewToSnapshot":            raft.ErrNothingNewToSnapshot,
+	"ErrOldVersion":                      raft.ErrOldVersion,
 	"ErrPipelineReplicationNotSupported": raft.ErrPipelineReplicationNotSupported,
 	"ErrPipelineShutdown":                raft.ErrPipelineShutdown,
 	"ErrRaftShutdown":                    raft.ErrRaftShutdown,

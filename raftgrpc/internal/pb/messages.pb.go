@@ -245,6 +245,8 @@ type AppendEntriesRequest struct {
 	Lease             bool                   `protobuf:"varint,100,opt,name=lease,proto3" json:"lease,omitempty"`
 	Capabilities      uint64                 `protobuf:"varint,101,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
 	Cluster           uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	RequiredVersion   uint64                 `protobuf:"varint,103,opt,name=required_version,json=requiredVersion,proto3" json:"required_version,omitempty"`
+	ProposedVersion   uint64                 `protobuf:"varint,104,opt,name=proposed_version,json=proposedVersion,proto3" json:"proposed_version,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -349,6 +351,20 @@ func (x *AppendEntriesRequest) GetCluster() uint64 {
 	return 0
 }
 
+func (x *AppendEntriesRequest) GetRequiredVersion() uint64 {
+	if x != nil {
+		return x.RequiredVersion
+	}
+	return 0
+}
+
+func (x *AppendEntriesRequest) GetProposedVersion() uint64 {
+	if x != nil {
+		return x.ProposedVersion
+	}
+	return 0
+}
+
 type AppendEntriesResponse struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	RpcHeader      *RPCHeader             `protobuf:"bytes,1,opt,name=rpc_header,json=rpcHeader,proto3" json:"rpc_header,omitempty"`
@@ -359,6 +375,7 @@ type AppendEntriesResponse struct {
 	Lease          int64                  `protobuf:"varint,100,opt,name=lease,proto3" json:"lease,omitempty"` // nanoseconds
 	Capabilities   uint64                 `protobuf:"varint,101,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
 	Cluster        uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Version        uint64                 `protobuf:"varint,103,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -445,6 +462,13 @@ func (x *AppendEntriesResponse) GetCapabilities() uint64 {
 func (x *AppendEntriesResponse) GetCluster() uint64 {
 	if x != nil {
 		return x.Cluster
+	}
+	return 0
+}
+
+func (x *AppendEntriesResponse) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
 	}
 	return 0
 }
@@ -721,6 +745,7 @@ type InstallSnapshotRequest struct {
 	Delivery           uint64                 `protobuf:"varint,100,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	Offset             int64                  `protobuf:"varint,101,opt,name=offset,proto3" json:"offset,omitempty"`
 	Cluster            uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	RequiredVersion    uint64                 `protobuf:"varint,103,opt,name=required_version,json=requiredVersion,proto3" json:"required_version,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -849,6 +874,13 @@ func (x *InstallSnapshotRequest) GetOffset() int64 {
 func (x *InstallSnapshotRequest) GetCluster() uint64 {
 	if x != nil {
 		return x.Cluster
+	}
+	return 0
+}
+
+func (x *InstallSnapshotRequest) GetRequiredVersion() uint64 {
+	if x != nil {
+		return x.RequiredVersion
 	}
 	return 0
 }
@@ -1390,7 +1422,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x17LOG_ADD_PEER_DEPRECATED\x10\x02\x12\x1e\n" +
 	"\x1aLOG_REMOVE_PEER_DEPRECATED\x10\x03\x12\x0f\n" +
 	"\vLOG_BARRIER\x10\x04\x12\x15\n" +
-	"\x11LOG_CONFIGURATION\x10\x05\"\xed\x02\n" +
+	"\x11LOG_CONFIGURATION\x10\x05\"\xc3\x03\n" +
 	"\x14AppendEntriesRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1402,7 +1434,9 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x13leader_commit_index\x18\a \x01(\x04R\x11leaderCommitIndex\x12\x14\n" +
 	"\x05lease\x18d \x01(\bR\x05lease\x12\"\n" +
 	"\fcapabilities\x18e \x01(\x04R\fcapabilities\x12\x18\n" +
-	"\acluster\x18f \x01(\x04R\acluster\"\x92\x02\n" +
+	"\acluster\x18f \x01(\x04R\acluster\x12)\n" +
+	"\x10required_version\x18g \x01(\x04R\x0frequiredVersion\x12)\n" +
+	"\x10proposed_version\x18h \x01(\x04R\x0fproposedVersion\"\xac\x02\n" +
 	"\x15AppendEntriesResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1412,7 +1446,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x10no_retry_backoff\x18\x05 \x01(\bR\x0enoRetryBackoff\x12\x14\n" +
 	"\x05lease\x18d \x01(\x03R\x05lease\x12\"\n" +
 	"\fcapabilities\x18e \x01(\x04R\fcapabilities\x12\x18\n" +
-	"\acluster\x18f \x01(\x04R\acluster\"\x8f\x02\n" +
+	"\acluster\x18f \x01(\x04R\acluster\x12\x18\n" +
+	"\aversion\x18g \x01(\x04R\aversion\"\x8f\x02\n" +
 	"\x12RequestVoteRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1434,7 +1469,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"H\n" +
 	"\x12TimeoutNowResponse\x122\n" +
 	"\n" +
-	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"\xd0\x03\n" +
+	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\"\xfb\x03\n" +
 	"\x16InstallSnapshotRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12)\n" +
@@ -1451,7 +1486,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	" \x01(\fR\x04data\x12\x1a\n" +
 	"\bdelivery\x18d \x01(\x04R\bdelivery\x12\x16\n" +
 	"\x06offset\x18e \x01(\x03R\x06offset\x12\x18\n" +
-	"\acluster\x18f \x01(\x04R\acluster\"\x95\x01\n" +
+	"\acluster\x18f \x01(\x04R\acluster\x12)\n" +
+	"\x10required_version\x18g \x01(\x04R\x0frequiredVersion\"\x95\x01\n" +
 	"\x17InstallSnapshotResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +

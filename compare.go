@@ -1,0 +1,229 @@
+package raft
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft/internal/compare"
+)
+
+// This file compares the state machines of a cluster. compare_mark.go says when that happens, and what follows from it.
+//
+// The leader appends a no-op with a random tag in its Extensions. Each server captures its state when its FSM has
+// applied all entries before that one, so lag causes no alarm. The leader then collects the digests, and sends the
+// verdict to every member. All of this runs beside the main goroutine.
+
+// ComparableFSM is an optional extension of [FSM] by which the servers of a cluster check that their states are equal.
+// They do so every Config.CompareInterval, after a restart or a restored snapshot, and on [Raft.CompareStates].
+type ComparableFSM interface {
+	FSM
+
+	// Digest captures the current state, and must return quickly. The node calls sum exactly once, concurrently with
+	// later calls of Apply. It cancels the context of sum, and waits for it, before it calls Restore.
+	//
+	// Equal states must give equal sums under one scheme, however they were reached. Change scheme whenever the calculation
+	// changes: servers with different schemes are not compared.
+	Digest() (scheme string, sum func(context.Context) ([]byte, error))
+}
+
+// Comparison is the result of comparing the states of all members at one log index.
+type Comparison struct {
+	Index uint64    `json:"index"`
+	Time  time.Time `json:"time"`
+
+	// Equal has the sets of members with equal states, that with the most voters first. Two sets mean divergence.
+	Equal [][]ServerID `json:"equal"`
+
+	// Missing has the members that were not compared, and why.
+	Missing map[ServerID]string `json:"missing,omitempty"`
+
+	// Diverged has the members that differ from a majority of all voters. Without such a majority it is empty.
+	Diverged []ServerID `json:"diverged,omitempty"`
+}
+
+func (c *Comparison) clone() *Comparison {
+	if c == nil {
+		return nil
+	}
+	d := &Comparison{c.Index, c.Time, slices.Clone(c.Equal), maps.Clone(c.Missing), slices.Clone(c.Diverged)}
+	for i, set := range d.Equal {
+		d.Equal[i] = slices.Clone(set)
+	}
+	return d
+}
+
+// CompareStates compares the states of all members at one log index; see [ComparableFSM]. It works on every server, and
+// waits for a leader and for the digests. Members that have none shortly before the deadline of ctx count as missing.
+//
+// A difference is no error: see the result. The error matches [errors.ErrUnsupported] if the leader runs hashicorp/raft
+// or an earlier release of this library.
+func (r *Raft) CompareStates(ctx context.Context) (c Comparison, err error) {
+	result, err := r.callLeader(ctx, ForwardCompare, 0)
+	if err == nil {
+		err = json.Unmarshal(result, &c)
+	}
+	return c, err
+}
+
+// AskToCompare has the member at target call [Raft.CompareStates]. It is meant for operators' tools, like [AskToAdd].
+func AskToCompare(ctx context.Context, trans Transport, target ServerAddress) (c Comparison, err error) {
+	resp, err := ask(ctx, trans, "", "", target, &ForwardRequest{Kind: ForwardCompare, Session: timeLeft(ctx)})
+	if err == nil {
+		err = json.Unmarshal(resp.Status, &c)
+	}
+	return c, unsupportedIfUnknown(err)
+}
+
+// compareOnRequest runs a caller's comparison on the leader. An automatic one gives way, since it may wait long for a
+// digest that hangs.
+func (r *Raft) compareOnRequest(ctx context.Context) ([]byte, error) {
+	if cancel := r.comparisons.cancelAutomatic.Load(); cancel != nil {
+		(*cancel)()
+	}
+	select {
+	case r.comparisons.turn <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	c, err := r.compareInTurn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(c)
+}
+
+// compareInTurn runs one comparison on the leader, and then gives the turn back.
+func (r *Raft) compareInTurn(ctx context.Context) (*Comparison, error) {
+	defer r.comparisons.endTurn()
+	if len(r.status().latest.config.Servers) == 1 { // a further entry could prevent a merge (R24)
+		c := &Comparison{Index: r.applied(), Time: time.Now(), Equal: [][]ServerID{{r.localID}}}
+		if r.fsm.digests == nil {
+			c.Equal, c.Missing = nil, map[ServerID]string{r.localID: notComparable}
+		}
+		return c, nil
+	}
+	tag := compare.NewTag()
+	index, err := r.appendNoop(ctx, tag)
+	if err != nil {
+		return nil, err
+	}
+	members := r.status().latest
+	answers := r.collectDigests(ctx, members.config, index, tag)
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	judged := compare.Judge(answers, members.config.voters())
+	if r.status().latest.index > index { // the voters may have changed, so the majority is in doubt
+		judged.Diverged, judged.HasMajority = nil, false
+	}
+	v := &judgement{Comparison{index, time.Now(), judged.Equal, judged.Missing, judged.Diverged}, tag, judged.HasMajority}
+	r.announce(ctx, members.config, v)
+	return &v.Comparison, nil
+}
+
+func (r *Raft) collectDigests(ctx context.Context, members Configuration, index uint64, tag []byte) map[ServerID]compare.Answer {
+	ctx, cancel := compare.Early(ctx)
+	defer cancel()
+	var ids []ServerID
+	for _, s := range members.Servers {
+		ids = append(ids, s.ID)
+	}
+	return compare.Collect(ctx, ids, func(ctx context.Context, id ServerID) (a compare.Answer, err error) {
+		member, _ := members.find(id)
+		resp, err := r.askMember(ctx, member, ForwardDigest, index, tag)
+		if errors.Is(err, errors.ErrUnsupported) {
+			return a, fmt.Errorf("the server has restarted, or runs a library that cannot compare states: %w", err)
+		}
+		if err == nil {
+			err = json.Unmarshal(resp.Status, &a)
+		}
+		return a, err
+	})
+}
+
+// announce sends a verdict to all members, and waits until they have stored it. A member that misses it asks for
+// another comparison.
+func (r *Raft) announce(ctx context.Context, members Configuration, v *judgement) {
+	ctx, cancel := compare.Early(ctx)
+	defer cancel()
+	text, _ := json.Marshal(v) // these types always encode
+	var wg sync.WaitGroup
+	for _, s := range members.Servers {
+		wg.Go(func() { _, _ = r.askMember(ctx, s, ForwardVerdict, 0, text) })
+	}
+	wg.Wait()
+}
+
+// askMember sends a member, or this server itself, a request of a comparison.
+func (r *Raft) askMember(ctx context.Context, s Server, kind ForwardKind, number uint64, data []byte) (*ForwardResponse, error) {
+	req := r.forwardRequest(kind)
+	req.Number, req.Commands = number, [][]byte{data}
+	if s.ID == r.localID {
+		return r.serveComparison(ctx, req)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*r.config.Load().answerTime())
+	defer cancel()
+	resp, err := ask(ctx, r.trans, r.localID, s.ID, s.Address, req)
+	if err == nil {
+		err = r.checkSender(s, resp)
+	}
+	return resp, unsupportedIfUnknown(err)
+}
+
+// answerTime returns how long a member may take to answer a question that the leader asks for a caller.
+func (c *Config) answerTime() time.Duration {
+	return min(max(c.ElectionTimeout, time.Second), time.Minute)
+}
+
+const notComparable = "its FSM is no ComparableFSM"
+
+// serveComparison answers the leader's request for a digest, or takes its verdict.
+func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *ForwardResponse, err error) {
+	if len(req.Commands) != 1 {
+		return nil, errors.New("a request of a comparison needs one command")
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.config.Load().answerTime())
+	defer cancel()
+	resp = r.forwardResponse()
+	if req.Kind == ForwardVerdict {
+		return resp, r.takeVerdict(ctx, req.Commands[0])
+	}
+	a := compare.Answer{Missing: notComparable}
+	switch {
+	case r.fsm.digests == nil:
+	case r.WaitApplied(ctx, req.Number) != nil:
+		a = compare.Answer{Missing: fmt.Sprintf("its FSM is at entry %d, and has not reached %d", r.applied(), req.Number), Wait: compare.ForEntry}
+	default:
+		a = r.fsm.digests.Answer(ctx, req.Commands[0])
+	}
+	resp.Status, err = json.Marshal(a)
+	return resp, err
+}
+
+// untilComparison returns how many of the next entries the FSM may get at once: those before the next comparison. If
+// the first entry is a comparison, it captures the state.
+//
+// A comparison is passed over if its leader is gone, or if the log had it at the start. An FSM with
+// NoSnapshotRestoreOnStart is ahead of such an entry.
+func (f *fsmRunner) untilComparison(entries []*Log) int {
+	for i, e := range entries {
+		switch {
+		case e.Type == LogCommand:
+			f.digests.HasChanged.Store(true)
+		case e.Type != LogNoop || !compare.IsTag(e.Extensions):
+		case i > 0:
+			return i
+		case f.isNews(idOf(e)):
+			f.digests.Begin(e.Extensions)
+		default:
+			f.digests.Discard()
+		}
+	}
+	return len(entries)
+}

@@ -1,0 +1,224 @@
+package raft
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft/internal/again"
+	"github.com/hashicorp/raft/internal/compare"
+)
+
+// This file schedules the comparisons of states, and marks a server whose state has diverged.
+//
+// R41: A server is marked if its digest differs from that of a majority of all voters, until a later one agrees with such
+// a majority. It takes a verdict only on its own latest digest. A marked server keeps its state to itself: it leads only
+// if no better server can (R25), makes no backup, and sends no snapshot while a voter that agreed responds. Nothing is
+// stopped or repaired, because the majority may be the side that is wrong.
+//
+// A state that has been restored or digested, and has no verdict yet, says so in the answers to heartbeats. So a
+// comparison follows each restart and snapshot, and is repeated if it dies with its leader.
+
+// comparisons holds a server's side of R41. Any goroutine may use it, except where a field says otherwise.
+type comparisons struct {
+	last atomic.Pointer[Comparison] // the latest verdict; nil if there was none
+	mark atomic.Pointer[Comparison] // the verdict that has marked this server; nil if it is not marked
+
+	turn            chan struct{}             // capacity 1; filled while this server runs a comparison
+	endedAt         atomic.Pointer[time.Time] // the end of the last comparison, or the server's start
+	cancelAutomatic atomic.Pointer[context.CancelFunc]
+
+	// Owned by the main goroutine.
+	keepsMark bool          // the StableStore keeps the key of the mark
+	repeats   again.Caution // grows while one comparison after another is asked for
+}
+
+// judgement is the message by which the leader tells the members the result of a comparison.
+type judgement struct {
+	Comparison
+	Tag         []byte `json:"tag"`
+	HasMajority bool   `json:"has_majority"`
+}
+
+// verdictEvent brings the main goroutine a verdict.
+type verdictEvent struct {
+	judgement
+	stored chan error // capacity 1
+}
+
+// defaultCompareInterval is the meaning of a Config.CompareInterval of 0.
+const defaultCompareInterval = time.Hour
+
+// loadComparisons prepares a new node for comparisons. Only a node with a ComparableFSM reads its mark.
+func loadComparisons(n *node) error {
+	c := &n.comparisons
+	c.turn = make(chan struct{}, 1)
+	fsm, ok := n.fsm.fsm.(ComparableFSM)
+	if !ok {
+		return nil
+	}
+	n.fsm.digests = &compare.Digester{Capture: fsm.Digest, Go: func(f func()) { n.spawn(f) }, Turn: n.conf().Coordinator.digestTurn()}
+	atStart := n.log.last
+	n.fsm.isNews = func(id entryID) bool { return id.term == n.status().term && !atStart.atLeast(id) }
+	if atStart.index > 1 {
+		n.fsm.digests.Discard()
+	}
+	value, refusal, err := openAdded(n.stable, keyDiverged, []byte("null"))
+	var mark *Comparison
+	if err == nil && len(value) > 0 {
+		err = json.Unmarshal(value, &mark)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to load the result of the last comparison of states: %w", err)
+	}
+	if c.keepsMark = refusal == nil; !c.keepsMark {
+		n.logger.Warn("a restart will make this server forget that its state has diverged, until the next comparison", "error", refusal)
+	}
+	c.mark.Store(mark)
+	c.last.Store(mark)
+	return nil
+}
+
+func (c *comparisons) noteEnd(now time.Time) { c.endedAt.Store(&now) }
+
+func (c *comparisons) endTurn() {
+	c.noteEnd(time.Now())
+	<-c.turn
+}
+
+func (s *shared) isDiverged() bool { return s.comparisons.mark.Load() != nil }
+
+// errDiverged is the reason for which a marked server does not pass its state on.
+var errDiverged = errors.New("this server's state differs from that of a majority of the voters")
+
+// stateCapabilities returns the flags by which a follower tells its leader of its mark, and asks for a comparison.
+func (s *shared) stateCapabilities() (c Capabilities) {
+	if s.isDiverged() {
+		c |= StateDiverged
+	}
+	if s.fsm.digests.IsUnjudged() {
+		c |= StateUnjudged
+	}
+	return c
+}
+
+// takeVerdict passes an encoded verdict to the main goroutine, and waits until a change of the mark is durable.
+func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
+	e := verdictEvent{stored: make(chan error, 1)}
+	if err := json.Unmarshal(text, &e.judgement); err != nil {
+		return err
+	}
+	s.submit(e, func(err error) { e.stored <- err })
+	select {
+	case err := <-e.stored:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// handleVerdict keeps the result of a comparison for Status, and sets or ends this server's mark.
+func (c *comparisons) handleVerdict(n *node, e verdictEvent) {
+	c.noteEnd(n.now)
+	isOwn := n.fsm.digests.Judged(e.Tag)
+	if last := c.last.Load(); isOwn || last == nil || e.Index > last.Index {
+		c.last.Store(&e.Comparison)
+	}
+	if len(e.Equal) > 1 {
+		n.logger.Error("the states of the servers differ", "index", e.Index, "equal", fmt.Sprint(e.Equal), "diverged", fmt.Sprint(e.Diverged))
+	}
+	switch {
+	case !isOwn || !e.HasMajority || len(e.Equal) == 0:
+	case slices.Contains(e.Diverged, n.localID):
+		c.setMark(n, &e.Comparison)
+	case slices.Contains(e.Equal[0], n.localID):
+		c.setMark(n, nil)
+	}
+	n.writer.whenHardSynced(func(err error) { e.stored <- err })
+}
+
+// setMark marks this server by a verdict, or ends the mark if that is nil.
+func (c *comparisons) setMark(n *node, by *Comparison) {
+	switch old := c.mark.Swap(by); {
+	case old == nil && by == nil:
+		return
+	case old == nil:
+		n.election.yieldAt = time.Time{}
+		n.logger.Error("this server's state has diverged: keep a copy of its files to find the cause, then replace it like a server with a lost disk", "index", by.Index)
+	case by == nil:
+		n.logger.Info("this server's state no longer counts as diverged")
+	}
+	if c.keepsMark {
+		text, _ := json.Marshal(by) // this type always encodes
+		n.writer.pending.diverged = &StableValue{Key: keyDiverged, Bytes: text}
+	}
+}
+
+// dueAfter returns the pause after the last comparison that an automatic one needs, or longest if none is wanted.
+func (c *comparisons) dueAfter(l *leadership) time.Duration {
+	interval := l.conf().CompareInterval
+	if interval == 0 {
+		interval = defaultCompareInterval
+	}
+	asks := func(p *peer) bool {
+		return p.state&StateUnjudged != 0 && p.drawbacksAt.After(*c.endedAt.Load()) && !p.silent && !p.isReplaying && p.progress.Match >= l.start
+	}
+	switch {
+	case interval < 0:
+		return longest
+	case l.fsm.digests.IsUnjudged() || slices.ContainsFunc(l.peers, asks):
+		return c.repeats.Needs(min(2*l.conf().answerTime(), interval), interval)
+	case l.fsm.digests.HasChanged.Load():
+		return interval
+	default:
+		return longest
+	}
+}
+
+// isDue reports whether a leader should start a comparison.
+func (c *comparisons) isDue(l *leadership) bool {
+	return l.fsm.digests != nil && len(l.peers) > 0 && len(c.turn) == 0 && l.commit >= l.start && l.transfer == nil &&
+		l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
+}
+
+// advance starts a comparison if one is due. A cluster of one has nobody to differ from, and loses its mark.
+func (c *comparisons) advance(l *leadership) {
+	if len(l.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
+		c.setMark(l.node, nil)
+	}
+	if !c.isDue(l) {
+		return
+	}
+	select {
+	case c.turn <- struct{}{}:
+	default:
+		return // a caller was quicker
+	}
+	if l.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Needs(2*l.conf().answerTime(), defaultCompareInterval) {
+		c.repeats.Helped()
+	} else {
+		c.repeats.InVain()
+	}
+	r := l.api
+	ctx, cancel := r.whileRunning(context.Background(), maxLeaderCall)
+	c.cancelAutomatic.Store(&cancel)
+	l.spawn(func() {
+		defer cancel()
+		if _, err := r.compareInTurn(ctx); err != nil {
+			r.logger.Debug("a comparison of states was given up", "error", err)
+		}
+	})
+}
+
+// withholdsSnapshot reports whether a leader must not send its state: a receiver would then share it, and it could become
+// that of the majority. A restore is not the leader's own state.
+func (c *comparisons) withholdsSnapshot(l *leadership) bool {
+	mark := c.mark.Load()
+	return mark != nil && len(mark.Equal) > 0 && !l.forks.isTentative && len(l.own.others(func(p *peer) bool {
+		return slices.Contains(mark.Equal[0], p.server.ID) && p.state&StateDiverged == 0 && !p.lostLog && p.seemsAlive(l.now, l.conf().HeartbeatTimeout)
+	})) > 0
+}

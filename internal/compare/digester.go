@@ -1,0 +1,167 @@
+// Package compare has the parts of a comparison of state machines that know nothing of Raft: computing one server's
+// digests, collecting those of all servers, and judging them.
+package compare
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"sync"
+	"sync/atomic"
+)
+
+// tagPrefix begins the Extensions of the log entry at which the servers compare their states. A random salt follows.
+const tagPrefix = "raft-compare/1:"
+
+// NewTag returns the tag of a new comparison.
+func NewTag() []byte { return []byte(tagPrefix + rand.Text()) }
+
+// IsTag reports whether the Extensions of a no-op entry ask for a comparison.
+func IsTag(extensions []byte) bool { return bytes.HasPrefix(extensions, []byte(tagPrefix)) }
+
+// Sum computes the digest of a captured state.
+type Sum = func(context.Context) ([]byte, error)
+
+// Digester computes the digests of one state machine, one at a time, and keeps the latest. The goroutine that calls the
+// state machine calls Begin, Discard and Interrupt. Any goroutine may call the other methods.
+type Digester struct {
+	Capture func() (scheme string, sum Sum)
+	Go      func(func())  // starts a goroutine
+	Turn    chan struct{} // capacity 1; shared by the Digesters of a host, or nil
+
+	HasChanged atomic.Bool // a command has been applied since the last capture
+
+	isUnjudged atomic.Bool
+	running    atomic.Int32 // the jobs that have not ended
+	last       *job         // the job that ends last
+
+	mu     sync.Mutex
+	latest *job // the job for the last tag in the log; nil if that was passed over, or the state was replaced since
+	closed bool
+}
+
+// job is the computation of one digest.
+type job struct {
+	tag    string
+	cancel context.CancelFunc
+	done   chan struct{} // closed when answer is set
+	answer Answer
+}
+
+// Begin captures the state and starts to compute its digest, after it has cancelled the previous one. If that one still
+// waits for its own predecessor, which ignores its context, nothing is captured.
+func (d *Digester) Begin(tag []byte) {
+	d.Discard()
+	if d.running.Load() > 1 {
+		return
+	}
+	scheme, sum := d.Capture()
+	d.HasChanged.Store(false)
+	ctx, cancel := context.WithCancel(context.Background())
+	before, j := d.last, &job{tag: string(tag), cancel: cancel, done: make(chan struct{})}
+	d.mu.Lock()
+	if d.last, d.latest = j, j; d.closed {
+		cancel()
+	}
+	d.mu.Unlock()
+	d.running.Add(1)
+	d.Go(func() {
+		defer close(j.done)
+		defer d.running.Add(-1)
+		if before != nil {
+			<-before.done
+		}
+		j.answer = d.compute(ctx, j.tag, scheme, sum)
+	})
+}
+
+// compute calls sum in the host's turn. A cancelled job calls it at once, so that sum can release the captured state.
+func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Answer {
+	if sum == nil {
+		return Answer{Missing: "Digest has returned no function"}
+	}
+	if d.Turn != nil {
+		select {
+		case d.Turn <- struct{}{}:
+			defer func() { <-d.Turn }()
+		case <-ctx.Done():
+		}
+	}
+	digest, err := sum(ctx)
+	if err == nil {
+		err = ctx.Err() // a sum that was cut short may have returned a part
+	}
+	if err != nil {
+		return Answer{Missing: fmt.Sprintf("the digest has failed: %v", err)}
+	}
+	salted := sha256.Sum256(append([]byte(tag), digest...)) // a digest may be the state itself, and of any length
+	return Answer{Scheme: scheme, Sum: salted[:]}
+}
+
+// Discard cancels and forgets the latest digest. The state then waits for a verdict.
+func (d *Digester) Discard() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.latest != nil {
+		d.latest.cancel()
+	}
+	d.latest = nil
+	d.isUnjudged.Store(true)
+}
+
+// Interrupt is Discard, and waits until no sum runs. It does nothing on a nil Digester.
+func (d *Digester) Interrupt() {
+	if d == nil {
+		return
+	}
+	if d.Discard(); d.last != nil {
+		<-d.last.done
+	}
+}
+
+// Close cancels the present digest and all later ones. It does nothing on a nil Digester.
+func (d *Digester) Close() {
+	if d == nil {
+		return
+	}
+	d.mu.Lock()
+	d.closed = true
+	d.mu.Unlock()
+	d.Discard()
+}
+
+// Answer returns the digest for a tag that the state machine has passed. It waits for the computation until ctx is done.
+func (d *Digester) Answer(ctx context.Context, tag []byte) Answer {
+	d.mu.Lock()
+	j := d.latest
+	d.mu.Unlock()
+	if j == nil || j.tag != string(tag) {
+		return Answer{Missing: "the server has no digest for that entry: a restart, a snapshot or an election came between, or an earlier digest hangs"}
+	}
+	select {
+	case <-j.done:
+		return j.answer
+	case <-ctx.Done():
+		return Answer{Missing: "the digest is still being computed", Wait: ForDigest}
+	}
+}
+
+// Judged notes the verdict on a tag, and reports whether that concerns the latest digest.
+func (d *Digester) Judged(tag []byte) bool {
+	if d == nil {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	isLatest := d.latest != nil && d.latest.tag == string(tag)
+	if isLatest {
+		d.latest.cancel() // nobody will ask for a digest that is still being computed
+		d.isUnjudged.Store(false)
+	}
+	return isLatest
+}
+
+// IsUnjudged reports whether the state waits for a verdict. It is false for a nil Digester.
+func (d *Digester) IsUnjudged() bool { return d != nil && d.isUnjudged.Load() }

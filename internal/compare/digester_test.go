@@ -1,0 +1,65 @@
+package compare
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/hashicorp/raft/internal/race"
+)
+
+// blockingSums counts the digests of some Digesters. Each sum waits for release, whatever its context says.
+type blockingSums struct {
+	captured, called, running atomic.Int32
+	release                   chan struct{}
+}
+
+func (s *blockingSums) digester(turn chan struct{}) *Digester {
+	return &Digester{Turn: turn, Go: func(f func()) { go f() }, Capture: func() (string, Sum) {
+		s.captured.Add(1)
+		return "", func(context.Context) ([]byte, error) {
+			s.called.Add(1)
+			s.running.Add(1)
+			defer s.running.Add(-1)
+			<-s.release
+			return nil, nil
+		}
+	}}
+}
+
+func TestDigestsDoNotPileUpBehindOneThatHangs(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		sums := &blockingSums{release: make(chan struct{})}
+		d := sums.digester(nil)
+		for range 10 {
+			d.Begin(NewTag())
+		}
+		if synctest.Wait(); sums.captured.Load() != 2 || sums.running.Load() != 1 {
+			t.Errorf("%d states are captured, and %d sums run", sums.captured.Load(), sums.running.Load())
+		}
+		close(sums.release)
+		if d.Interrupt(); sums.called.Load() != 2 || sums.running.Load() != 0 {
+			t.Errorf("%d sums were called, and %d still run", sums.called.Load(), sums.running.Load())
+		}
+	})
+}
+
+func TestDigestersOfAHostTakeTurns(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		sums, turn, tag := &blockingSums{release: make(chan struct{})}, make(chan struct{}, 1), NewTag()
+		a, b := sums.digester(turn), sums.digester(turn)
+		a.Begin(tag)
+		b.Begin(tag)
+		if synctest.Wait(); sums.running.Load() != 1 {
+			t.Errorf("%d sums run", sums.running.Load())
+		}
+		close(sums.release)
+		if x, y := a.Answer(t.Context(), tag), b.Answer(t.Context(), tag); len(x.Sum) == 0 || string(x.Sum) != string(y.Sum) {
+			t.Errorf("equal states give %+v and %+v", x, y)
+		}
+		if a.Judged(NewTag()) || !a.IsUnjudged() || !a.Judged(tag) || a.IsUnjudged() {
+			t.Error("only the verdict on its own tag must count for a digest")
+		}
+	})
+}

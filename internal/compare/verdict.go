@@ -1,0 +1,125 @@
+package compare
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Answer is one server's salted digest, or the reason why it has none. It travels as JSON.
+type Answer struct {
+	Scheme  string `json:"scheme,omitempty"`
+	Sum     []byte `json:"sum,omitempty"`
+	Missing string `json:"missing,omitempty"`
+	Wait    Wait   `json:"wait,omitempty"`
+}
+
+// Wait says for what a server waits that may have a digest later.
+type Wait string
+
+const (
+	ForEntry  Wait = "entry"  // the state machine has not reached the comparison's entry
+	ForDigest Wait = "digest" // the digest is being computed
+)
+
+// maxAsksForEntry limits the questions to a server that is behind. Such a server asks for a comparison once it has
+// caught up.
+const maxAsksForEntry = 10
+
+// Collect asks all members at once, and each again while it waits. ask must block for a while before it returns a Wait.
+// When ctx is done, a member keeps its last answer.
+func Collect[ID comparable](ctx context.Context, members []ID, ask func(context.Context, ID) (Answer, error)) map[ID]Answer {
+	answers := make([]Answer, len(members))
+	var wg sync.WaitGroup
+	for i, id := range members {
+		wg.Go(func() { answers[i] = poll(ctx, func() (Answer, error) { return ask(ctx, id) }) })
+	}
+	wg.Wait()
+	byID := map[ID]Answer{}
+	for i, id := range members {
+		byID[id] = answers[i]
+	}
+	return byID
+}
+
+func poll(ctx context.Context, ask func() (Answer, error)) (last Answer) {
+	for behind := 0; behind < maxAsksForEntry; {
+		a, err := ask()
+		switch {
+		case err != nil && ctx.Err() != nil && last.Wait != "":
+			return last
+		case err != nil:
+			return Answer{Missing: err.Error()}
+		case a.Wait == "" || ctx.Err() != nil:
+			return a
+		case a.Wait != ForDigest:
+			behind++
+		}
+		last = a
+	}
+	return last
+}
+
+// Early returns a context that ends a little before ctx, so that there is time to report on the members that have answered.
+func Early(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(ctx, deadline.Add(-min(time.Until(deadline)/5, 5*time.Second)))
+	}
+	return context.WithCancel(ctx)
+}
+
+// Verdict is the result of a comparison.
+type Verdict[ID cmp.Ordered] struct {
+	Equal    [][]ID // the members with equal digests: the set with most voters first, each sorted
+	Missing  map[ID]string
+	Diverged []ID // the members outside Equal[0], if that has a majority of all voters
+
+	HasMajority bool
+}
+
+// Judge sorts members by their answers. Only digests of one scheme can be compared: that of most voters.
+func Judge[ID cmp.Ordered](answers map[ID]Answer, voters []ID) (v Verdict[ID]) {
+	votes := func(set []ID) (n int) {
+		for _, id := range set {
+			if slices.Contains(voters, id) {
+				n++
+			}
+		}
+		return n
+	}
+	// split groups members by a part of their answers, and puts the group that counts most first.
+	split := func(members []ID, key func(Answer) string) [][]ID {
+		sets := map[string][]ID{}
+		for _, id := range members {
+			sets[key(answers[id])] = append(sets[key(answers[id])], id)
+		}
+		return slices.SortedFunc(maps.Values(sets), func(a, b []ID) int {
+			return cmp.Or(votes(b)-votes(a), len(b)-len(a), cmp.Compare(a[0], b[0]))
+		})
+	}
+	v.Missing = map[ID]string{}
+	var summed []ID
+	for _, id := range slices.Sorted(maps.Keys(answers)) {
+		if a := answers[id]; a.Missing != "" || len(a.Sum) == 0 {
+			v.Missing[id] = cmp.Or(a.Missing, "the server has sent no digest")
+		} else {
+			summed = append(summed, id)
+		}
+	}
+	schemes := split(summed, func(a Answer) string { return a.Scheme })
+	if len(schemes) == 0 {
+		return v
+	}
+	for _, id := range slices.Concat(schemes[1:]...) {
+		v.Missing[id] = fmt.Sprintf("its digest has the scheme %q, and those that were compared have %q", answers[id].Scheme, answers[schemes[0][0]].Scheme)
+	}
+	v.Equal = split(schemes[0], func(a Answer) string { return string(a.Sum) })
+	if v.HasMajority = votes(v.Equal[0]) > len(voters)/2; v.HasMajority {
+		v.Diverged = slices.Sorted(slices.Values(slices.Concat(v.Equal[1:]...)))
+	}
+	return v
+}

@@ -1,0 +1,174 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// This file carries RequireVersion and CompareStates from any server to the leader. Both may be repeated, so a call
+// simply begins again with the next leader.
+
+// maxLeaderCall limits how long the leader works on one such call.
+const maxLeaderCall = time.Hour
+
+// callFailure says how a call on the leader has failed. It travels as the Number of a response that has a Reason.
+type callFailure uint64
+
+const (
+	failedByDeposition callFailure = 1 << iota // another leader may succeed
+	failedByOldMember                          // the error matches ErrOldVersion
+	failedWithEffect                           // the error does not match ErrNoEffect
+)
+
+// callLeader has the leader serve a request of a kind, and returns the encoded result. It waits while there is no leader.
+func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, number uint64) (result []byte, err error) {
+	if r.shared == nil {
+		return nil, errNotStarted
+	}
+	for hadEffect := false; ; {
+		resp, err := r.tryLeader(ctx, kind, number)
+		if err == nil {
+			return resp.Status, nil
+		}
+		hadEffect = hadEffect || !errors.Is(err, ErrNoEffect)
+		var repeatable *repeatableError
+		if errors.As(err, &repeatable) && pause(r.config.Load().heartbeatInterval(), ctx.Done(), nil) == nil {
+			continue
+		}
+		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+			err = fmt.Errorf("%w; the last try: %w", ctx.Err(), err)
+		}
+		if hadEffect {
+			err = withEffect(err)
+		}
+		return nil, err
+	}
+}
+
+// repeatableError is a failure that ends with the leadership or the connection that has caused it.
+type repeatableError struct{ error }
+
+func (e *repeatableError) Unwrap() error { return e.error }
+
+// tryLeader makes one attempt of callLeader.
+func (r *Raft) tryLeader(ctx context.Context, kind ForwardKind, number uint64) (*ForwardResponse, error) {
+	req := r.forwardRequest(kind)
+	req.Term, req.Number = onlyLeader, number
+	if r.State() == Leader {
+		resp := r.serveAsLeader(ctx, req)
+		return resp, resp.callError()
+	}
+	_, err := r.ReadIndex(ctx) // waits for a leader, and fails if that takes no calls
+	leader, resp := r.status().leader, new(ForwardResponse)
+	switch {
+	case r.forwarder != nil && errors.Is(err, ErrNotLeader):
+		return nil, errOldLeader(leader.ID)
+	case err != nil:
+		return nil, withoutEffect(err)
+	case leader.ID == "" || leader.ID == r.localID || r.forwarder == nil:
+		return nil, &repeatableError{withoutEffect(errNoLeaderKnown)}
+	}
+	req.Session = timeLeft(ctx)
+	switch err := r.forwarder.Forward(ctx, leader.ID, leader.Address, req, resp); {
+	case err == nil:
+		return resp, resp.callError()
+	case isUnknownForward(err):
+		return nil, errOldLeader(leader.ID)
+	default:
+		return nil, &repeatableError{err}
+	}
+}
+
+func errOldLeader(id ServerID) error {
+	text := fmt.Sprintf("the leader %s runs hashicorp/raft or an earlier release of this library, or its transport forwards no calls: upgrade it", id)
+	return withoutEffect(&matchingError{text, []error{ErrOldVersion, errors.ErrUnsupported}})
+}
+
+// timeLeft returns the nanoseconds until the deadline of ctx, or 0 if it has none.
+func timeLeft(ctx context.Context) uint64 {
+	if deadline, ok := ctx.Deadline(); ok {
+		return uint64(max(time.Until(deadline), 1))
+	}
+	return 0
+}
+
+// serveAsLeader executes a request of callLeader, or of AskToCompare, which a follower passes on.
+func (r *Raft) serveAsLeader(ctx context.Context, req *ForwardRequest) *ForwardResponse {
+	timeout := maxLeaderCall
+	if req.Session > 0 {
+		timeout = time.Duration(min(req.Session, uint64(maxLeaderCall)))
+	}
+	ctx, cancel := r.whileRunning(ctx, timeout)
+	defer cancel()
+	resp := r.forwardResponse()
+	var err error
+	switch {
+	case req.Kind == ForwardCompare && req.Term == 0:
+		resp.Status, err = r.callLeader(ctx, req.Kind, 0)
+	case r.State() != Leader:
+		err = ErrNotLeader
+	case req.Kind == ForwardCompare:
+		resp.Status, err = r.compareOnRequest(ctx)
+	default:
+		err = r.requireAsLeader(ctx, req.Number)
+	}
+	if err == nil {
+		return resp
+	}
+	var how callFailure
+	if isDeposed(err) || err == ErrLeadershipTransferInProgress || err == ErrAbortedByRestore || errors.Is(err, errSetAside) || r.isStopping() {
+		how |= failedByDeposition
+	}
+	if errors.Is(err, ErrOldVersion) {
+		how |= failedByOldMember
+	}
+	if !errors.Is(err, ErrNoEffect) {
+		how |= failedWithEffect
+	}
+	resp.Reason, resp.Number = []byte(err.Error()), uint64(how)
+	return resp
+}
+
+// callError returns the error that serveAsLeader has put into a response, or nil.
+func (r *ForwardResponse) callError() (err error) {
+	if len(r.Reason) == 0 {
+		return nil
+	}
+	how, failure := callFailure(r.Number), &matchingError{text: string(r.Reason)}
+	if how&failedByOldMember != 0 {
+		failure.matches = append(failure.matches, ErrOldVersion)
+	}
+	if how&failedWithEffect == 0 {
+		failure.matches = append(failure.matches, ErrNoEffect)
+	}
+	if how&failedByDeposition != 0 {
+		return &repeatableError{failure}
+	}
+	return failure
+}
+
+// whileRunning returns a context that also ends after a timeout, and when the node stops.
+func (s *shared) whileRunning(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	go func() {
+		select {
+		case <-ctx.Done():
+		case <-s.stopping:
+			cancel()
+		}
+	}()
+	return ctx, cancel
+}
+
+// appendNoop has this leader append a no-op like a proposal, and returns its index once the local FSM has passed it.
+func (s *shared) appendNoop(ctx context.Context, extensions []byte) (uint64, error) {
+	f := newLogFuture(Log{Type: LogNoop, Extensions: extensions})
+	defer context.AfterFunc(ctx, func() { f.respond(ctx.Err()) })()
+	s.proposals.putUntil(ctx.Done(), f)
+	if err := f.Error(); err != nil {
+		return 0, err
+	}
+	return f.Index(), nil
+}

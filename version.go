@@ -1,0 +1,299 @@
+package raft
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// This file keeps servers whose state machines are too old away from commands that they do not understand.
+//
+// R42: Entries and snapshots travel only with their sender's required version, and only to a server that has announced
+// that version since its last failure. The receiver stores the number before them (R19). RequireVersion takes four steps:
+//
+//  1. Every member announces the version in a new round of heartbeats. A failure up to here has no effect.
+//  2. In another round every member stores the version as its floor. A server does not start below its floor.
+//  3. The leader stores it as the required version. No member can go back now, so no leader lacks a majority for it.
+//  4. A no-op is committed. Every later leader has that entry, and so the required version.
+
+// ErrOldVersion reports a server whose Config.Version is below the version that its cluster requires, or is to require.
+// The errors of [Raft.RequireVersion], [NewRaft], [RecoverCluster] and the calls that add a server may match it.
+var ErrOldVersion = errors.New("a server is older than the required version")
+
+// versions holds a server's side of R42. Only the main goroutine changes the first three numbers.
+type versions struct {
+	floor    atomic.Uint64
+	required atomic.Uint64 // at most floor
+	lacked   atomic.Uint64 // a version that the leader requires, and this server does not have
+
+	own       uint64        // the announced version: Config.Version, or 0 if the StableStore would forget the floor
+	satisfied atomic.Uint64 // the highest version for which RequireVersion has succeeded here
+}
+
+func encodeVersions(floor, required uint64) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, floor), required)
+}
+
+// readVersions reads the stored floor and required version, and fails if conf is below them.
+func readVersions(s StableStore, conf *Config) (floor, required uint64, err error) {
+	value, _, err := readAdded(s, keyVersion)
+	switch {
+	case err != nil:
+		return 0, 0, fmt.Errorf("failed to load the required version: %w", err)
+	case len(value) == 0:
+		return 0, 0, nil
+	case len(value) != 16:
+		return 0, 0, fmt.Errorf("the required version in the StableStore is damaged: %x", value)
+	}
+	if floor = binary.BigEndian.Uint64(value); conf.Version < floor {
+		return 0, 0, fmt.Errorf("%w: the files of %s need version %d, and Config.Version is %d: start a newer binary", ErrOldVersion, conf.LocalID, floor, conf.Version)
+	}
+	return floor, binary.BigEndian.Uint64(value[8:]), nil
+}
+
+// load reads the stored versions at the start.
+func (v *versions) load(e *environment) error {
+	floor, required, err := readVersions(e.stable, e.conf())
+	if err != nil || e.conf().Version == 0 {
+		return err
+	}
+	v.floor.Store(floor)
+	v.required.Store(required)
+	_, refusal, err := openAdded(e.stable, keyVersion, encodeVersions(0, 0))
+	if refusal != nil {
+		e.logger.Warn("this server counts as version 0, since it could not remember a required version", "error", refusal)
+	} else {
+		v.own = e.conf().Version
+	}
+	return err
+}
+
+// raise queues the write of a higher floor or required version. This server must have both.
+func (v *versions) raise(w *writer, floor, required uint64) {
+	required = max(required, v.required.Load())
+	floor = max(floor, required, v.floor.Load())
+	if floor > v.floor.Load() || required > v.required.Load() {
+		v.floor.Store(floor)
+		v.required.Store(required)
+		w.pending.version = &StableValue{Key: keyVersion, Bytes: encodeVersions(floor, required)}
+	}
+}
+
+// hear takes the versions in a request of the leader. It returns an error if this server must not get entries.
+func (v *versions) hear(n *node, proposed, required uint64) error {
+	if required > v.own {
+		err := errTooOld(n.localID, v.own, required)
+		if v.lacked.Swap(required) != required {
+			n.logger.Error("this server gets no entries until it is upgraded", "error", err)
+		}
+		return err
+	}
+	if proposed > v.own {
+		proposed = 0
+	}
+	v.raise(&n.writer, proposed, required)
+	return nil
+}
+
+func errTooOld(id ServerID, has, needs uint64) error {
+	return fmt.Errorf("%w: %s has version %d, and needs %d", ErrOldVersion, id, has, needs)
+}
+
+// RequireVersion makes version the least Config.Version of the cluster's servers, for good. Call it before proposing a
+// command that older binaries cannot apply. From then on no older server joins or gets entries, and [NewRaft] refuses the
+// files of a member. It works on every server, waits while there is no leader, and returns at once after its first success.
+//
+// Every member must respond, unless the version is required already. If one does not, or is older, the error names it and
+// matches [ErrOldVersion]. It also matches [ErrNoEffect], unless a server may have stored the version, and so cannot go
+// back. hashicorp/raft and earlier releases of this library count as version 0, and start on any files.
+func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
+	if version == 0 || r.shared != nil && version <= r.versions.satisfied.Load() {
+		return nil
+	}
+	if r.shared != nil && version > r.versions.own {
+		return withoutEffect(errTooOld(r.localID, r.versions.own, version))
+	}
+	if _, err := r.callLeader(ctx, ForwardVersion, version); err != nil {
+		if version <= r.versions.floor.Load() {
+			return withEffect(err)
+		}
+		return err
+	}
+	r.versions.satisfy(version)
+	return nil
+}
+
+func (v *versions) satisfy(version uint64) {
+	for old := v.satisfied.Load(); old < version && !v.satisfied.CompareAndSwap(old, version); {
+		old = v.satisfied.Load()
+	}
+}
+
+// requireAsLeader has the main goroutine take steps 1 to 3, and then takes step 4.
+func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
+	if version <= r.versions.satisfied.Load() {
+		return nil
+	}
+	c := &versionCall{ctx: ctx, version: version, result: make(chan error, 1)}
+	r.submit(c, c.respond)
+	var err error
+	select {
+	case err = <-c.result:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if err == nil && len(r.status().latest.config.Servers) > 1 { // alone, a further entry could prevent a merge (R24)
+		if _, err = r.appendNoop(ctx, nil); err != nil {
+			return fmt.Errorf("%w: %v", errSetAside, err)
+		}
+	}
+	if err == nil {
+		r.versions.satisfy(version)
+	}
+	return err
+}
+
+// errSetAside is the error of a requirement that this server has stored, and that a leader still has to commit.
+var errSetAside = errors.New("the required version is stored, but not committed")
+
+// versionCall is a call of RequireVersion on the leader, during steps 1 to 3.
+type versionCall struct {
+	ctx     context.Context
+	version uint64
+	result  chan error // capacity 1
+
+	round     uint64    // the first round of heartbeats of the present step; 0 before step 1
+	deadline  time.Time // when a member that has not answered that round counts as silent
+	isStoring bool      // step 2 has begun
+}
+
+func (c *versionCall) respond(err error) { c.result <- err }
+
+// versionGate holds a leader's calls of RequireVersion, which run one at a time.
+type versionGate struct{ calls []*versionCall }
+
+// proposed returns the version that the members are to store as their floor, or 0.
+func (g *versionGate) proposed() uint64 {
+	if len(g.calls) == 0 || !g.calls[0].isStoring {
+		return 0
+	}
+	return g.calls[0].version
+}
+
+func (g *versionGate) advance(l *leadership) {
+	for len(g.calls) > 0 && g.calls[0].advance(l) {
+		g.calls = g.calls[1:]
+	}
+}
+
+// end fails the calls of a leader that has stepped down.
+func (g *versionGate) end() {
+	for _, c := range g.calls {
+		if c.isStoring {
+			c.respond(ErrLeadershipLost)
+		} else {
+			c.respond(ErrNotLeader)
+		}
+	}
+}
+
+// advance takes the next step if the members' answers allow it, and reports whether the call is over.
+func (c *versionCall) advance(l *leadership) (isOver bool) {
+	v := &l.versions
+	switch {
+	case c.ctx.Err() != nil:
+		return true
+	case c.version <= v.required.Load():
+		l.writer.whenHardSynced(c.respond)
+		return true
+	case c.round == 0:
+		c.beginRound(l)
+	}
+	isComplete, err := c.poll(l)
+	switch {
+	case err != nil && c.version > v.floor.Load():
+		c.respond(withoutEffect(err))
+		return true
+	case err != nil:
+		c.respond(err)
+		return true
+	case !isComplete || l.commit < l.start || l.configs.latest().index > l.commit: // the removal of an old server could be undone
+		return false
+	case c.isStoring:
+		l.logger.Info("requiring a version of all servers", "version", c.version)
+		v.raise(&l.writer, 0, c.version)
+	default:
+		c.isStoring = true
+		v.raise(&l.writer, c.version, 0)
+		c.beginRound(l)
+	}
+	return c.advance(l)
+}
+
+func (c *versionCall) beginRound(l *leadership) {
+	c.round, c.deadline = l.reads.round+1, l.now.Add(l.conf().answerTime())
+	if c.isStoring {
+		c.deadline = c.deadline.Add(l.conf().hungAfter()) // the answer waits for a disk
+	}
+	if end, ok := c.ctx.Deadline(); ok { // leave time to tell the caller which member is silent
+		c.deadline = sooner(c.deadline, l.now.Add(end.Sub(l.now)/4*3))
+	}
+	l.sendHeartbeats()
+}
+
+// poll reports whether all members have announced the version in the present step. The error names those that are too
+// old or silent.
+func (c *versionCall) poll(l *leadership) (isComplete bool, err error) {
+	var objections []string
+	if own := l.versions.own; own < c.version {
+		objections = append(objections, fmt.Sprintf("%s has version %d", l.localID, own))
+	}
+	isComplete = true
+	for _, p := range l.peers {
+		switch hasAnswered := p.heartbeatRound >= c.round && p.version != unannounced; {
+		case p.removed():
+		case hasAnswered && p.version.number < c.version:
+			objections = append(objections, fmt.Sprintf("%s has version %d", p.server.ID, p.version.number))
+		case !hasAnswered && !l.now.Before(c.deadline):
+			objections = append(objections, fmt.Sprintf("%s does not answer", p.server.ID))
+		case !hasAnswered:
+			isComplete = false
+		}
+	}
+	if isComplete && len(objections) > 0 {
+		err = fmt.Errorf("%w, %d: %s; upgrade, start or remove such servers", ErrOldVersion, c.version, strings.Join(objections, ", "))
+	}
+	return isComplete, err
+}
+
+// announcedVersion is the version in a peer's last answer to a heartbeat. A failed request voids it, because the peer may
+// be another binary when it is back.
+type announcedVersion struct {
+	number  uint64
+	isKnown bool
+}
+
+var unannounced announcedVersion
+
+// checkJoinerVersion returns an error if the cluster has a required version, and the server that is to be added does not
+// show that it has it. Without forwarding the question cannot be asked, and an old server is added but gets no entries.
+func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address ServerAddress) error {
+	floor, st := s.versions.floor.Load(), s.status()
+	if _, isMember := st.latest.config.find(id); floor == 0 || isMember || st.state != Leader || s.forwarder == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*s.config.Load().answerTime())
+	defer cancel()
+	switch joiner, err := askStatus(ctx, s.trans, s.localID, id, address); {
+	case err != nil:
+		return notAdded(id, fmt.Errorf("%w, %d, or has not told its version: %v", ErrOldVersion, floor, err))
+	case joiner.Version < floor:
+		return notAdded(id, errTooOld(id, joiner.Version, floor))
+	default:
+		return nil
+	}
+}
