@@ -493,7 +493,7 @@ var immaterial = func() map[reflect.Type]bool {
 	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true}
 	for _, v := range []interface{}{
 		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmWatch{},
-		&notes{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{}, &encoder{}, entryWires{}, &entryWire{},
+		&notes{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
 		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, publishedPeers{}, forwarding{}, goneBytes(0),
 	} {
 		all[reflect.TypeOf(v)] = true

@@ -1,7 +1,6 @@
 package raft
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -92,11 +91,8 @@ func TestRaftLogAgainstNaive(t *testing.T) {
 				model.base, model.snap, model.durable = snap.index, snap.index, snap.index
 				model.entries = map[uint64]*Log{}
 			case 7:
-				if fmt.Fprintf(&trace, " encodings"); log.encoding == nil {
-					log.keepEncodings()
-				} else {
-					log.dropEncodings()
-				}
+				fmt.Fprintf(&trace, " lend")
+				log.lend()
 			}
 			if err := compareLogs(log, model, rng); err != nil {
 				t.Fatalf("seed %d: %v after%s", seed, err, trace.String())
@@ -126,14 +122,11 @@ func compareLogs(log *raftLog, model *naiveLog, rng *rand.Rand) error {
 		}
 	}
 	size := 0
-	for i, e := range log.tail {
-		if log.encoding != nil && (len(log.wires) != len(log.tail) || log.wires[i] == nil) {
-			return fmt.Errorf("entry %d has no place for its encoding", e.Index)
-		}
+	for _, e := range log.tail {
 		size += logSize(e)
 	}
-	if size != log.tailBytes || log.encoding == nil && len(log.wires) > 0 {
-		return fmt.Errorf("tail has %d entries of %d bytes, %d encodings, counted %d bytes", len(log.tail), size, len(log.wires), log.tailBytes)
+	if size != log.tailBytes {
+		return fmt.Errorf("tail has %d entries of %d bytes, counted %d bytes", len(log.tail), size, log.tailBytes)
 	}
 	if size > tailBudget && log.tail[0].Index <= log.durable {
 		return fmt.Errorf("tail from %d on has %d bytes, durable %d", log.tail[0].Index, size, log.durable)
@@ -155,14 +148,8 @@ func compareRecent(log *raftLog, model *naiveLog, lo, hi uint64, maxEntries, max
 		}
 		want = append(want, model.entries[i])
 	}
-	got, wires := log.recent(lo, hi, maxEntries, maxBytes)
-	places := len(got)
-	if log.encoding == nil {
-		places = 0
-	}
-	if !slices.Equal(got, want) || len(wires.places) != places {
-		return fmt.Errorf("recent(%d, %d, %d, %d) = %s with %d encodings, want %s",
-			lo, hi, maxEntries, maxBytes, entriesString(got), len(wires.places), entriesString(want))
+	if got := log.recent(lo, hi, maxEntries, maxBytes); !slices.Equal(got, want) {
+		return fmt.Errorf("recent(%d, %d, %d, %d) = %s, want %s", lo, hi, maxEntries, maxBytes, entriesString(got), entriesString(want))
 	}
 	return nil
 }
@@ -171,25 +158,15 @@ func compareRecent(log *raftLog, model *naiveLog, lo, hi uint64, maxEntries, max
 // show in them.
 func TestRaftLogRequestsKeepTheirEntries(t *testing.T) {
 	log := logWithTerms(t, "1 1 1 1")
-	log.keepEncodings()
-	held, wires := log.recent(2, 4, 10, 1<<20)
-	wires.encode(held, false)
-	first := wires.places[0].bytes()
+	held := log.recent(2, 4, 10, 1<<20)
 	log.truncate(3)
 	log.append(parseEntries(t, "3@2 4@2 5@2"))
 	if got := entriesString(held); got != "[2@1 3@1 4@1]" {
 		t.Errorf("a request holds %s now", got)
 	}
-	again, wires := log.recent(2, 5, 10, 1<<20)
+	again := log.recent(2, 5, 10, 1<<20)
 	if got := entriesString(again); got != "[2@1 3@2 4@2 5@2]" {
 		t.Errorf("the log has %s", got)
-	}
-	wires.encode(again, false)
-	if got := wires.places[0].bytes(); &got[0] != &first[0] {
-		t.Errorf("entry 2 was encoded again")
-	}
-	if got := wires.places[1].bytes(); !bytes.Equal(got, appendLog(nil, again[1], false)) {
-		t.Errorf("the new entry 3 has the encoding %q of the old", got)
 	}
 }
 
@@ -218,9 +195,6 @@ func TestRaftLogForgetsLargeEntries(t *testing.T) {
 	const large = 64 << 10
 	for _, leads := range []bool{true, false} {
 		log := new(raftLog)
-		if leads {
-			log.keepEncodings()
-		}
 		add := func(size int) *Log {
 			e := &Log{Index: log.last.index + 1, Term: 1, Data: make([]byte, size)}
 			log.append([]*Log{e})
@@ -255,7 +229,6 @@ func TestRaftLogForgetsLargeEntries(t *testing.T) {
 // Entries of one size leave the array in time by themselves: the tail is moved no oftener than it takes to make room.
 func TestRaftLogMovesSeldom(t *testing.T) {
 	log, moves := new(raftLog), 0
-	log.keepEncodings()
 	for i := range uint64(200_000) {
 		before := cap(log.tail)
 		log.append([]*Log{{Index: i + 1, Term: 1, Data: make([]byte, 1000)}})
@@ -523,19 +496,15 @@ func TestOpenLogJoinedTermsGoingBack(t *testing.T) {
 // An entry that the LogStore has written into takes the place of the one that was sent to it.
 func TestRaftLogReplace(t *testing.T) {
 	var l raftLog
-	l.keepEncodings()
 	l.append(entriesOf([]uint64{1, 1, 2}))
-	held, wires := l.recent(1, 3, 3, 1<<20)
+	held := l.recent(1, 3, 3, 1<<20)
 	l.replace([]*Log{{Index: 2, Term: 1, Extensions: []byte("sealed")}, {Index: 3, Term: 1, Extensions: []byte("of a log that was given up")}, {Index: 9, Term: 2}})
-	now, again := l.recent(1, 3, 3, 1<<20)
+	now := l.recent(1, 3, 3, 1<<20)
 	if string(now[1].Extensions) != "sealed" || now[0] != held[0] || now[2] != held[2] {
 		t.Errorf("the log has %v", now)
 	}
 	if len(held[1].Extensions) > 0 {
 		t.Error("a request that was under way has changed")
-	}
-	if again.places[1] == wires.places[1] || again.places[0] != wires.places[0] {
-		t.Error("the encoding is that of the old entry")
 	}
 	if want := entriesSize(now); l.tailBytes != want {
 		t.Errorf("the tail counts %d bytes, has %d", l.tailBytes, want)
@@ -559,9 +528,8 @@ func TestReplaceCopiesOnce(t *testing.T) {
 func TestRaftLogGivesAway(t *testing.T) {
 	var l raftLog
 	l.append(entriesOf([]uint64{1, 1, 1}))
-	l.keepEncodings()
 	l.append([]*Log{{Index: 4, Term: 2}})
-	l.dropEncodings() // it does not lead any more
+	l.lend() // it does not lead any more
 	l.append([]*Log{{Index: 5, Term: 3}, {Index: 6, Term: 3}, {Index: 7, Term: 3}})
 	if l.giveAway(4, 4) || l.tail[0].Index != 1 {
 		t.Error("an entry was given away that may be on its way to others")

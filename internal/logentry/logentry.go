@@ -2,6 +2,7 @@
 package logentry
 
 import (
+	"bufio"
 	"time"
 
 	"github.com/hashicorp/raft/internal/msgpack"
@@ -22,21 +23,53 @@ type Entry[Type ~uint8] struct {
 // which is what go-msgpack makes of a raft.Log by reflection. newTime chooses the newer of the
 // two formats of times, see [msgpack.AppendTimestamp].
 func (e *Entry[Type]) Append(b []byte, newTime bool) []byte {
-	b = msgpack.AppendMapHeader(b, 6)
-	b = msgpack.AppendString(b, "AppendedAt")
+	return e.appendAfterData(msgpack.AppendBytes(e.appendBeforeData(b, newTime), e.Data))
+}
+
+// maxOverhead is more than the encoding of an entry needs beside its Data and Extensions.
+const maxOverhead = 128
+
+// Write writes the encoding that Append makes, or nil for a nil entry. Data is copied only once, and not at all if w
+// passes it on directly. An error of w is reported by its Flush.
+func (e *Entry[Type]) Write(w *bufio.Writer, newTime bool) {
+	if w.Available() < maxOverhead {
+		_ = w.Flush()
+	}
+	switch {
+	case e == nil:
+		_, _ = w.Write(msgpack.AppendNil(w.AvailableBuffer()))
+	case e.Data == nil || len(e.Data)+maxOverhead <= w.Available():
+		_, _ = w.Write(e.Append(w.AvailableBuffer(), newTime))
+	default:
+		_, _ = w.Write(msgpack.AppendBytesHeader(e.appendBeforeData(w.AvailableBuffer(), newTime), len(e.Data)))
+		_, _ = w.Write(e.Data)
+		_, _ = w.Write(e.appendAfterData(w.AvailableBuffer()))
+	}
+}
+
+// The keys of an entry's map, encoded: a byte with the length, and the name.
+const (
+	keyAppendedAt = "\xaaAppendedAt"
+	keyData       = "\xa4Data"
+	keyExtensions = "\xaaExtensions"
+	keyIndex      = "\xa5Index"
+	keyTerm       = "\xa4Term"
+	keyType       = "\xa4Type"
+)
+
+func (e *Entry[Type]) appendBeforeData(b []byte, newTime bool) []byte {
+	b = append(msgpack.AppendMapHeader(b, 6), keyAppendedAt...)
 	if newTime {
 		b = msgpack.AppendTimestamp(b, e.AppendedAt)
 	} else {
 		b = msgpack.AppendTime(b, e.AppendedAt)
 	}
-	b = msgpack.AppendString(b, "Data")
-	b = msgpack.AppendBytes(b, e.Data)
-	b = msgpack.AppendString(b, "Extensions")
-	b = msgpack.AppendBytes(b, e.Extensions)
-	b = msgpack.AppendString(b, "Index")
-	b = msgpack.AppendUint(b, e.Index)
-	b = msgpack.AppendString(b, "Term")
-	b = msgpack.AppendUint(b, e.Term)
-	b = msgpack.AppendString(b, "Type")
-	return msgpack.AppendUint(b, uint64(e.Type))
+	return append(b, keyData...)
+}
+
+func (e *Entry[Type]) appendAfterData(b []byte) []byte {
+	b = msgpack.AppendBytes(append(b, keyExtensions...), e.Extensions)
+	b = msgpack.AppendUint(append(b, keyIndex...), e.Index)
+	b = msgpack.AppendUint(append(b, keyTerm...), e.Term)
+	return msgpack.AppendUint(append(b, keyType...), uint64(e.Type))
 }
