@@ -1,5 +1,5 @@
 // Package attest checks the sender IDs in messages against the TLS certificate of the connection's remote end
-// (R29). The type parameter ID stands for raft.ServerID.
+// (R29), and watches a server's own certificate. The type parameter ID stands for raft.ServerID.
 package attest
 
 import (

@@ -45,11 +45,17 @@ func NewAuthority(name string) (*Authority, error) {
 // Issue creates and signs a TLS certificate for both server and client use. Names that contain "://" become its
 // URIs, the others its DNS names.
 func (a *Authority) Issue(names ...string) (tls.Certificate, error) {
+	return a.IssueUntil(newTemplate("").NotAfter, names...)
+}
+
+// IssueUntil is like Issue for a certificate that expires at end, which may be in the past.
+func (a *Authority) IssueUntil(end time.Time, names ...string) (tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
 	template := newTemplate(strings.Join(names, " "))
+	template.NotBefore, template.NotAfter = end.Add(-lifetime), end
 	template.KeyUsage = x509.KeyUsageDigitalSignature
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	for _, name := range names {

@@ -1,0 +1,150 @@
+package attest
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+)
+
+// This file judges a server's own certificate as the other servers will.
+
+// notice is how long before its expiry a certificate gets a warning.
+const notice = 14 * 24 * time.Hour
+
+// Files names the files of a TLS configuration, for messages. Either may be empty.
+type Files struct{ Certificate, Authority string }
+
+// Certificate is the certificate that a TLS configuration presents, with those that vouch for it.
+type Certificate struct {
+	config    *tls.Config
+	files     Files
+	presented []*x509.Certificate // the server's own comes first
+	chain     []*x509.Certificate // from the server's own to the authority's, as far as they are known
+	issuerErr error               // why the configuration's authority does not vouch for it, apart from dates
+}
+
+// Examine returns the certificate of a configuration, or an error if the configuration presents none.
+func Examine(config *tls.Config, files Files) (*Certificate, error) {
+	presented, err := presentedBy(config)
+	if err != nil {
+		return nil, err
+	}
+	c := &Certificate{config: config, files: files, presented: presented, chain: presented[:1]}
+	chains, err := c.verify(cmp.Or(config.RootCAs, config.ClientCAs), x509.ExtKeyUsageAny)
+	var invalid x509.CertificateInvalidError
+	switch {
+	case err == nil:
+		c.chain = slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return byExpiry(firstToExpire(a), firstToExpire(b)) })
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+		c.chain = []*x509.Certificate{presented[0], invalid.Cert}
+	default:
+		c.issuerErr = fmt.Errorf("%s does not come from the authority that the server verifies the others by: %w", c.name(presented[0]), err)
+	}
+	return c, nil
+}
+
+// presentedBy returns the certificates that a server with this configuration sends in a handshake.
+func presentedBy(config *tls.Config) ([]*x509.Certificate, error) {
+	if len(config.Certificates) == 0 {
+		return presentedInHandshake(config)
+	}
+	presented, err := x509.ParseCertificates(slices.Concat(config.Certificates[0].Certificate...))
+	if err == nil && len(presented) == 0 {
+		err = errors.New("the first of Certificates is empty")
+	}
+	return presented, err
+}
+
+// presentedInHandshake shakes hands in memory, because only package tls can make a valid argument for GetCertificate.
+func presentedInHandshake(config *tls.Config) ([]*x509.Certificate, error) {
+	near, far := net.Pipe()
+	client := tls.Client(near, &tls.Config{ServerName: config.ServerName, InsecureSkipVerify: true}) // Examine verifies
+	server := tls.Server(far, &tls.Config{GetCertificate: config.GetCertificate, SessionTicketsDisabled: true})
+	served := make(chan error)
+	go func() {
+		err := server.Handshake()
+		far.Close()
+		served <- err
+	}()
+	err := client.Handshake()
+	near.Close()
+	if err = cmp.Or(<-served, err); err != nil {
+		return nil, fmt.Errorf("GetCertificate: %w", err)
+	}
+	return client.ConnectionState().PeerCertificates, nil
+}
+
+func (c *Certificate) verify(roots *x509.CertPool, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
+	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}, CurrentTime: c.now()}
+	for _, intermediate := range c.presented[1:] {
+		options.Intermediates.AddCert(intermediate)
+	}
+	return c.presented[0].Verify(options)
+}
+
+func (c *Certificate) now() time.Time {
+	if c.config.Time != nil {
+		return c.config.Time()
+	}
+	return time.Now()
+}
+
+func byExpiry(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+
+func firstToExpire(chain []*x509.Certificate) *x509.Certificate {
+	return slices.MinFunc(chain, byExpiry)
+}
+
+// CheckDates returns an error, with file and date, if a certificate of the chain has expired or is not valid yet.
+func (c *Certificate) CheckDates() error {
+	now := c.now()
+	for _, cert := range c.chain {
+		switch {
+		case now.After(cert.NotAfter):
+			return fmt.Errorf("%s expired on %s", c.name(cert), Date(cert.NotAfter))
+		case now.Before(cert.NotBefore):
+			return fmt.Errorf("%s is not valid before %s, and the clock says %s", c.name(cert), Date(cert.NotBefore), Date(now))
+		}
+	}
+	return nil
+}
+
+// Check is like CheckDates, and also fails if the configuration's own authority does not vouch for the certificate.
+func (c *Certificate) Check() error { return cmp.Or(c.CheckDates(), c.issuerErr) }
+
+// checkBothEnds returns an error unless a server with the same configuration would accept the certificate both when
+// it dials and when it is dialed.
+func (c *Certificate) checkBothEnds() error {
+	if c.issuerErr != nil {
+		return c.issuerErr
+	}
+	_, asServer := c.verify(cmp.Or(c.config.RootCAs, c.config.ClientCAs), x509.ExtKeyUsageServerAuth)
+	_, asClient := c.verify(cmp.Or(c.config.ClientCAs, c.config.RootCAs), x509.ExtKeyUsageClientAuth)
+	if err := cmp.Or(asServer, asClient); err != nil {
+		return fmt.Errorf("%s is not valid for both servers and clients: %w", c.name(c.presented[0]), err)
+	}
+	return nil
+}
+
+// name returns the words for a certificate of the chain.
+func (c *Certificate) name(cert *x509.Certificate) string {
+	name, file := "the certificate", c.files.Certificate
+	switch i := slices.IndexFunc(c.presented, cert.Equal); {
+	case i < 0:
+		name, file = "the authority's certificate", c.files.Authority
+	case i > 0:
+		name = "the issuer's certificate"
+	}
+	if file == "" {
+		return name
+	}
+	return name + " in " + file
+}
+
+// Date formats a date of a certificate.
+func Date(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }

@@ -1,0 +1,204 @@
+package attest
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/metrics"
+)
+
+// This file keeps a server informed about its own certificate. Open connections outlive a certificate, so without
+// this a cluster would learn of an expiry only when a restarted server can't connect.
+
+const (
+	// Patience is how long an answer to an operator waits for the certificate to be read again.
+	Patience = 250 * time.Millisecond
+
+	// maxAge is the age of a reading at which a caller that does not wait causes the next one.
+	maxAge = time.Second
+)
+
+// State has the fields of raft.Certificate, which explains them.
+type State struct {
+	Expires time.Time
+	Warning string
+	Error   string
+	Refused bool
+}
+
+// Checker is a transport that knows its certificate. The type parameters stand for raft.ServerID and raft.Certificate.
+type Checker[ID, C any] interface {
+	CheckCertificate(id ID, patience time.Duration) *C
+}
+
+// Watch reads a server's TLS configuration when it is asked, on a goroutine of its own, because a read may hang. Set
+// the exported fields, and then call Read.
+type Watch struct {
+	Config    func() (*tls.Config, error)
+	Files     Files
+	ServerIDs func(*x509.Certificate) []string // nil if certificates need not name their servers
+	Logger    hclog.Logger
+	Spawn     func(func()) bool // starts a goroutine, unless the transport is closed
+
+	last atomic.Pointer[reading]
+
+	mu      sync.Mutex
+	pending chan struct{} // closed when the read in progress ends; nil if there is none
+}
+
+// reading is the immutable result of Read.
+type reading struct {
+	at          time.Time
+	loadErr     error        // why the configuration could not be read
+	certificate *Certificate // the last one that could; nil if none has
+	servers     []string
+	logged      hclog.Level // of the last log line about the certificate; NoLevel while all is well
+
+	// distrust is the result of checkBothEnds. It counts only if an earlier certificate has passed that check, because
+	// a server need not trust its own issuer, and a server without peers need not dial.
+	distrust   error
+	wasTrusted bool
+}
+
+// Read reads the configuration, and returns the error of Config. Calls must not overlap.
+func (w *Watch) Read() error {
+	var r reading
+	if last := w.last.Load(); last != nil {
+		r = *last
+	}
+	config, err := w.Config()
+	if r.loadErr = err; err == nil {
+		r.loadErr = w.examine(&r, config)
+	}
+	r.at = time.Now()
+	if r.certificate != nil {
+		w.report(&r)
+	}
+	w.last.Store(&r)
+	return err
+}
+
+func (w *Watch) examine(r *reading, config *tls.Config) error {
+	c, err := Examine(config, w.Files)
+	if err != nil {
+		return err
+	}
+	r.certificate, r.distrust = c, c.checkBothEnds()
+	r.wasTrusted = r.wasTrusted || r.distrust == nil
+	if w.ServerIDs != nil {
+		r.servers = w.ServerIDs(c.presented[0])
+	}
+	return nil
+}
+
+// report emits the gauge, and logs a change for the worse or the better.
+func (w *Watch) report(r *reading) {
+	s, before := r.state(""), r.logged
+	metrics.SetGauge([]string{"raft", "certificate", "secondsLeft"}, float32(s.Expires.Sub(r.certificate.now()).Seconds()))
+	switch {
+	case s.Refused:
+		if r.logged = hclog.Error; before != r.logged {
+			w.Logger.Error("new connections fail until the TLS certificate is replaced", "error", s.Error)
+		}
+	case s.Warning != "":
+		if r.logged = hclog.Warn; before != r.logged {
+			w.Logger.Warn("the TLS certificate expires soon", "reason", s.Warning)
+		}
+	default:
+		if r.logged = hclog.NoLevel; before != r.logged {
+			w.Logger.Info("the TLS certificate has been renewed", "expires", Date(s.Expires))
+		}
+	}
+}
+
+// state judges the reading at the present time. The certificate must name the server id, unless that is empty.
+func (r *reading) state(id string) *State {
+	s, c := new(State), r.certificate
+	if r.loadErr != nil {
+		s.Error = "the TLS configuration does not load: " + r.loadErr.Error()
+	}
+	if c == nil {
+		s.Refused = true
+		return s
+	}
+	first, err := firstToExpire(c.chain), c.CheckDates()
+	switch {
+	case err != nil:
+	case r.distrust != nil && r.wasTrusted:
+		err = r.distrust
+	case id != "" && !(&Peer[string]{r.servers}).Includes([]byte(id)):
+		err = fmt.Errorf("%s is for %q, not for %q", c.name(c.presented[0]), r.servers, id)
+	}
+	s.Expires = first.NotAfter
+	switch {
+	case err != nil && s.Error != "":
+		s.Error, s.Refused = err.Error()+", and "+s.Error, true
+	case err != nil:
+		s.Error, s.Refused = err.Error(), true
+	case s.Expires.Sub(c.now()) < notice:
+		s.Warning = c.name(first) + " expires on " + Date(s.Expires)
+	}
+	return s
+}
+
+// State returns the state of the certificate of the server id, or nil if w is nil. It waits at most patience for a new
+// reading, and otherwise uses the last one.
+func (w *Watch) State(id string, patience time.Duration) *State {
+	if w == nil {
+		return nil
+	}
+	if patience > 0 {
+		w.awaitReading(patience)
+	} else if time.Since(w.last.Load().at) >= maxAge {
+		w.refresh()
+	}
+	if w.ServerIDs == nil {
+		id = ""
+	}
+	return w.last.Load().state(id)
+}
+
+// awaitReading waits for a reading that begins after the call. One in progress may have missed a change, so it waits
+// for two then.
+func (w *Watch) awaitReading(patience time.Duration) {
+	timeout := time.NewTimer(patience)
+	defer timeout.Stop()
+	for range 2 {
+		done, isNew := w.refresh()
+		select {
+		case <-done:
+		case <-timeout.C:
+			return
+		}
+		if isNew {
+			return
+		}
+	}
+}
+
+// refresh starts a read unless one is in progress. done is closed when that read has ended.
+func (w *Watch) refresh() (done <-chan struct{}, isNew bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.pending != nil {
+		return w.pending, false
+	}
+	pending := make(chan struct{})
+	w.pending = pending
+	read := func() {
+		_ = w.Read() // the reading has the error
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.pending = nil
+		close(pending)
+	}
+	if !w.Spawn(read) {
+		close(pending)
+	}
+	return pending, true
+}

@@ -1,0 +1,179 @@
+package attest
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/certs"
+)
+
+const day = 24 * time.Hour
+
+// server is a watch on a configuration that a test replaces. It runs in virtual time, which begins on 2000-01-01.
+type server struct {
+	*Watch
+	t         *testing.T
+	authority *certs.Authority
+	config    atomic.Pointer[tls.Config] // nil if it does not load
+	log       bytes.Buffer
+}
+
+func newServer(t *testing.T) *server {
+	s := &server{t: t, authority: newAuthority(t)}
+	s.Watch = &Watch{
+		Config: func() (*tls.Config, error) {
+			if c := s.config.Load(); c != nil {
+				return c, nil
+			}
+			return nil, errors.New("open n1.pem: no such file")
+		},
+		Files: Files{"n1.pem", "ca.pem"}, ServerIDs: CertifiedServers[string],
+		Logger: hclog.New(&hclog.LoggerOptions{Output: &s.log}),
+		Spawn:  func(f func()) bool { go f(); return true },
+	}
+	return s
+}
+
+func newAuthority(t *testing.T) *certs.Authority {
+	a, err := certs.NewAuthority("cluster")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
+// issue returns a configuration that trusts the server's authority, with a certificate from issuer.
+func (s *server) issue(issuer *certs.Authority, name string, left time.Duration) *tls.Config {
+	cert, err := issuer.IssueUntil(time.Now().Add(left), name)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: certs.Pool(s.authority)}
+}
+
+func (s *server) start(config *tls.Config) {
+	s.config.Store(config)
+	if err := s.Read(); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// expect compares a new reading with want, whose Error may be only the beginning.
+func (s *server) expect(want State) {
+	s.t.Helper()
+	got := s.State("n1", Patience)
+	if got.Warning != want.Warning || got.Refused != want.Refused || !strings.HasPrefix(got.Error, want.Error) || want.Error == "" && got.Error != "" {
+		s.t.Errorf("got %+v, want %+v", *got, want)
+	}
+}
+
+func TestLifeOfCertificate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t)
+		s.start(s.issue(s.authority, "n1", 30*day))
+		time.Sleep(16 * day)
+		s.expect(State{})
+		time.Sleep(time.Second)
+		s.expect(State{Warning: "the certificate in n1.pem expires on 2000-01-31 00:00:00 UTC"})
+		time.Sleep(14 * day)
+		for range 2 {
+			s.expect(State{Error: "the certificate in n1.pem expired on 2000-01-31 00:00:00 UTC", Refused: true})
+		}
+		s.config.Store(s.issue(s.authority, "n1", 360*day))
+		s.expect(State{})
+		for _, line := range []string{"expires soon", "n1.pem expired on", "has been renewed"} {
+			if strings.Count(s.log.String(), line) != 1 {
+				t.Errorf("want %q once in the log:\n%s", line, &s.log)
+			}
+		}
+		time.Sleep(330 * day)
+		s.expect(State{Warning: "the authority's certificate in ca.pem expires on 2000-12-30 23:00:00 UTC"})
+		time.Sleep(10 * day)
+		s.expect(State{Error: "the authority's certificate in ca.pem expired on 2000-12-30 23:00:00 UTC", Refused: true})
+	})
+}
+
+func TestBadRenewals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t)
+		good := s.issue(s.authority, "n1", 30*day)
+		otherClients := good.Clone()
+		otherClients.ClientCAs = certs.Pool(newAuthority(t))
+		for _, tt := range []struct {
+			config *tls.Config
+			want   State
+		}{
+			{nil, State{Error: "the TLS configuration does not load: open n1.pem"}},
+			{&tls.Config{Certificates: []tls.Certificate{{}}}, State{Error: "the TLS configuration does not load: the first of Certificates is empty"}},
+			{s.issue(s.authority, "n2", 30*day), State{Error: `the certificate in n1.pem is for ["n2"], not for "n1"`, Refused: true}},
+			{s.issue(newAuthority(t), "n1", 30*day), State{Error: "the certificate in n1.pem does not come from the authority", Refused: true}},
+			{s.issue(s.authority, "n1", 366*day), State{Error: "the certificate in n1.pem is not valid before 2000-01-02 00:00:00 UTC", Refused: true}},
+			{otherClients, State{Error: "the certificate in n1.pem is not valid for both servers and clients", Refused: true}},
+		} {
+			s.start(good)
+			s.config.Store(tt.config)
+			s.expect(tt.want)
+		}
+	})
+}
+
+// Servers may trust only each other's self-signed certificates.
+func TestServerNeedNotTrustItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t)
+		s.start(s.issue(newAuthority(t), "n1", 30*day))
+		s.expect(State{})
+	})
+}
+
+func TestCertificateFromCallback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t)
+		config := s.issue(s.authority, "n1", day)
+		s.start(&tls.Config{RootCAs: config.RootCAs, GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return &config.Certificates[0], hello.Context().Err()
+		}})
+		s.expect(State{Warning: "the certificate in n1.pem expires on 2000-01-02 00:00:00 UTC"})
+		s.config.Store(&tls.Config{RootCAs: x509.NewCertPool(), GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return nil, errors.New("the vault is sealed")
+		}})
+		if got := s.State("n1", Patience).Error; !strings.HasSuffix(got, "GetCertificate: the vault is sealed") {
+			t.Errorf("the error is %q", got)
+		}
+	})
+}
+
+func TestStateDoesNotWaitForHungRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t)
+		s.start(s.issue(s.authority, "n1", day))
+		read, release := s.Config, make(chan struct{})
+		var reads atomic.Int32
+		s.Config = func() (*tls.Config, error) {
+			reads.Add(1)
+			<-release
+			return read()
+		}
+		s.config.Store(s.issue(s.authority, "n1", 30*day))
+		time.Sleep(maxAge)
+		for _, patience := range []time.Duration{0, Patience, 0} {
+			began := time.Now()
+			if got := s.State("n1", patience); got.Warning == "" || time.Since(began) != patience {
+				t.Errorf("with a patience of %v: %+v after %v", patience, *got, time.Since(began))
+			}
+		}
+		close(release)
+		synctest.Wait()
+		if got := s.State("n1", 0); got.Warning != "" || reads.Load() != 1 {
+			t.Errorf("after %d reads: %+v", reads.Load(), *got)
+		}
+	})
+}
