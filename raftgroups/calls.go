@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/hostcall"
 )
 
@@ -85,6 +86,7 @@ const pageGroups = 500
 // describe returns the page of groups that follow the given name.
 func (d *desk) describe(after string) (page hostcall.Page, err error) {
 	page, groups := d.emptyPage(), d.host.Groups()
+	d.host.network.CheckCertificate(page.ID, attest.Patience) // the statuses below use this reading
 	first, isFound := slices.BinarySearch(groups, after)
 	if isFound {
 		first++
