@@ -3,6 +3,7 @@ package raftadmin
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -40,6 +41,9 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		case s.defect == rejecting:
 			advice = append(advice, fmt.Sprintf("%s at %s rejects the leader's entries, and its log says why. If this lasts, it has another history: "+
 				"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latest, "there")))
+		case s.Status != nil && s.State == certificateOf(s.Status).Error: // covered by adviseCertificates
+		case s.Level == Bad && s.Status == nil && isAboutDates(s.Error):
+			advice = append(advice, adviseHandshake(s.ID, explainDates(s.Error)))
 		case s.Level == Bad && s.Status == nil && v.leader != nil: // the leader can't reach the server either
 			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, quote(s.ID), quote(v.leader.Address)))
 		case s.Level == Bad && s.Status != nil && s.Restart:
@@ -118,7 +122,7 @@ func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 			advice = append(advice, fmt.Sprintf("%s runs without its data, and only a leader can take it in again. If its old directory exists, start it on that.", s.ID))
 		case s.defect == foreign:
 			down, hasStranger = append(down, "the real "+string(s.ID)), true
-		case s.Level == Bad && s.Status == nil:
+		case s.Level == Bad && s.Status == nil && !isAboutDates(s.Error):
 			down = append(down, string(s.ID))
 		default:
 			advice = append(advice, fmt.Sprintf("See to %s: %s.", s.ID, s.State))
@@ -155,6 +159,8 @@ func (v *view) adviseRestart(servers []Server) string {
 		}
 	}
 	switch {
+	case len(may) == 0 && last == "" && hasCertificateError(servers):
+		return "Restart no server now: it could not connect again."
 	case len(may) == 0 && last == "" && len(idsAt(servers, Unknown)) > 0:
 		return "Restart no server now: writes might stop."
 	case len(may) == 0 && last == "" && len(idsAt(servers, Bad)) > 0:
@@ -176,6 +182,9 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 			why = "runs, but is of an older version or of hashicorp/raft"
 		}
 		advice = append(advice, fmt.Sprintf("%s: %s", a.address, why))
+	}
+	if slices.ContainsFunc(answers, func(a answer) bool { return isAboutDates(a.err.Error()) }) {
+		return append(advice, datesAdvice)
 	}
 	return append(advice, "Is this the Raft address of a member, not the one for clients? Then ask another member.",
 		"Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs.")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/handwritten"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -97,7 +98,7 @@ func (o *options) checkAllGroups() error {
 func (o *options) raftFlags() string { return flagText("group", o.group) + flagText("tls", o.tlsFiles) }
 
 // tls returns the TLS settings from the certificate files named by the flag -tls, after checking that they
-// load. It returns nil if the flag is not set.
+// load and have not expired. It returns nil if the flag is not set.
 func (o *options) tls() (*raft.TransportTLS, error) {
 	if o.tlsFiles == "" {
 		return nil, nil
@@ -107,8 +108,15 @@ func (o *options) tls() (*raft.TransportTLS, error) {
 		return nil, errors.New("-tls takes two files: CERTIFICATE.pem,AUTHORITY.pem")
 	}
 	tls := raftnode.TLSFiles(certificate, authority)
-	_, err := tls.Config()
-	return tls, err
+	config, err := tls.Config()
+	if err != nil {
+		return nil, err
+	}
+	own, err := attest.Examine(config, attest.Files{Certificate: certificate, Authority: authority})
+	if err != nil {
+		return nil, err
+	}
+	return tls, own.CheckDates()
 }
 
 // token returns the HTTP bearer token from the file named by the flag -token-file. It returns "" if the flag is

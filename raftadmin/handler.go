@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -129,42 +128,4 @@ func serveJSON(w http.ResponseWriter, value any) {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
 	e.Encode(value) // fails only if the client has gone
-}
-
-// readyTimeout limits a readiness check. Most probes give up after one second.
-const readyTimeout = 500 * time.Millisecond
-
-func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout)
-	defer cancel()
-	if err := checkReady(ctx, h.Raft); err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	fmt.Fprintln(w, "ready")
-}
-
-// checkReady returns nil if the server has a leader and has applied every entry that the leader had committed at
-// the time of the call. It asks only the leader, so that a dead follower can't delay the answer.
-func checkReady(ctx context.Context, r *raft.Raft) error {
-	own := r.Status()
-	switch {
-	case own.Role == raft.RoleStopped, own.Role == raft.RoleRemoved:
-		return fmt.Errorf("this server is %s", own.Role)
-	case own.StoreError != "":
-		return errors.New(own.StoreError)
-	case own.Leader.ID == "":
-		return errors.New("this server has no leader")
-	}
-	leader, err := r.MemberStatus(ctx, own.Leader.ID)
-	if errors.Is(err, errors.ErrUnsupported) { // an older leader: use the last commit index that it has sent
-		leader, err = own, nil
-	}
-	if err != nil {
-		return fmt.Errorf("the leader, %s, does not answer: %w", own.Leader.ID, err)
-	}
-	if r.WaitApplied(ctx, leader.CommitIndex) != nil {
-		return fmt.Errorf("this server has applied entry %d, and its leader has committed entry %d", r.Status().AppliedIndex, leader.CommitIndex)
-	}
-	return nil
 }

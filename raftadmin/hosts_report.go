@@ -42,7 +42,10 @@ type hostVerdict struct {
 	Disk  *raftgroups.Disk `json:"disk,omitempty"`  // nil if the host has not answered
 	Error string           `json:"error,omitempty"` // why it has not
 
-	troubled int // the number of groups in which the host is not well
+	Certificate *raft.Certificate `json:"certificate,omitempty"` // nil without TLS, or if the host has not answered
+
+	troubled    int  // the number of groups in which the host is not well
+	hasBadDates bool // the handshake with the host fails because of a certificate's dates
 }
 
 // groupVerdict is the part of a group's Report that the commands for hosts need.
@@ -217,7 +220,7 @@ func answeringHost(a *hostcall.Answer) hostVerdict {
 		h.Level, h.State, h.Error = Unknown, "not known: its status can't be read", err.Error()
 		return h
 	}
-	h.Disk = &status.Disk
+	h.Disk, h.Certificate = &status.Disk, status.Certificate
 	if h.Level, h.State = judgeHost(&status); h.Level == Good && h.Draining {
 		h.State = "is drained"
 	}
@@ -228,7 +231,7 @@ func answeringHost(a *hostcall.Answer) hostVerdict {
 func silentHost(s *Server, err error) hostVerdict {
 	h := hostVerdict{ID: s.ID, Address: s.Address, Level: Bad, Error: "another host has its address"}
 	if err != nil {
-		h.Error = cause(err)
+		h.Error, h.hasBadDates = cause(err), isAboutDates(err.Error())
 	}
 	if h.State = "does not answer: " + h.Error; errors.Is(err, hostcall.ErrTooOld) {
 		h.Level, h.State = Unknown, "not known: "+h.Error
@@ -244,6 +247,8 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 		return Bad, "has stopped: " + s.Disk.Error
 	case space != nil && space.Full:
 		return Bad, "its disk is full"
+	case orNone(s.Certificate).Error != "":
+		return Warning, s.Certificate.Error
 	case s.Disk.Stalled:
 		return Warning, "its disk hangs, or did so within the last minute"
 	case foreign >= 0:

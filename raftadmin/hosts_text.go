@@ -68,9 +68,12 @@ func (r *hostsReport) advise() (advice []string) {
 	}
 	address := quote(r.Hosts[i].Address)
 	for _, h := range r.Hosts {
+		advice = append(advice, adviseCertificate(h.ID, orNone(h.Certificate))...)
 		switch {
 		case h.Level == Unknown:
 			advice = append(advice, fmt.Sprintf("Upgrade %s. Until then, ask about one group at a time, with -group NAME.", h.ID))
+		case h.Disk == nil && h.hasBadDates:
+			advice = append(advice, adviseHandshake(h.ID, h.Error))
 		case h.Disk == nil:
 			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good, replace it, or take it out: `raftctl remove %s %s`", h.ID, quote(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
@@ -189,6 +192,9 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 	if h.Disk == nil {
 		return fmt.Errorf("it is not known which groups need %s: %s", id, h.Error)
 	}
+	if c := orNone(h.Certificate); c.Error != "" {
+		return cannotReconnect(id, c)
+	}
 	var needy []string
 	for _, g := range r.Groups {
 		if m := g.member(id); m != nil && !m.Restart || g.Health == Stopped {
@@ -196,6 +202,9 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 		}
 	}
 	if len(needy) > 0 {
+		if i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return orNone(h.Certificate).Refused }); i >= 0 {
+			return cannotReach(id, r.Hosts[i].ID, *r.Hosts[i].Certificate)
+		}
 		return fmt.Errorf("without %s, writes would not work in %s: %s", id, countGroups(len(needy)), someOf(needy))
 	}
 	return nil

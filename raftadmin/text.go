@@ -61,6 +61,9 @@ func (r *Report) mayRestart(id raft.ServerID) error {
 	if err := r.checkMember(id); err != nil {
 		return err
 	}
+	if err := checkReconnect(r.Servers, id); err != nil {
+		return err
+	}
 	switch s := r.Find(id); {
 	case !s.Restart && r.Health == Well:
 		return fmt.Errorf("writes would stop without %s", id)
