@@ -73,11 +73,12 @@ func judge(answers []answer, now time.Time) Report {
 	}
 	q := quorumOf(r.Servers)
 	for i := range r.Servers {
-		r.Servers[i].Restart = v.hasLeader() && r.Conflict == "" && q.mayStop(&r.Servers[i])
+		s := &r.Servers[i]
+		s.Restart = v.hasLeader() && r.Conflict == "" && q.mayStop(s) && checkReconnect(r.Servers, s.ID) == nil
 	}
 	r.Leader = v.describeLeader()
 	r.Health, r.Summary = v.summarize(r.Servers, q)
-	r.Advice = slices.Concat(v.adviseNonmembers(), adviseSpace(r.Servers), v.advise(r.Servers, q))
+	r.Advice = slices.Concat(v.adviseNonmembers(), adviseSpace(r.Servers), v.advise(r.Servers, q), adviseCertificates(r.Servers))
 	if q.active+q.unknown >= q.need && v.hasLeader() && r.Conflict == "" {
 		r.Advice = append(r.Advice, v.adviseRestart(r.Servers))
 	}
@@ -286,6 +287,8 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 		return Bad, own.StoreError
 	case isStuck:
 		return Bad, "its disk hangs: a write takes " + span(own.WriteAge.Duration) + " so far"
+	case r != nil && !isReached && certificateOf(own).Refused:
+		return Bad, own.Certificate.Error
 	case r != nil && !isReached:
 		return Bad, "does not answer the leader: " + cmp.Or(lastPart(r.LastError), "no connection")
 	case r != nil && r.SnapshotSize > 0:
@@ -296,6 +299,8 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 		return Warning, fmt.Sprintf("its state machine has %d entries to apply", own.CommitIndex-own.AppliedIndex)
 	case s.Staging:
 		return Warning, "gets its vote when it has kept up for a while"
+	case certificateOf(own).Error != "" && (own.Leader.ID != "" || !v.hasLeader()):
+		return Warning, own.Certificate.Error
 	case !v.hasLeader():
 		return Good, fmt.Sprintf("has %d entries, waits for a majority", own.LastIndex)
 	case own.Leader.ID == "":

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftgroups"
@@ -61,7 +62,20 @@ func metrics() []metric {
 		{"raft_disputed_index", helpDisputed, func(s *raft.Status) (float64, bool) {
 			return float64(s.DisputedIndex), true
 		}},
-	})
+	}, certificateMetrics())
+}
+
+// certificateMetrics returns the metrics of a TLS certificate, which a host has too.
+func certificateMetrics() []metric {
+	return []metric{
+		{"raft_certificate_seconds_left", "The time until the TLS certificate, or one that vouches for it, expires; negative afterwards.", func(s *raft.Status) (float64, bool) {
+			expires := certificateOf(s).Expires
+			return float64(expires.Unix() - time.Now().Unix()), !expires.IsZero()
+		}},
+		{"raft_certificate_failed", "1 if the TLS certificate would keep this server from connecting after a restart.", func(s *raft.Status) (float64, bool) {
+			return number(certificateOf(s).Error != ""), s.Certificate != nil
+		}},
+	}
 }
 
 // spaceMetrics returns the metrics of a disk's space, which a host has too.
@@ -187,8 +201,8 @@ func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
 	for _, p := range s.Peers {
 		g.write("raft_member_reachable", helpReachable, p.ID, number(p.Unreachable == 0 && !slices.Contains(s.Silent, p.ID)))
 	}
-	for _, m := range spaceMetrics() {
-		if value, isKnown := m.value(&raft.Status{Space: s.Disk.Space}); isKnown {
+	for _, m := range slices.Concat(spaceMetrics(), certificateMetrics()) {
+		if value, isKnown := m.value(&raft.Status{Space: s.Disk.Space, Certificate: s.Certificate}); isKnown {
 			g.write(m.name, m.help, "", value)
 		}
 	}

@@ -43,7 +43,12 @@ func cause(err error) string {
 	return lastPart(err.Error())
 }
 
-func lastPart(text string) string { return strings.TrimSpace(text[strings.LastIndex(text, ": ")+1:]) }
+func lastPart(text string) string {
+	if words := explainDates(text); words != "" {
+		return words
+	}
+	return strings.TrimSpace(text[strings.LastIndex(text, ": ")+1:])
+}
 
 var shellSafe = regexp.MustCompile(`^[\w./:,@=+-]+$`)
 

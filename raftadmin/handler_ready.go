@@ -1,0 +1,63 @@
+package raftadmin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// readyTimeout limits a readiness check. Most probes give up after one second.
+const readyTimeout = 500 * time.Millisecond
+
+func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout)
+	defer cancel()
+	if err := checkReady(ctx, h.Raft); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	fmt.Fprintln(w, "ready")
+}
+
+// checkReady returns nil if the server has applied every entry that was committed before the call. The leader's commit
+// index alone does not show that: it is too low until the leader has committed an entry of its own term.
+func checkReady(ctx context.Context, r *raft.Raft) error {
+	own := r.Status()
+	switch {
+	case own.Role == raft.RoleStopped, own.Role == raft.RoleRemoved:
+		return fmt.Errorf("this server is %s", own.Role)
+	case own.StoreError != "":
+		return errors.New(own.StoreError)
+	case own.Leader.ID == "" && certificateOf(&own).Refused:
+		return fmt.Errorf("this server has no leader: %s", own.Certificate.Error)
+	case own.Leader.ID == "":
+		return errors.New("this server has no leader")
+	}
+	index, err := r.ReadIndex(ctx)
+	if err == nil && isStaging(r.Status()) { // an orchestrator would count on its vote, and stop another server
+		return errors.New("this server is up to date, and waits for its vote")
+	}
+	if errors.Is(err, raft.ErrNotLeader) { // the leader or the transport takes no forwarded calls
+		if index = r.Status().LeaderCommitIndex; index == 0 {
+			return fmt.Errorf("this server has no committed entry of its leader, %s, yet", own.Leader.ID)
+		}
+		err = r.WaitApplied(ctx, index)
+	}
+	if err == nil {
+		return nil
+	}
+	own = r.Status()
+	if index = max(index, own.CommitIndex); own.AppliedIndex < index {
+		return fmt.Errorf("this server has applied entry %d, and its leader has committed entry %d", own.AppliedIndex, index)
+	}
+	return fmt.Errorf("no leader has confirmed that this server is up to date: %w", err)
+}
+
+func isStaging(s raft.Status) bool {
+	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.ID && m.Staging })
+}
