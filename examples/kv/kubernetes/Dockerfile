@@ -1,0 +1,14 @@
+# The image of kv.yaml. Build it in the root of the repository:
+#
+#   docker build -f examples/kv/kubernetes/Dockerfile -t registry.example/kv:1 .
+FROM golang:1.25 AS build
+ENV CGO_ENABLED=0
+WORKDIR /src
+COPY . .
+RUN go build -C examples/kv -o /out/kv . && go build -o /out/raftctl ./cmd/raftctl
+
+# The backup needs a shell.
+FROM alpine:3
+COPY --from=build /out/ /usr/local/bin/
+USER 1000
+CMD ["kv", "-help"]

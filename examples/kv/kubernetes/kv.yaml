@@ -1,0 +1,172 @@
+# Three nodes of kv, and a nightly backup. "How do I run it on Kubernetes?" in docs/operations.md has the commands.
+
+# Gives each pod a name that outlives its address, such as kv-0.kv-peers.
+apiVersion: v1
+kind: Service
+metadata:
+  name: kv-peers
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true # no pod is ready before the pods have found each other
+  selector: {app: kv}
+  ports:
+    - {name: raft, port: 7000}
+    - {name: http, port: 8000}
+---
+# Leads clients to the pods that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: kv
+spec:
+  selector: {app: kv}
+  ports:
+    - {name: http, port: 8000}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: kv
+spec:
+  serviceName: kv-peers
+  replicas: 3 # as many as -join lists
+  podManagementPolicy: Parallel # by default kv-1 would wait for kv-0 to be ready, which needs kv-1
+  selector:
+    matchLabels: {app: kv}
+  template:
+    metadata:
+      labels: {app: kv}
+    spec:
+      terminationGracePeriodSeconds: 45 # preStop, 10 s for requests, a transfer of leadership, 12 s for a hung disk
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway # with three machines or more, choose DoNotSchedule
+          labelSelector:
+            matchLabels: {app: kv}
+      containers:
+        - name: kv
+          image: registry.example/kv:1
+          command:
+            - kv
+            - -id=$(POD)
+            - -data=/var/lib/kv/data
+            - -store=wal
+            - -raft-addr=:7000
+            - -raft-advertise=$(POD).kv-peers:7000
+            - -join=kv-0.kv-peers:7000,kv-1.kv-peers:7000,kv-2.kv-peers:7000
+            - -http-addr=:8000
+            - -http-advertise=$(POD).kv-peers:8000
+            - -admin-token-file=/etc/kv/token
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+          ports:
+            - {name: raft, containerPort: 7000}
+            - {name: http, containerPort: 8000}
+          startupProbe: # the port opens when the snapshot is restored, which may take an hour
+            httpGet: {path: /raft/metrics, port: http}
+            periodSeconds: 2
+            failureThreshold: 1800
+          livenessProbe: # not /raft/ready: that fails everywhere without a majority, and restarts don't help
+            httpGet: {path: /raft/metrics, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe: # three failures outlast an election
+            httpGet: {path: /raft/ready, port: http}
+            periodSeconds: 2
+            failureThreshold: 3
+          lifecycle:
+            preStop: # clients still arrive until every machine has taken the pod out of the service
+              sleep: {seconds: 5}
+          resources:
+            requests: {cpu: 250m, memory: 1Gi} # the whole state is in memory
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/kv}
+            - {name: token, mountPath: /etc/kv, readOnly: true}
+      volumes:
+        - name: token
+          secret: {secretName: kv-admin}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}
+---
+# Makes the drain of a machine wait until the other pods are ready.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kv
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: kv}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: kv-backups
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 30Gi}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: kv-backup
+spec:
+  schedule: "17 3 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 6
+      activeDeadlineSeconds: 14400 # a job that hangs must not hold up the next
+      template:
+        metadata:
+          labels: {app: kv-backup} # with the label of the nodes, this pod would get their requests
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 1000
+            fsGroup: 1000
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: {type: RuntimeDefault}
+          containers:
+            - name: backup
+              image: registry.example/kv:1
+              command:
+                - sh
+                - -ec # old backups are deleted only after a new one is verified
+                - |
+                  now=$(date -u +%Y%m%d-%H%M%S)
+                  raftctl backup -token-file /etc/kv/token "/backups/kv-$now.snap" http://kv:8000/raft/
+                  find /backups -maxdepth 1 -name 'kv-*.snap' -mtime +14 -delete
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities: {drop: [ALL]}
+              volumeMounts:
+                - {name: backups, mountPath: /backups}
+                - {name: token, mountPath: /etc/kv, readOnly: true}
+          volumes:
+            - name: backups
+              persistentVolumeClaim: {claimName: kv-backups}
+            - name: token
+              secret: {secretName: kv-admin}

@@ -1,0 +1,139 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// The manifest of examples/kv founds its cluster, and keeps every write through what Kubernetes does to pods.
+func TestKubernetes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
+	t.Parallel()
+	manifest := readManifest(t)
+	k, written := newKubernetes(t, manifest), 0
+	write := func(p *pod) {
+		written++
+		k.await("a write succeeds", func() bool {
+			status, _ := k.request(p, "http", http.MethodPut, fmt.Sprint("/kv/", written), "value")
+			return status == http.StatusNoContent
+		})
+	}
+	hasAllWrites := func(p *pod) {
+		for i := 1; i <= written; i++ {
+			if status, answer := k.request(p, "http", http.MethodGet, fmt.Sprint("/kv/", i, "?consistency=stale"), ""); status != http.StatusOK {
+				t.Fatalf("%s is ready without write %d of %d: %d %s", p.name, i, written, status, answer)
+			}
+		}
+	}
+	kill := func(p *pod) {
+		must(t, p.Kill())
+		k.gone(p)
+	}
+
+	t.Log("the cluster is founded")
+	k.reconcile(hasAllWrites)
+	write(k.pods[0])
+
+	t.Log("a rollout replaces each pod")
+	for i, p := range slices.Backward(k.pods) {
+		must(t, p.Stop(syscall.SIGTERM, 0))
+		k.gone(p)
+		write(k.pods[(i+1)%len(k.pods)])
+		k.reconcile(hasAllWrites)
+	}
+
+	t.Log("a drain takes as many pods as the budget allows")
+	budget := manifest["PodDisruptionBudget"][0]
+	if !budget.selects(k.set.Spec.Template) || budget.Spec.MaxUnavailable == 0 {
+		t.Fatal("the budget does not cover the pods, or allows no drain")
+	}
+	for _, p := range k.pods[1:][:budget.Spec.MaxUnavailable] {
+		kill(p)
+	}
+	write(k.pods[0])
+
+	t.Log("a pod without a majority is alive, and not ready")
+	for _, p := range k.pods[1:] {
+		kill(p)
+	}
+	if c, p := k.container(), k.pods[0]; k.passes(p, c.Readiness) || !k.passes(p, c.Liveness) || !k.passes(p, c.Startup) {
+		t.Fatal("a probe has the wrong result")
+	}
+	k.reconcile(hasAllWrites)
+
+	t.Log("all pods die, and each comes back at the address of another")
+	var used []netip.Addr
+	for _, p := range k.pods {
+		used = append(used, p.ip)
+		kill(p)
+	}
+	k.free = slices.Concat(used[1:], used[:1], k.free)
+	k.reconcile(hasAllWrites)
+	write(k.pods[1])
+
+	t.Log("the first pod loses its volume")
+	kill(k.pods[0])
+	must(t, os.RemoveAll(k.volume(k.pods[0].name, "data")))
+	k.reconcile(func(p *pod) {
+		hasAllWrites(p)
+		if _, answer := k.request(p, "http", http.MethodGet, "/status", ""); p == k.pods[0] && strings.Contains(answer, "Staging") {
+			t.Fatalf("the budget counts %s before it has its vote: %s", p.name, answer)
+		}
+	})
+	write(k.pods[0])
+
+	t.Log("the scheduled backup runs")
+	checkBackupJob(k, manifest["CronJob"][0].Spec.JobTemplate.Spec)
+}
+
+// checkBackupJob runs the job with a wrong token, when it must fail and delete nothing, and then with the right one.
+func checkBackupJob(k *kubernetes, spec jobSpec) {
+	t, job := k.t, spec.Template
+	if slices.ContainsFunc(k.services, func(s object) bool { return s.selects(job) }) {
+		t.Error("a service leads to the pod of the backup")
+	}
+	run := func(c container) error {
+		out, err := k.command(c, new(pod)).CombinedOutput()
+		t.Logf("%s: %v\n%s", c.Command[0], err, out)
+		return err
+	}
+	dir := k.volume("", "backups")
+	backups := func() []string {
+		names, err := filepath.Glob(filepath.Join(dir, "*.*"))
+		must(t, err)
+		return names
+	}
+	old, lastYear := filepath.Join(dir, "kv-old.snap"), time.Now().AddDate(-1, 0, 0)
+	must(t, os.WriteFile(old, nil, 0o600))
+	must(t, os.Chtimes(old, lastYear, lastYear))
+	file := filepath.Join(k.volume("", "token"), "token")
+	token, err := os.ReadFile(file)
+	must(t, err)
+
+	must(t, os.WriteFile(file, []byte("wrong"), 0o600))
+	if run(job.Spec.Containers[0]) == nil || !slices.Equal(backups(), []string{old}) {
+		t.Fatalf("the job has succeeded with a wrong token, or has left %q", backups())
+	}
+	must(t, os.WriteFile(file, token, 0o600))
+	for retries := spec.BackoffLimit; run(job.Spec.Containers[0]) != nil; retries-- {
+		if retries == 0 {
+			t.Fatal("the job has failed")
+		}
+		k.reconcile(func(*pod) {})
+	}
+	made := backups()
+	if len(made) != 1 || made[0] == old {
+		t.Fatalf("the job has left %q", made)
+	}
+	must(t, run(container{Command: []string{"raftctl", "inspect", made[0]}}))
+}
