@@ -494,7 +494,7 @@ var immaterial = func() map[reflect.Type]bool {
 	for _, v := range []interface{}{
 		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmWatch{},
 		&notes{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
-		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, publishedPeers{}, forwarding{}, goneBytes(0),
+		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, published{}, comparisons{}, forwarding{}, goneBytes(0),
 	} {
 		all[reflect.TypeOf(v)] = true
 	}

@@ -27,10 +27,11 @@ type ranking struct {
 	hasPriority bool
 	priority    int
 	isReplaying bool // its FSM is far behind its log
+	watchesDisk bool // it measures its disk space, and reports a shortage
 }
 
 func rankingOf(c Capabilities) ranking {
-	return ranking{c&HasPriority != 0, int(int32(c >> priorityShift)), c&Replays != 0}
+	return ranking{c&HasPriority != 0, int(int32(c >> priorityShift)), c&Replays != 0, c&WatchesDisk != 0}
 }
 
 // farBehind is the number of unapplied entries from which a server would keep its clients waiting if it became the leader.
