@@ -61,7 +61,12 @@ func loadComparisons(n *node) error {
 	if !ok {
 		return nil
 	}
-	n.fsm.digests = &compare.Digester{Capture: fsm.Digest, Go: func(f func()) { n.spawn(f) }, Turn: n.conf().Coordinator.digestTurn()}
+	n.fsm.digests = &compare.Digester{Capture: fsm.Digest, Turn: n.conf().Coordinator.digestTurn(), Go: func(compute func()) {
+		n.spawn(func() {
+			defer n.fsm.namePanic(digestTask{})
+			compute()
+		})
+	}}
 	atStart := n.log.last
 	n.fsm.isNews = func(id entryID) bool { return id.term == n.status().term && !atStart.atLeast(id) }
 	if atStart.index > 1 {
@@ -165,7 +170,7 @@ func (c *comparisons) dueAfter(l *leadership) time.Duration {
 		interval = defaultCompareInterval
 	}
 	asks := func(p *peer) bool {
-		return p.state&StateUnjudged != 0 && p.drawbacksAt.After(*c.endedAt.Load()) && !p.silent && !p.isReplaying && p.progress.Match >= l.start
+		return p.state&StateUnjudged != 0 && !c.hasStaleRequest(p) && !p.silent && !p.isReplaying && p.progress.Match >= l.start
 	}
 	switch {
 	case interval < 0:
@@ -177,6 +182,11 @@ func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	default:
 		return longest
 	}
+}
+
+// hasStaleRequest reports whether a peer has asked for a comparison before the last one ended, and has said nothing since.
+func (c *comparisons) hasStaleRequest(p *peer) bool {
+	return p.state&StateUnjudged != 0 && !p.drawbacksAt.After(*c.endedAt.Load())
 }
 
 // isDue reports whether a leader should start a comparison.

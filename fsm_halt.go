@@ -52,7 +52,10 @@ func errorForCallers(err error) error {
 	return err
 }
 
+type digestTask struct{}
+
 // namePanic adds the server, its group and the FSM's task to a panic of the FSM, and logs them. It must be deferred.
+// Beside the runner's tasks, task may be the last entry of a snapshot that is being persisted, or a digestTask.
 func (f *fsmRunner) namePanic(task any) {
 	v := recover()
 	if v == nil {
@@ -66,6 +69,10 @@ func (f *fsmRunner) namePanic(task any) {
 		}
 	case *restoreJob:
 		during = "restoring the snapshot " + t.snapshot
+	case entryID:
+		during = fmt.Sprintf("persisting its snapshot of entry %d", t.index)
+	case digestTask:
+		during = "computing a digest"
 	default:
 		during = fmt.Sprintf("taking a snapshot after entry %d", f.applied.Load())
 	}

@@ -118,7 +118,7 @@ func (r *Raft) serveAsLeader(ctx context.Context, req *ForwardRequest) *ForwardR
 		return resp
 	}
 	var how callFailure
-	if isDeposed(err) || err == ErrLeadershipTransferInProgress || err == ErrAbortedByRestore || errors.Is(err, errSetAside) || r.isStopping() {
+	if isDeposed(err) || err == ErrLeadershipTransferInProgress || err == ErrAbortedByRestore || errors.Is(err, errNotCommitted) || r.isStopping() {
 		how |= failedByDeposition
 	}
 	if errors.Is(err, ErrOldVersion) {

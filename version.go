@@ -148,7 +148,7 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	}
 	if err == nil && len(r.status().latest.config.Servers) > 1 { // alone, a further entry could prevent a merge (R24)
 		if _, err = r.appendNoop(ctx, nil); err != nil {
-			return fmt.Errorf("%w: %v", errSetAside, err)
+			return fmt.Errorf("%w: %v", errNotCommitted, err)
 		}
 	}
 	if err == nil {
@@ -157,8 +157,8 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	return err
 }
 
-// errSetAside is the error of a requirement that this server has stored, and that a leader still has to commit.
-var errSetAside = errors.New("the required version is stored, but not committed")
+// errNotCommitted is the error of a requirement that this server has stored, and that a leader still has to commit.
+var errNotCommitted = errors.New("the required version is stored, but not committed")
 
 // versionCall is a call of RequireVersion on the leader, during steps 1 to 3.
 type versionCall struct {
