@@ -1,0 +1,152 @@
+package raftonce
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+)
+
+// This file is the FSM's side. docs/formats.md describes the records.
+//
+// A used ticket either has its record, or an index of at most head.horizon, so it is never applied again. That holds for
+// any ticket that a client makes up. A ticket is applied only by an entry above its index, so no client can raise the
+// horizon to the index of a new ticket.
+
+// DefaultLimit is the number of tickets that a Store keeps until [SetLimit] is called. It is the same in all releases,
+// because servers with different limits would diverge.
+const DefaultLimit = 100_000
+
+// The refusals of a ticket. Neither matches [raft.ErrNoEffect], since another copy of the command may take effect.
+var (
+	// ErrForgotten means that a ticket is too old to tell whether it was used. The outcome of its command is unknown.
+	ErrForgotten = errors.New("raftonce: the ticket is too old to tell whether its command was applied: check the state before using a new one")
+
+	// ErrBadTicket means that a ticket is zero, or ahead of the log: made up, of another group, or from before a recovery.
+	// The refusal is not recorded, so the ticket counts as new once the log has passed its index.
+	ErrBadTicket = errors.New("raftonce: the ticket is missing or ahead of this log: get tickets from NewTicket on this cluster")
+)
+
+// A Result is the answer of [Do]. An FSM can return it as its response.
+type Result struct {
+	Value    []byte // a copy of the first result of apply; nil if that was empty
+	Repeated bool   // the command had been applied before
+	Refusal  error  // ErrForgotten or ErrBadTicket if this entry was not applied and there is no Value
+}
+
+// Do calls apply if the ticket is new, and records its result. For a used ticket Do returns the first result. Call it from
+// FSM.Apply, with the entry's index. A refused ticket changes nothing, and is reported in the Result.
+//
+// An error means that apply or the Store has failed: roll the transaction back, and return [raft.Halt]. An error of apply
+// records no ticket, and apply must leave no change in memory. A command that all servers reject alike, such as an
+// overdraft, must say so in its result instead: a Halt would stop them all.
+func Do(s Store, t Ticket, index uint64, apply func() ([]byte, error)) (Result, error) {
+	record, err := s.Get(recordKey(t))
+	switch {
+	case err != nil:
+		return Result{}, err
+	case len(record) > 0 && record[0] != recordFormat:
+		return Result{}, damaged(recordKey(t))
+	case len(record) > 0:
+		return Result{Value: valueOf(record), Repeated: true}, nil
+	case t.index() == 0 || t.index() >= index:
+		return Result{Refusal: ErrBadTicket}, nil
+	}
+	h, err := readHead(s)
+	if err != nil {
+		return Result{}, err
+	}
+	if t.index() <= h.horizon {
+		return Result{Refusal: ErrForgotten}, nil
+	}
+	value, err := apply()
+	if err != nil {
+		return Result{}, err
+	}
+	record = append([]byte{recordFormat}, value...)
+	if err := remember(s, t, record); err != nil {
+		return Result{}, err
+	}
+	return Result{Value: valueOf(record)}, nil
+}
+
+// SetLimit sets how many tickets the Store keeps, and forgets the oldest beyond that. A limit of 0 means [DefaultLimit].
+// Call it only from FSM.Apply, with a number from the command, so that all servers change at the same entry. Treat an
+// error like one of [Do].
+func SetLimit(s Store, limit uint64) error {
+	h, err := readHead(s)
+	if err != nil {
+		return err
+	}
+	h.limit = cmp.Or(limit, DefaultLimit)
+	return h.trimAndWrite(s)
+}
+
+// head describes the queue of the kept tickets, which are numbered in the order of their use.
+type head struct {
+	first, next uint64 // the numbers of the oldest kept ticket, and of the next new one
+	limit       uint64
+	horizon     uint64 // the highest index of any forgotten ticket
+}
+
+const (
+	headKey      = "head"
+	recordFormat = 1 // begins each record, so that an empty result differs from a missing one
+)
+
+func recordKey(t Ticket) []byte     { return []byte("t" + t.String()) }
+func queueKey(number uint64) []byte { return fmt.Appendf(nil, "q%016x", number) }
+func valueOf(record []byte) []byte  { return append([]byte(nil), record[1:]...) }
+
+func damaged(key []byte) error {
+	return fmt.Errorf("raftonce: the Store's value of %q is damaged or missing: rebuild this server's state from a snapshot", key)
+}
+
+func readHead(s Store) (head, error) {
+	b, err := s.Get([]byte(headKey))
+	if err != nil || len(b) == 0 {
+		return head{limit: DefaultLimit}, err
+	}
+	if len(b) != 32 {
+		return head{}, damaged([]byte(headKey))
+	}
+	number := binary.BigEndian.Uint64
+	return head{number(b), number(b[8:]), number(b[16:]), number(b[24:])}, nil
+}
+
+// remember stores the record of a new ticket. It reads the head anew, because apply may have called SetLimit.
+func remember(s Store, t Ticket, record []byte) error {
+	h, err := readHead(s)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(s.Put(recordKey(t), record), s.Put(queueKey(h.next), t[:])); err != nil {
+		return err
+	}
+	h.next++
+	return h.trimAndWrite(s)
+}
+
+// trimAndWrite forgets the oldest tickets beyond the limit, and stores the head.
+func (h head) trimAndWrite(s Store) error {
+	for ; h.next-h.first > h.limit; h.first++ {
+		key := queueKey(h.first)
+		b, err := s.Get(key)
+		if err != nil {
+			return err
+		}
+		if len(b) != len(Ticket{}) {
+			return damaged(key)
+		}
+		t := Ticket(b)
+		h.horizon = max(h.horizon, t.index())
+		if err := errors.Join(s.Delete(recordKey(t)), s.Delete(key)); err != nil {
+			return err
+		}
+	}
+	b := make([]byte, 0, 32)
+	for _, number := range []uint64{h.first, h.next, h.limit, h.horizon} {
+		b = binary.BigEndian.AppendUint64(b, number)
+	}
+	return s.Put([]byte(headKey), b)
+}

@@ -1,0 +1,273 @@
+package raftonce_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"io"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/race"
+	"github.com/hashicorp/raft/raftonce"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+var kills = flag.Int("kills", 10, "how many leaders each case of TestLeaderKills kills at least")
+
+// Clients on all servers count up while leaders are killed. A client whose own server dies takes its ticket to another.
+func TestLeaderKills(t *testing.T) {
+	for name, c := range map[string]struct {
+		onBolt bool
+		limit  uint64
+	}{
+		"memory":             {false, 300}, // more than are used during a call, and few enough to keep snapshots small
+		"bbolt":              {true, 300},
+		"memory, 10 tickets": {false, 10},
+		"bbolt, 10 tickets":  {true, 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
+				w := newWorld(t, c.onBolt)
+				w.mayForget = c.limit == 10
+				w.run(c.limit)
+				w.judge()
+			})
+		})
+	}
+}
+
+// world is a cluster of counters with its clients.
+type world struct {
+	*rafttest.Cluster
+	t         *testing.T
+	mayForget bool
+	kills     int
+	dirs      map[raft.ServerID]string // the databases; empty for counters in memory
+	starting  []raft.ServerID          // the servers whose FSMs are made next
+
+	killed                    sync.Map // has each *raft.Raft that was killed
+	calls, unknown, snapshots atomic.Int64
+
+	mu                 sync.Mutex
+	effects            map[raftonce.Ticket]effect
+	repeats, forgotten int // answers for tickets that had taken effect before
+}
+
+// effect is the entry that applied a ticket, and its result.
+type effect struct {
+	index uint64
+	value string
+}
+
+func newWorld(t *testing.T, onBolt bool) *world {
+	w := &world{t: t, dirs: map[raft.ServerID]string{}, effects: map[raftonce.Ticket]effect{}}
+	w.Cluster = rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{
+		Peers: 3, Bootstrap: true, Seed: 1, LongstopTimeout: time.Minute, MakeFSMFunc: w.newFSM,
+		MakeDisk: func(raft.ServerID) (*rafttest.Disk, error) { return rafttest.NewMemDisk(1), nil },
+		Configure: func(conf *raft.Config) {
+			conf.Logger = hclog.NewNullLogger()
+			conf.SnapshotThreshold, conf.SnapshotInterval, conf.TrailingLogs = 20, 100*time.Millisecond, 5
+			w.starting = append(w.starting, conf.LocalID)
+			if onBolt {
+				w.dirs[conf.LocalID] = t.TempDir()
+			}
+		},
+	})
+	w.Network().SetLatency(time.Millisecond, 5*time.Millisecond)
+	w.Network().Intercept(func(m rafttest.Message) error {
+		if _, ok := m.Request.(*raft.InstallSnapshotRequest); ok {
+			w.snapshots.Add(1)
+		}
+		return nil
+	})
+	return w
+}
+
+func (w *world) newFSM() raft.FSM {
+	dir := w.dirs[w.starting[0]]
+	w.starting = w.starting[1:]
+	if dir == "" {
+		return watchedCounter{new(counter), w}
+	}
+	c, err := openFast(dir)
+	must(w.t, err)
+	return watchedBolt{c, w}
+}
+
+type watchedCounter struct {
+	*counter
+	w *world
+}
+
+func (c watchedCounter) Apply(entry *raft.Log) any { return c.w.watch(entry, c.counter.Apply(entry)) }
+
+type watchedBolt struct {
+	*boltCounter
+	w *world
+}
+
+func (c watchedBolt) Apply(entry *raft.Log) any { return c.w.watch(entry, c.boltCounter.Apply(entry)) }
+
+// watch checks that all servers apply a ticket at the same single entry.
+func (w *world) watch(entry *raft.Log, response any) any {
+	var cmd command
+	result, ok := response.(raftonce.Result)
+	if err := json.Unmarshal(entry.Data, &cmd); err != nil || !ok {
+		w.t.Errorf("entry %d: %v, response %v", entry.Index, err, response)
+	}
+	if cmd.Add == 0 || result.Repeated || result.Refusal != nil {
+		return response
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := effect{entry.Index, string(result.Value)}
+	if before, ok := w.effects[cmd.Ticket]; ok && before != now {
+		w.t.Errorf("ticket %v is applied twice: %+v and %+v", cmd.Ticket, before, now)
+	}
+	w.effects[cmd.Ticket] = now
+	return response
+}
+
+func (w *world) run(limit uint64) {
+	propose(w.t, w.Leader(), command{Ticket: newTicket(w.t, w.Leader()), Limit: limit})
+
+	var clients sync.WaitGroup
+	var over atomic.Bool
+	defer clients.Wait()
+	defer over.Store(true)
+	for range 8 {
+		clients.Go(func() {
+			for !over.Load() && !w.t.Failed() {
+				w.call()
+			}
+		})
+	}
+	for ; (w.kills < *kills || !w.isExercised()) && !w.t.Failed(); w.kills++ {
+		if w.kills > *kills+300 {
+			w.t.Fatal("the kills cause no lost answers, or no snapshots")
+		}
+		w.killLeader()
+	}
+}
+
+// isExercised reports whether the kills have had every effect that the test is about.
+func (w *world) isExercised() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.unknown.Load() > 0 && w.snapshots.Load() > 0 && w.repeats > 0 && (w.forgotten > 0 || !w.mayForget)
+}
+
+// killLeader lets a follower miss the leader's last answers, kills the leader, and restarts it behind the others.
+func (w *world) killLeader() {
+	leader := w.LeaderNode()
+	if deaf := w.Nodes()[rand.IntN(3)]; deaf != leader {
+		w.Network().Cut(leader.Address(), deaf.Address())
+	}
+	time.Sleep(rand.N(150 * time.Millisecond))
+	r := leader.Raft()
+	w.killed.Store(r, true)
+	leader.Crash()
+	w.Network().Heal()
+	_ = r.Shutdown().Error() // the disk has crashed
+	if db, ok := leader.FSM().(io.Closer); ok {
+		must(w.t, db.Close())
+	}
+	w.Leader()
+	time.Sleep(rand.N(400 * time.Millisecond))
+	w.starting = append(w.starting, leader.ID())
+	must(w.t, leader.Start())
+	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+	defer cancel()
+	_, err := leader.Raft().ReadIndex(ctx) // waits until the server has caught up
+	must(w.t, err)
+}
+
+// countingNode counts the attempts that raftonce.Propose has to repeat.
+type countingNode struct {
+	*raft.Raft
+	unknown *atomic.Int64
+}
+
+func (n countingNode) Propose(ctx context.Context, command []byte) (any, uint64, error) {
+	response, index, err := n.Raft.Propose(ctx, command)
+	if err != nil && !errors.Is(err, raft.ErrRaftShutdown) {
+		n.unknown.Add(1)
+	}
+	return response, index, err
+}
+
+// onSurvivor calls f with random servers until f succeeds, or fails on a server that was not killed.
+func (w *world) onSurvivor(f func(raftonce.Node) error) error {
+	for {
+		r := w.Nodes()[rand.IntN(3)].Raft()
+		if r == nil {
+			continue
+		}
+		err := f(countingNode{r, &w.unknown})
+		if _, killed := w.killed.Load(r); err == nil || !killed {
+			return err
+		}
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// call adds 1, and checks the answer.
+func (w *world) call() {
+	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+	defer cancel()
+	w.calls.Add(1)
+	var ticket raftonce.Ticket
+	var response any
+	err := w.onSurvivor(func(node raftonce.Node) (err error) {
+		ticket, err = raftonce.NewTicket(ctx, node)
+		return err
+	})
+	if err == nil {
+		time.Sleep(rand.N(50 * time.Millisecond))
+		err = w.onSurvivor(func(node raftonce.Node) (err error) {
+			response, _, err = raftonce.Propose(ctx, node, command{Ticket: ticket, Add: 1}.encode())
+			return err
+		})
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	result, _ := response.(raftonce.Result)
+	switch first, used := w.effects[ticket]; {
+	case w.mayForget && errors.Is(err, raftonce.ErrForgotten):
+		if used {
+			w.forgotten++
+		}
+	case err != nil:
+		w.t.Errorf("a caller on a surviving server got: %v", err)
+	case !used || string(result.Value) != first.value:
+		w.t.Errorf("ticket %v got %q, and its first result was %q", ticket, result.Value, first.value)
+	case result.Repeated:
+		w.repeats++
+	}
+}
+
+// judge checks the total on each server.
+func (w *world) judge() {
+	var totals []string
+	for _, n := range w.Nodes() {
+		result := propose(w.t, n.Raft(), command{Ticket: newTicket(w.t, n.Raft())})
+		totals = append(totals, string(result.Value))
+	}
+	w.Close()
+	w.t.Logf("%d kills, %d calls, totals %v; %d unknown outcomes, %d repetitions answered, %d refused, %d snapshots sent",
+		w.kills, w.calls.Load(), totals, w.unknown.Load(), w.repeats, w.forgotten, w.snapshots.Load())
+	want := strconv.Itoa(int(w.calls.Load()))
+	if w.mayForget {
+		want = strconv.Itoa(len(w.effects))
+	}
+	same(w.t, totals, []string{want, want, want})
+}

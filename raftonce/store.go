@@ -1,0 +1,42 @@
+package raftonce
+
+import (
+	"bytes"
+	"maps"
+)
+
+// A Store holds the records of used tickets, and nothing else. It is part of the FSM's state: snapshots include it,
+// Restore replaces it, and on disk it is written in the command's transaction.
+//
+// Keys are at most 49 bytes of ASCII, and values are never empty. This package does not change a slice that it has passed
+// to Put or got from Get, and is done with the result of Get before its next call.
+type Store interface {
+	Get(key []byte) ([]byte, error) // nil and no error for a missing key
+	Put(key, value []byte) error
+	Delete(key []byte) error
+}
+
+// Map is a [Store] in memory, through a pointer. The zero Map is empty and ready for use. A Map survives encoding/json
+// and encoding/gob; decode into a new one, since both merge. Like any map, it is not safe for concurrent use.
+type Map map[string][]byte
+
+// Clone returns a copy for FSM.Snapshot, which may be encoded while Apply goes on with the original.
+func (m Map) Clone() Map { return maps.Clone(m) } // no value is changed in place
+
+// Get returns a copy of the key's value, or nil.
+func (m Map) Get(key []byte) ([]byte, error) { return bytes.Clone(m[string(key)]), nil }
+
+// Put stores a copy of value.
+func (m *Map) Put(key, value []byte) error {
+	if *m == nil {
+		*m = Map{}
+	}
+	(*m)[string(key)] = bytes.Clone(value)
+	return nil
+}
+
+// Delete removes the key, if it is there.
+func (m Map) Delete(key []byte) error {
+	delete(m, string(key))
+	return nil
+}

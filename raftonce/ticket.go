@@ -1,0 +1,44 @@
+package raftonce
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+)
+
+// A Ticket identifies a command and all its repetitions. Its text, also in JSON, is 48 hexadecimal digits, which a
+// service may hand to its own clients. The zero Ticket is refused.
+type Ticket [24]byte
+
+// NewTicket returns a unique ticket that is good on every server. It calls [raft.Raft.ReadIndex], and blocks and fails
+// as that does: the index of a lagging server would make a ticket that is too old from the start.
+func NewTicket(ctx context.Context, node Node) (Ticket, error) {
+	var t Ticket
+	index, err := node.ReadIndex(ctx)
+	if err != nil {
+		return t, fmt.Errorf("raftonce: no index for a ticket: %w", err)
+	}
+	binary.BigEndian.PutUint64(t[:], index)
+	rand.Read(t[8:])
+	return t, nil
+}
+
+func (t Ticket) index() uint64 { return binary.BigEndian.Uint64(t[:]) }
+
+// String returns the ticket's text.
+func (t Ticket) String() string { return hex.EncodeToString(t[:]) }
+
+// MarshalText returns the ticket's text.
+func (t Ticket) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
+
+// UnmarshalText sets the ticket from its text. After an error the ticket is unchanged.
+func (t *Ticket) UnmarshalText(text []byte) error {
+	b, err := hex.AppendDecode(nil, text)
+	if err != nil || len(b) != len(t) {
+		return fmt.Errorf("raftonce: %.60q is not a ticket: want the 48 hexadecimal digits of one from NewTicket", text)
+	}
+	*t = Ticket(b)
+	return nil
+}
