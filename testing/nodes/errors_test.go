@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/raftonce"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -55,6 +56,8 @@ var libraryErrors = map[string]error{
 	"raftgroups.DamagedReplicaError":     &raftgroups.DamagedReplicaError{},
 	"raftgroups.ForeignReplicaError":     &raftgroups.ForeignReplicaError{},
 	"raftgroups.HalfRemovedError":        &raftgroups.HalfRemovedError{},
+	"raftonce.ErrBadTicket":              raftonce.ErrBadTicket,
+	"raftonce.ErrForgotten":              raftonce.ErrForgotten,
 	"raftwal.ErrClosed":                  raftwal.ErrClosed,
 	"raftwal.ErrCorrupt":                 raftwal.ErrCorrupt,
 	"raftwal.ErrKeyNotFound":             raftwal.ErrKeyNotFound,
