@@ -4,6 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/hashicorp/raft/internal/printable"
+	"github.com/hashicorp/raft/internal/serverlist"
 )
 
 // ServerSuffrage says whether a server has a vote.
@@ -144,14 +147,12 @@ func (c Configuration) voters() []ServerID {
 // and receivers reject longer ones.
 const maxNameLength = 4 << 10
 
-// checkNames rejects servers whose ID or address is too long. It is applied only to new members, because
+// checkNames rejects a server whose ID or address is too long. It is applied only to new members, because
 // configurations already in a log must stay readable.
-func checkNames(servers ...Server) error {
-	for _, s := range servers {
-		for _, name := range []string{string(s.ID), string(s.Address)} {
-			if len(name) > maxNameLength {
-				return fmt.Errorf("an ID or address has %d bytes, at most %d are allowed; it begins with %.32q", len(name), maxNameLength, name)
-			}
+func checkNames(s Server) error {
+	for _, name := range []string{string(s.ID), string(s.Address)} {
+		if len(name) > maxNameLength {
+			return fmt.Errorf("an ID or address has %d bytes, at most %d are allowed; it begins with %.32q", len(name), maxNameLength, name)
 		}
 	}
 	return nil
@@ -159,37 +160,42 @@ func checkNames(servers ...Server) error {
 
 // checkNewConfiguration validates a configuration supplied by the user, including the lengths of its names.
 func checkNewConfiguration(c Configuration) error {
-	if err := checkNames(c.Servers...); err != nil {
-		return err
-	}
-	return checkConfiguration(c)
+	_, err := firstWrong(c, true)
+	return err
 }
 
-// checkConfiguration returns an error if a configuration has an empty or duplicate ID or address, or no voter.
+// checkConfiguration returns an error if a configuration has an empty or duplicate ID or address, too many servers, or no voter.
 func checkConfiguration(c Configuration) error {
-	ids := make(map[ServerID]bool)
-	addrs := make(map[ServerAddress]bool)
-	voters := 0
-	for _, s := range c.Servers {
-		switch {
+	_, err := firstWrong(c, false)
+	return err
+}
+
+// firstWrong validates a configuration, and with isNew the lengths of its names. With an error it returns the position of the
+// server that is to blame, or the number of servers if none is.
+func firstWrong(c Configuration, isNew bool) (int, error) {
+	if err := serverlist.CheckCount(len(c.Servers)); err != nil {
+		return len(c.Servers), err
+	}
+	ids, addrs := map[ServerID]bool{}, map[ServerAddress]bool{}
+	for i, s := range c.Servers {
+		switch err := checkNames(s); {
+		case err != nil && isNew:
+			return i, err
 		case s.ID == "":
-			return fmt.Errorf("empty ID in configuration: %v", c)
+			return i, errors.New("empty ID in configuration: " + printable.Line(fmt.Sprint(c)))
 		case s.Address == "":
-			return fmt.Errorf("empty address in configuration: %v", s)
+			return i, errors.New("empty address in configuration: " + printable.Line(fmt.Sprint(s)))
 		case ids[s.ID]:
-			return fmt.Errorf("found duplicate ID in configuration: %v", s.ID)
+			return i, errors.New("found duplicate ID in configuration: " + printable.Line(s.ID))
 		case addrs[s.Address]:
-			return fmt.Errorf("found duplicate address in configuration: %v", s.Address)
+			return i, errors.New("found duplicate address in configuration: " + printable.Line(s.Address))
 		}
 		ids[s.ID], addrs[s.Address] = true, true
-		if s.Suffrage == Voter {
-			voters++
-		}
 	}
-	if voters == 0 {
-		return fmt.Errorf("need at least one voter in configuration: %v", c)
+	if len(c.voters()) == 0 {
+		return len(c.Servers), errors.New("need at least one voter in configuration: " + printable.Line(fmt.Sprint(c)))
 	}
-	return nil
+	return len(c.Servers), nil
 }
 
 // membershipChange is one requested change of the membership.

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -155,5 +156,41 @@ func TestPeersJSONHarmlessExtras(t *testing.T) {
 		EOF`), 0o600))
 	if c, err := ReadConfigJSON(path); err != nil || memberText(c) != "a b-" {
 		t.Errorf("%v, %v", c, err)
+	}
+}
+
+// The largest configuration can be read, stored and read again. One more server is refused wherever it enters.
+func TestLargestConfiguration(t *testing.T) {
+	const most = 1 << 16
+	var addresses []string
+	for i := range most {
+		addresses = append(addresses, fmt.Sprint("h", i))
+	}
+	read := func(content any) (Configuration, error) {
+		text, err := json.MarshalIndent(content, "", "")
+		path := filepath.Join(t.TempDir(), "peers.json")
+		must(t, errors.Join(err, os.WriteFile(path, text, 0o600)))
+		return ReadPeersJSON(path)
+	}
+	c, err := read(addresses)
+	must(t, err)
+	_, err = decodeConfiguration(EncodeConfiguration(c))
+	must(t, err)
+
+	_, fromFile := read(append(addresses, "more"))
+	_, byChange := nextConfiguration(c, 1, membershipChange{AddNonvoter, "more", "more", 0})
+	for _, err := range []error{fromFile, byChange, checkNewConfiguration(Configuration{append(c.Servers, Server{Voter, "more", "more"})})} {
+		if !strings.Contains(fmt.Sprint(err), "at most 65536 servers") {
+			t.Errorf("one server too many: %.200v", err)
+		}
+	}
+	// A search in quadratic time would not end within the test's limit.
+	if _, err := read(append(addresses[:most-1], "h0")); !strings.Contains(fmt.Sprint(err), "line 65537: found duplicate ID") {
+		t.Errorf("the last server repeats the first: %.200v", err)
+	}
+	for size, want := range map[int]string{1 << 20: "one server takes", 16 << 20: "more than 16 MiB"} {
+		if _, err := read([]string{strings.Repeat("h", size)}); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("an address of %d bytes: %.200v", size, err)
+		}
 	}
 }

@@ -4,16 +4,29 @@ package handwritten
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
+	"io"
 	"os"
 	"unicode/utf16"
 )
 
+// maxSize limits a file, in bytes. It has 256 for each server of the largest configuration.
+const maxSize = 16 << 20
+
 // ReadFile returns a text file as UTF-8 without a byte-order mark. Windows editors and shells often write
 // UTF-16, or UTF-8 with such a mark.
 func ReadFile(path string) ([]byte, error) {
-	b, err := os.ReadFile(path)
+	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, maxSize+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(b) > maxSize {
+		return nil, fmt.Errorf("%s has more than %d MiB: is it the right file?", path, maxSize>>20)
 	}
 	return Decode(b), nil
 }

@@ -1,0 +1,35 @@
+// Package printable escapes the characters with which a text could control a terminal or pass for other text.
+package printable
+
+import (
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Line returns s with escapes in place of control characters, line breaks, marks that turn the direction of writing, and
+// bytes that are not UTF-8.
+func Line[S ~string](s S) string { return escape(string(s), "") }
+
+// Text is like [Line], and keeps newlines and tabs. The output of encoding/json keeps its meaning.
+func Text(s string) string { return escape(s, "\n\t") }
+
+func escape(s, kept string) string {
+	var b strings.Builder
+	for len(s) > 0 {
+		r, size := utf8.DecodeRuneInString(s)
+		switch {
+		case strings.ContainsRune(kept, r):
+			b.WriteRune(r)
+		case r < ' ' || r == utf8.RuneError && size == 1:
+			fmt.Fprintf(&b, `\x%02x`, s[0])
+		case unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control):
+			fmt.Fprintf(&b, `\u%04x`, r)
+		default:
+			b.WriteRune(r)
+		}
+		s = s[size:]
+	}
+	return b.String()
+}

@@ -1,0 +1,169 @@
+package serverlist
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/hashicorp/raft/internal/handwritten"
+)
+
+// This file reads the files that operators write by hand for raft.RecoverCluster. They are written under pressure and with
+// any editor, so several encodings are accepted and errors name the line.
+
+// maxElement limits the bytes of one server in a file, because looking for its mistakes takes many times that in memory.
+const maxElement = 256 << 10
+
+// ReadFile parses the first JSON value in a file as an array of servers. form describes an element, for errors.
+//
+// check validates the servers. With an error it returns the position of the first wrong one, or their number if no single
+// one is to blame.
+func ReadFile[T any](path, form string, check func([]T) (wrong int, err error)) error {
+	text, err := handwritten.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	at := func(offset int64, err error) error {
+		line := 1 + bytes.Count(text[:min(int(offset), len(text))], []byte("\n"))
+		return fmt.Errorf("%s, line %d: %w", path, line, err)
+	}
+	var counted []skipped
+	d := json.NewDecoder(bytes.NewReader(text))
+	if err := d.Decode(&counted); err != nil {
+		offset := offsetOf(err, int64(len(text)))
+		return at(offset, explainSyntax(err, text, offset, form))
+	}
+	if err := CheckCount(len(counted)); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	var elements []json.RawMessage
+	_ = json.Unmarshal(text[:d.InputOffset()], &elements) // the text is known to be an array
+	servers, begins := make([]T, len(elements)), make([]int64, len(elements))
+	for i, e := range elements {
+		if i > 0 {
+			begins[i] = begins[i-1] + int64(len(elements[i-1]))
+		}
+		begins[i] += int64(bytes.Index(text[begins[i]:], e))
+		if len(e) > maxElement {
+			return at(begins[i], fmt.Errorf("one server takes %d bytes, and at most %d are allowed", len(e), maxElement))
+		}
+		if err := json.Unmarshal(e, &servers[i]); err != nil {
+			return at(begins[i]+offsetOf(err, 0), fmt.Errorf("%w: each server is %s", err, form))
+		}
+		if name := repeatedKey(e); name != "" {
+			return at(begins[i], fmt.Errorf("one server has %q twice: is a }, { missing between two servers?", name))
+		}
+		if name := mistypedSuffrage(e); name != "" {
+			return at(begins[i], fmt.Errorf("%q means nothing, and the server would get a vote: write \"non_voter\": true", name))
+		}
+	}
+	// hashicorp/raft ignores what follows the array. That stays so, unless it looks like more servers.
+	if more := bytes.IndexAny(text[d.InputOffset():], `{"`); more >= 0 {
+		return at(d.InputOffset()+int64(more), errors.New("this follows the closing ] and would be left out: put all servers in one array"))
+	}
+	switch i, err := check(servers); {
+	case err == nil:
+		return nil
+	case i < len(elements):
+		return at(begins[i], explain(err, elements[i]))
+	default:
+		return fmt.Errorf("%s: %w", path, err)
+	}
+}
+
+// repeatedKey returns a key that a server's JSON object has twice, or "". Decoding would keep only the last value.
+func repeatedKey(element json.RawMessage) string {
+	d := json.NewDecoder(bytes.NewReader(element))
+	if open, _ := d.Token(); open != json.Delim('{') {
+		return ""
+	}
+	for seen := map[string]bool{}; d.More(); {
+		token, _ := d.Token()
+		name, _ := token.(string)
+		if name = strings.ToLower(name); seen[name] && slices.Contains(serverKeys, name) {
+			return name
+		}
+		seen[name] = true
+		if d.Decode(new(json.RawMessage)) != nil {
+			break
+		}
+	}
+	return ""
+}
+
+// serverKeys are the keys that raft.ReadConfigJSON reads from a server's JSON object.
+var serverKeys = []string{"id", "address", "non_voter"}
+
+// mistypedSuffrage returns a key in a server's JSON object that is meant to deny it a vote but is not non_voter, or "".
+// That is a misspelling, or what a raft.Server or a raft.Member prints.
+func mistypedSuffrage(element json.RawMessage) string {
+	var fields map[string]any
+	if json.Unmarshal(element, &fields) != nil {
+		return ""
+	}
+	mistyped := ""
+	for name, value := range fields {
+		switch key, text := plainWord(name), plainWord(fmt.Sprint(value)); {
+		case strings.EqualFold(name, "non_voter"):
+			if value == true {
+				return ""
+			}
+		case key == "nonvoter", key == "voter" && text == "false", key == "suffrage" && (text == "nonvoter" || text == "1"):
+			mistyped = max(mistyped, name)
+		}
+	}
+	return mistyped
+}
+
+// plainWord returns s in lower case and without separators.
+func plainWord(s string) string {
+	return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s))
+}
+
+// offsetOf returns the byte offset of a JSON decoding error, or unknown if the error has none.
+func offsetOf(err error, unknown int64) int64 {
+	var syntax *json.SyntaxError
+	var value *json.UnmarshalTypeError
+	switch {
+	case errors.As(err, &syntax):
+		return syntax.Offset
+	case errors.As(err, &value):
+		return value.Offset
+	default:
+		return unknown
+	}
+}
+
+// explainSyntax adds a likely cause to the error of a file that is no JSON array. offset is just behind the place.
+func explainSyntax(err error, text []byte, offset int64, form string) error {
+	if !errors.As(err, new(*json.SyntaxError)) {
+		return fmt.Errorf("the file must be an array in [ and ], and each server %s: %w", form, err)
+	}
+	if r, _ := utf8.DecodeRune(text[max(offset-1, 0):]); r >= utf8.RuneSelf {
+		return fmt.Errorf("%w: it has %#U; use plain quotes and spaces", err, r)
+	}
+	return err
+}
+
+// explain adds to err the unknown keys in a server's JSON object, since one of them may be a typo.
+func explain(err error, element json.RawMessage) error {
+	var fields map[string]any
+	if json.Unmarshal(element, &fields) != nil {
+		return err
+	}
+	var unknown []string
+	for name := range fields {
+		if !slices.Contains(serverKeys, strings.ToLower(name)) {
+			unknown = append(unknown, fmt.Sprintf("%q", name))
+		}
+	}
+	if len(unknown) == 0 {
+		return err
+	}
+	slices.Sort(unknown)
+	return fmt.Errorf("%w; the names are id, address and non_voter, and it has %s", err, strings.Join(unknown, ", "))
+}

@@ -1,0 +1,33 @@
+// Package serverlist reads lists of servers in JSON, within the limits of a configuration.
+package serverlist
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/hashicorp/raft/internal/msgpack"
+)
+
+// CheckCount returns an error if a configuration of so many servers could not be decoded again.
+func CheckCount(servers int) error {
+	if servers > msgpack.MaxListed {
+		return fmt.Errorf("a configuration has at most %d servers, and this one has %d", msgpack.MaxListed, servers)
+	}
+	return nil
+}
+
+// Counted takes the place of a JSON array of servers. Decoding it checks their number, and uses no memory for them.
+type Counted struct{}
+
+func (*Counted) UnmarshalJSON(text []byte) error {
+	var servers []skipped
+	if err := json.Unmarshal(text, &servers); err != nil {
+		return err
+	}
+	return CheckCount(len(servers))
+}
+
+// skipped takes the place of any JSON value.
+type skipped struct{}
+
+func (*skipped) UnmarshalJSON([]byte) error { return nil }
