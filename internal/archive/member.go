@@ -1,0 +1,130 @@
+package archive
+
+import (
+	"bytes"
+	"compress/flate"
+	"compress/gzip"
+	"encoding/binary"
+	"hash/crc32"
+	"runtime"
+	"slices"
+	"sync"
+
+	"github.com/hashicorp/raft/internal/inflate"
+)
+
+// A gzip file may be a series of members, each with a header and a checksum (RFC 1952). This package writes one member
+// for each block of the tar file, and notes the member's length in an extra field of its header. Several cores can so
+// compress an archive, and several can expand it.
+
+const (
+	maxStored = 1<<16 - 1 // the most bytes that deflate takes uncompressed behind one header
+	blockSize = 4 * maxStored
+
+	memberHeader  = len(memberMark) + 8 + 2 // the mark, the extra field's content, and a checksum of both
+	memberTrailer = 8
+	storedHeader  = 5
+	maxMember     = 2 * blockSize
+
+	// memberMark begins a member: deflate, a header with a checksum, no time, and the extra field "RL". That holds the length
+	// of the member, and a checksum of all behind the header: gzip's own misses a change that expands to the same bytes.
+	memberMark = "\x1f\x8b\x08\x06\x00\x00\x00\x00\x00\xff" + "\x0c\x00" + "RL\x08\x00"
+)
+
+// blocksAtOnce is the number of blocks that one archive has in work.
+func blocksAtOnce() int { return min(runtime.GOMAXPROCS(0)+1, 8) }
+
+// block is a part of the tar file and its member. A goroutine makes one from the other.
+type block struct {
+	plain  []byte
+	member bytes.Buffer
+	err    error
+	done   sync.WaitGroup
+}
+
+var (
+	blocks    = sync.Pool{New: func() any { return &block{plain: make([]byte, 0, blockSize+inflate.Slack)} }}
+	inflaters = sync.Pool{New: func() any { return new(inflate.Decoder) }}
+	deflaters = sync.Pool{New: func() any {
+		w, _ := flate.NewWriter(nil, flate.BestSpeed) // fails only for an unknown level
+		return w
+	}}
+)
+
+func newBlock() *block {
+	b := blocks.Get().(*block)
+	b.plain, b.err = b.plain[:0], nil
+	b.member.Reset()
+	return b
+}
+
+// pack makes the member. Writes to its buffer can't fail.
+func (b *block) pack(isStored bool) {
+	b.member.Write(make([]byte, memberHeader))
+	if isStored {
+		b.store()
+	} else {
+		w := deflaters.Get().(*flate.Writer)
+		w.Reset(&b.member)
+		_, _ = w.Write(b.plain)
+		_ = w.Close()
+		deflaters.Put(w)
+	}
+	b.member.Write(b.trailer())
+	copy(b.member.Bytes(), headerOf(b.member.Bytes()))
+}
+
+// store appends the plain bytes in deflate's uncompressed form. Package flate does not say how long its own would be.
+func (b *block) store() {
+	left := len(b.plain)
+	for part := range slices.Chunk(b.plain, maxStored) {
+		var isLast byte
+		if left -= len(part); left == 0 {
+			isLast = 1
+		}
+		b.member.WriteByte(isLast)
+		_ = binary.Write(&b.member, binary.LittleEndian, [2]uint16{uint16(len(part)), ^uint16(len(part))})
+		b.member.Write(part)
+	}
+}
+
+// storedLength returns the length of the members that hold so many bytes uncompressed.
+func storedLength(plain int64) int64 {
+	return plain + parts(plain, maxStored)*storedHeader + parts(plain, blockSize)*int64(memberHeader+memberTrailer)
+}
+
+func headerOf(member []byte) []byte {
+	header := binary.LittleEndian.AppendUint32([]byte(memberMark), uint32(len(member)))
+	header = binary.LittleEndian.AppendUint32(header, crc32.ChecksumIEEE(member[memberHeader:]))
+	return binary.LittleEndian.AppendUint16(header, uint16(crc32.ChecksumIEEE(header)))
+}
+
+// lengthIn returns the length of the member that begins with header, or 0 if this package has not written it.
+func lengthIn(header []byte) int {
+	if len(header) < memberHeader || !bytes.HasPrefix(header, []byte(memberMark)) {
+		return 0
+	}
+	length := binary.LittleEndian.Uint32(header[len(memberMark):])
+	isIntact := binary.LittleEndian.Uint16(header[memberHeader-2:]) == uint16(crc32.ChecksumIEEE(header[:memberHeader-2]))
+	if !isIntact || length < uint32(memberHeader+memberTrailer) || length > maxMember {
+		return 0
+	}
+	return int(length)
+}
+
+// unpack makes the plain bytes, or sets b.err.
+func (b *block) unpack() {
+	d := inflaters.Get().(*inflate.Decoder)
+	defer inflaters.Put(d)
+	member := b.member.Bytes()
+	var n int
+	n, b.err = d.Expand(b.plain[:cap(b.plain)], member[memberHeader:len(member)-memberTrailer])
+	if b.plain = b.plain[:n]; b.err == nil && !(bytes.HasPrefix(member, headerOf(member)) && bytes.HasSuffix(member, b.trailer())) {
+		b.err = gzip.ErrChecksum
+	}
+}
+
+// trailer returns the end of the member: the checksum and the length of the plain bytes.
+func (b *block) trailer() []byte {
+	return binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(nil, crc32.ChecksumIEEE(b.plain)), uint32(len(b.plain)))
+}

@@ -1,0 +1,73 @@
+package archive
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+const (
+	spoolMemory = 8 << 20   // a spool needs a file only beyond this many bytes
+	spareSpace  = 256 << 20 // the bytes that a spool leaves free for the log
+)
+
+// spaceOf is replaced by tests.
+var spaceOf = vfs.SpaceOf
+
+// spool holds data back: the beginning in memory, and the rest in a temporary file that only its owner can read. That file
+// may be on the disk of the log, so it always leaves spareSpace free, and room for the two snapshots of a restore.
+type spool struct {
+	stateSize int64
+	size      int64 // the number of bytes written
+	memory    bytes.Buffer
+	file      *os.File
+	hasName   bool // the system removes no open file
+}
+
+// reserve returns nil if so many more bytes may be written.
+func (s *spool) reserve(more int64) (err error) {
+	if s.file == nil && more <= spoolMemory-s.size {
+		return nil
+	}
+	if free := spaceOf(os.TempDir()).Free; more > free || (free-more-spareSpace)/2 < s.stateSize {
+		return fmt.Errorf("%s has only %d MB free", os.TempDir(), free/1e6)
+	}
+	if s.file == nil {
+		if s.file, err = os.CreateTemp("", "raft-backup-*.tmp"); err == nil {
+			s.hasName = os.Remove(s.file.Name()) != nil // without a name, even a crash frees the space
+		}
+	}
+	return err
+}
+
+// Write appends bytes for which reserve has found room.
+func (s *spool) Write(p []byte) (int, error) {
+	s.size += int64(len(p))
+	if s.file == nil {
+		return s.memory.Write(p)
+	}
+	return s.file.Write(p)
+}
+
+// content returns a reader of all that was written.
+func (s *spool) content() io.Reader {
+	inMemory := bytes.NewReader(s.memory.Bytes())
+	if s.file == nil {
+		return inMemory
+	}
+	return io.MultiReader(inMemory, io.NewSectionReader(s.file, 0, s.size-inMemory.Size()))
+}
+
+// close frees the file. A reader of the content may still be in use, and then fails.
+func (s *spool) close() {
+	if s.file == nil {
+		return
+	}
+	_ = s.file.Close() // the data is not needed any more
+	if s.hasName {
+		_ = os.Remove(s.file.Name())
+	}
+}

@@ -1,0 +1,100 @@
+package inflate
+
+import "math/bits"
+
+// symbol is the meaning of a code word: its length in the lowest 4 bits, the number of extra bits that follow it in the next
+// 4, its kind, and a value in the upper 16. A symbol without a kind is invalid.
+type symbol uint32
+
+const (
+	isLiteral symbol = 1 << (8 + iota) // the value is a byte
+	isMatch                            // the value and the extra bits add up to a length or a distance
+	isEnd                              // the block ends
+)
+
+func (s symbol) length() uint { return uint(s & 15) }
+func (s symbol) extra() uint  { return uint(s >> 4 & 15) }
+func (s symbol) value() int   { return int(s >> 16) }
+
+var literalSymbols, distanceSymbols = alphabets()
+
+// alphabets returns the symbols of section 3.2.5, without their lengths.
+func alphabets() (literals [288]symbol, distances [32]symbol) {
+	for b := range symbol(256) {
+		literals[b] = b<<16 | isLiteral
+	}
+	// Each range of values begins where the previous one ends. After two steps of ranges, each step doubles their size.
+	ranges := func(symbols []symbol, value, step int) {
+		for i := range symbols {
+			extra := max(i/step-1, 0)
+			symbols[i] = symbol(value<<16|extra<<4) | isMatch
+			value += 1 << extra
+		}
+	}
+	ranges(literals[257:285], 3, 4)
+	ranges(distances[:30], 1, 2)
+	literals[256], literals[285] = isEnd, 258<<16|isMatch
+	return literals, distances
+}
+
+const (
+	maxLength  = 15 // of a code word, in bits
+	maxShort   = 11
+	shortCodes = 1 << maxShort
+)
+
+// code is a canonical Huffman code (section 3.2.2).
+type code struct {
+	short  [shortCodes]symbol // by the next bits of the input; 0 where those begin a longer word
+	counts [maxLength + 1]int // the number of words of each length
+	sorted [288]symbol        // in the order of the words
+}
+
+// set makes the code in which the symbols have words of these lengths, or none for 0. Like package flate, it refuses a code
+// that leaves words unused, unless it is empty or has a single word of one bit.
+func (c *code) set(lengths []uint8, symbols []symbol) bool {
+	*c = code{}
+	for _, length := range lengths {
+		c.counts[length]++
+	}
+	var word, place [maxLength + 2]int // the next word of each length, and its place in sorted
+	for length := 1; length <= maxLength; length++ {
+		word[length+1], place[length+1] = 2*(word[length]+c.counts[length]), place[length]+c.counts[length]
+	}
+	if words := place[maxLength+1]; word[maxLength+1] != 2<<maxLength && (words > 1 || words != c.counts[1]) {
+		return false
+	}
+	for i, length := range lengths {
+		if length == 0 {
+			continue
+		}
+		s := symbols[i] | symbol(length)
+		c.sorted[place[length]] = s
+		for next := int(bits.Reverse16(uint16(word[length])) >> (16 - length)); length <= maxShort && next < shortCodes; next += 1 << length {
+			c.short[next] = s
+		}
+		word[length]++
+		place[length]++
+	}
+	return true
+}
+
+// find returns the symbol with which the input begins.
+func (c *code) find(input uint64) symbol {
+	if s := c.short[input%shortCodes]; s != 0 {
+		return s
+	}
+	return c.findLong(input)
+}
+
+// findLong is like find, and reads bit by bit.
+func (c *code) findLong(input uint64) symbol {
+	rank, shorter := 0, 0 // the word's rank among those of its length, and the number of shorter words
+	for _, count := range c.counts[1:] {
+		if rank, input = 2*rank+int(input&1), input>>1; rank < count {
+			return c.sorted[shorter+rank]
+		}
+		rank, shorter = rank-count, shorter+count
+	}
+	return 0
+}
