@@ -1,0 +1,139 @@
+package backupcall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+)
+
+const (
+	// maxTransfers limits the transfers of one node. Each holds a snapshot and some megabytes of memory.
+	maxTransfers = 4
+
+	// maxSilence is how long a server waits for a client's next request. It includes the time for one piece on the line.
+	maxSilence = time.Minute
+)
+
+// Node is a *raft.Raft.
+type Node interface {
+	Backup(context.Context, io.Writer) error
+	RestoreBackup(context.Context, io.Reader) error
+}
+
+// Server holds the transfers of one node. The zero value is ready for use.
+type Server struct {
+	mu        sync.Mutex
+	transfers map[uint64]*transfer
+}
+
+// transfer is a running call of the Node, which writes to a pipe or reads from it.
+type transfer struct {
+	begun  Step
+	r      *io.PipeReader
+	w      *io.PipeWriter
+	cancel context.CancelCauseFunc
+	silent *time.Timer // runs while no request is being served
+
+	done chan struct{} // closed when the call has returned
+	err  error         // its result
+}
+
+var (
+	errUnknown  = errors.New("the server knows no such transfer: it has restarted, or has waited too long for the next piece")
+	errSilent   = fmt.Errorf("raftctl has been silent for %v", maxSilence)
+	errCanceled = errors.New("raftctl has given up")
+	errStopped  = errors.New("the server is shutting down")
+)
+
+// Serve answers a request, and blocks until the node has done the step. Closing stopping ends the transfer.
+func (s *Server) Serve(node Node, stopping <-chan struct{}, req Request) (piece []byte, err error) {
+	if req.Step == BeginBackup || req.Step == BeginRestore {
+		return nil, s.begin(node, stopping, req)
+	}
+	s.mu.Lock()
+	t := s.transfers[req.Transfer]
+	s.mu.Unlock()
+	if t == nil {
+		return nil, errUnknown
+	}
+	t.silent.Stop()
+	isOver := true
+	switch {
+	case req.Step == Cancel:
+	case req.Step == Pull && t.begun == BeginBackup:
+		piece, err = nextPiece(t.r)
+		isOver = len(piece) == 0
+	case req.Step == Push && t.begun == BeginRestore && len(req.Data) == 1:
+		if _, closed := t.w.Write(req.Data[0]); closed != nil {
+			err = t.wait() // nil if only padding was left
+		}
+		isOver = false
+	case req.Step == Finish && t.begun == BeginRestore:
+		_ = t.w.Close() // can't fail
+		err = t.wait()
+	default:
+		err = fmt.Errorf("step %d does not belong to this transfer", req.Step)
+	}
+	if isOver || err != nil {
+		s.end(req.Transfer, t, errCanceled)
+	} else {
+		t.silent.Reset(maxSilence)
+	}
+	return piece, err
+}
+
+func (s *Server) begin(node Node, stopping <-chan struct{}, req Request) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.transfers) >= maxTransfers || s.transfers[req.Transfer] != nil {
+		return fmt.Errorf("the server is busy with %d backups or restores: try again in a minute", len(s.transfers))
+	}
+	ctx, cancel := context.WithCancelCause(context.Background())
+	t := &transfer{begun: req.Step, cancel: cancel, done: make(chan struct{})}
+	t.r, t.w = io.Pipe()
+	t.silent = time.AfterFunc(maxSilence, func() { s.end(req.Transfer, t, errSilent) })
+	if s.transfers == nil {
+		s.transfers = map[uint64]*transfer{}
+	}
+	s.transfers[req.Transfer] = t
+	go t.run(ctx, node)
+	go func() {
+		select {
+		case <-stopping:
+			s.end(req.Transfer, t, errStopped)
+		case <-ctx.Done():
+		}
+		_ = t.w.CloseWithError(context.Cause(ctx)) // can't fail, and interrupts both ends
+	}()
+	return nil
+}
+
+func (t *transfer) run(ctx context.Context, node Node) {
+	defer close(t.done)
+	if t.begun == BeginBackup {
+		t.err = node.Backup(ctx, t.w)
+		_ = t.w.CloseWithError(t.err)
+	} else {
+		t.err = node.RestoreBackup(ctx, t.r)
+		_ = t.r.Close()
+	}
+}
+
+func (t *transfer) wait() error {
+	<-t.done
+	return t.err
+}
+
+// end forgets a transfer, and interrupts its call if that still runs.
+func (s *Server) end(number uint64, t *transfer, cause error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.transfers[number] == t {
+		delete(s.transfers, number)
+	}
+	t.silent.Stop()
+	t.cancel(cause)
+}
