@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 )
 
 // CertifiedServers is the default mapping from a certificate to server IDs: its DNS names and its URIs.
@@ -58,3 +59,11 @@ func (p *Peer[ID]) Attest(sender []byte) ([]byte, error) {
 	}
 	return sender, p.Check(sender)
 }
+
+// Verified is the Reader of a raft.RPC that asks for a backup, if the request has come with a verified certificate to a
+// transport that takes no other connections. No transport outside this module can name it, so none serves backups by mistake.
+var Verified io.Reader = verified{}
+
+type verified struct{}
+
+func (verified) Read([]byte) (int, error) { return 0, io.EOF }
