@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -21,8 +22,13 @@ import (
 // AppendEntries sends log entries or a heartbeat to a peer and waits for the response. If the peer answers
 // with an error, the returned error has exactly the peer's text.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if slices.Contains(args.Entries, nil) {
+		return errNilEntry
+	}
 	return t.call(id, target, &resp.RPCHeader, func(c *conn) error { return t.appendEntries(c, args, resp) })
 }
+
+var errNilEntry = errors.New("one of the request's Entries is nil, which protobuf can't carry")
 
 // RequestVote asks a peer for its vote and waits for the response.
 func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {

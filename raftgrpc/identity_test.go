@@ -5,9 +5,12 @@ import (
 	"crypto/tls"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/backupcall"
 	"github.com/hashicorp/raft/internal/certs"
 	"github.com/hashicorp/raft/raftgrpc"
+	"github.com/hashicorp/raft/testing/rafttest"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 )
@@ -124,5 +127,30 @@ func TestCertificatesWithoutTLS(t *testing.T) {
 		if err := request(to, from.LocalAddr()); err == nil {
 			t.Errorf("%s were received without TLS", name)
 		}
+	}
+}
+
+// A node serves a backup only to a client whose certificate the transport has verified.
+func TestBackupNeedsCertificate(t *testing.T) {
+	a, err := certs.NewAuthority("test")
+	must(t, err)
+	for name, tt := range map[string]struct {
+		from, to *raftgrpc.Transport
+		isServed bool
+	}{
+		"WithTLSServerIDs": {openCertified(t, a, "ops"), openCertified(t, a, "n1"), true},
+		"no certificate":   {openCertified(t, a), openCertified(t, a, "n1"), false},
+		"no option":        {open(t), open(t), false},
+	} {
+		conf, store := raft.DefaultConfig(), raft.NewInmemStore()
+		conf.LocalID, conf.Logger = "n1", hclog.NewNullLogger()
+		node, err := raft.NewRaft(conf, new(rafttest.MockFSM), store, store, raft.NewInmemSnapshotStore(), tt.to)
+		must(t, err)
+		var resp raft.ForwardResponse
+		req := raft.ForwardRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("ops")}, Kind: raft.ForwardBackup, Number: uint64(backupcall.BeginBackup)}
+		if err := tt.from.Forward(t.Context(), "", tt.to.LocalAddr(), &req, &resp); (err == nil && len(resp.Reason) == 0) != tt.isServed {
+			t.Errorf("%s: %v %s", name, err, resp.Reason)
+		}
+		must(t, node.Shutdown().Error())
 	}
 }

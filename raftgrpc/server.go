@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/raftgrpc/internal/wire"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -72,6 +73,9 @@ func exchange[Request, Response any](ctx context.Context, t *Transport, req *wir
 	}
 	if err != nil {
 		return nil, err
+	}
+	if forward, ok := any(req.Body).(*raft.ForwardRequest); ok && forward.Kind == raft.ForwardBackup && caller != nil {
+		snapshot = attest.Verified
 	}
 	answer, err := t.dispatch(ctx, req.Body, snapshot)
 	if err != nil {

@@ -371,3 +371,17 @@ func TestRequestsOverASlowLine(t *testing.T) {
 		must(t, f.Error())
 	}
 }
+
+func TestNilEntryIsAnError(t *testing.T) {
+	from, to := open(t), open(t)
+	req := &raft.AppendEntriesRequest{Term: 1, Entries: []*raft.Log{{Index: 1}, nil}}
+	if err := from.AppendEntries("n2", to.LocalAddr(), req, new(raft.AppendEntriesResponse)); err == nil {
+		t.Error("AppendEntries has no error")
+	}
+	pipe, err := from.AppendEntriesPipeline("n2", to.LocalAddr())
+	must(t, err)
+	defer pipe.Close()
+	if _, err := pipe.AppendEntries(req, new(raft.AppendEntriesResponse)); err == nil {
+		t.Error("the pipeline has no error")
+	}
+}
