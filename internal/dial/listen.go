@@ -1,0 +1,18 @@
+package dial
+
+import (
+	"errors"
+	"fmt"
+	"net"
+)
+
+// ExplainListen adds the remedy to the error of listening at an address that is not this machine's. It is for packages
+// whose Config has the fields Advertise and Listen, and returns any other error unchanged.
+func ExplainListen(err error, address string) error {
+	if !errors.Is(err, notLocal) && !errors.As(err, new(*net.DNSError)) {
+		return err
+	}
+	host, port, _ := net.SplitHostPort(address) // listening has failed only after this step
+	return fmt.Errorf("%w: this machine does not have the address %q. If others reach it there through NAT, a proxy or a container's port, "+
+		"keep that address in Advertise, and set Listen to one of this machine, such as %q", err, host, ":"+port)
+}
