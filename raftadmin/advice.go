@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/transport"
 )
 
 // This file words the advice in a Report.
@@ -45,7 +47,7 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		case s.Level == Bad && s.Status == nil && isAboutDates(s.Error):
 			advice = append(advice, adviseHandshake(s.ID, explainDates(s.Error)))
 		case s.Level == Bad && s.Status == nil && v.leader != nil: // the leader can't reach the server either
-			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, quote(s.ID), quote(v.leader.Address)))
+			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, operands(s.ID), quote(v.leader.Address)))
 		case s.Level == Bad && s.Status != nil && s.Restart:
 			advice = append(advice, fmt.Sprintf("See to %s: %s. Writes go on while it is stopped.", s.ID, s.State))
 		case s.Level == Warning && (!s.active || s.Staging):
@@ -76,7 +78,7 @@ func adviseDisputes(servers []Server) (advice []string) {
 // adviseForeignMember says how to replace a member whose address leads to another cluster.
 func (v *view) adviseForeignMember(s *Server) string {
 	advice := fmt.Sprintf("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`",
-		s.ID, quote(s.ID), quote(v.latest.Leader.Address))
+		s.ID, operands(s.ID), quote(v.latest.Leader.Address))
 	if v.foreignAt(s.Address) != nil { // covered by adviseOtherCluster
 		return advice
 	}
@@ -180,6 +182,8 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 		why := cause(a.err)
 		if a.isAlive() {
 			why = "runs, but is of an older version or of hashicorp/raft"
+		} else if errors.Is(a.err, transport.ErrGroupAbsent) {
+			why = "runs, but has no group of the name that -group gives"
 		}
 		advice = append(advice, fmt.Sprintf("%s: %s", a.address, why))
 	}

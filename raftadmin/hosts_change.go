@@ -49,7 +49,7 @@ func (c *command) forEach(groups []string, atOnce int, do func(group string) err
 // reportFailures names each group in which a command has failed, and returns an error if there is one.
 func (c *command) reportFailures(failures map[string]error) error {
 	for _, group := range slices.Sorted(maps.Keys(failures)) {
-		fmt.Fprintf(c.errors, "group %s: %v\n", quote(group), failures[group])
+		fmt.Fprintf(c.errors, "group %s: %s\n", quote(group), indented(failures[group]))
 	}
 	if len(failures) > 0 {
 		return fmt.Errorf("%s failed: see above", countGroups(len(failures)))

@@ -44,11 +44,7 @@ func (c *command) recoverHosts(opts *options, dirs []string, isConfirmed bool) e
 	case len(p.chosen) == 0:
 		fmt.Fprintln(c.out, "No group is recovered.")
 	case !isConfirmed:
-		var quoted []string
-		for _, dir := range dirs {
-			quoted = append(quoted, quote(dir))
-		}
-		fmt.Fprintf(c.out, "Nothing is changed yet. If the others are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags(), strings.Join(quoted, " "))
+		fmt.Fprintf(c.out, "Nothing is changed yet. If the others are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags(), operands(dirs...))
 		return c.reportFailures(p.failures)
 	default:
 		if err := c.carryOut(p, opts); err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/printable"
 )
 
 // This file words the report on hosts.
@@ -75,11 +76,11 @@ func (r *hostsReport) advise() (advice []string) {
 		case h.Disk == nil && h.hasBadDates:
 			advice = append(advice, adviseHandshake(h.ID, h.Error))
 		case h.Disk == nil:
-			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good, replace it, or take it out: `raftctl remove %s %s`", h.ID, quote(h.ID), address))
+			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good, replace it, or take it out: `raftctl remove %s %s`", h.ID, operands(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
 			advice = append(advice, spaceAdvice(h.ID, h.Disk.Space))
 		case h.Draining:
-			advice = append(advice, fmt.Sprintf("To let %s lead again: `raftctl drain -undo %s %s`", h.ID, quote(h.ID), address))
+			advice = append(advice, fmt.Sprintf("To let %s lead again: `raftctl drain -undo %s %s`", h.ID, operands(h.ID), address))
 		}
 	}
 	if troubles := r.troubles(); len(troubles) > 0 {
@@ -137,7 +138,7 @@ func (r *hostsReport) ExitStatus() int { return r.Health.exitStatus() }
 
 func (r *hostsReport) Write(w io.Writer) error {
 	var b strings.Builder
-	fmt.Fprintln(&b, r.Summary)
+	fmt.Fprintln(&b, printable.Line(r.Summary))
 	if len(r.Hosts) > 0 {
 		t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 		fmt.Fprintln(t, "\nHOST\tADDRESS\tGROUPS\tLEADS\tBEHIND\tDISK\tSTATE")
@@ -146,7 +147,7 @@ func (r *hostsReport) Write(w io.Writer) error {
 			if h.Disk != nil {
 				behind = fmt.Sprint(h.Behind)
 			}
-			fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%s\t%s\t%s\n", h.ID, h.Address, h.Groups, h.Leading, behind, h.DiskText(), h.State)
+			fmt.Fprintln(t, cells(string(h.ID), string(h.Address), fmt.Sprint(h.Groups), fmt.Sprint(h.Leading), behind, h.DiskText(), h.State))
 		}
 		t.Flush() // writing to a strings.Builder can't fail
 	}
@@ -155,7 +156,7 @@ func (r *hostsReport) Write(w io.Writer) error {
 		fmt.Fprintln(&b)
 	}
 	for _, t := range troubles[:min(maxTroubles, len(troubles))] {
-		fmt.Fprintf(&b, "%s (%s): %s\n", countGroups(len(t.groups)), someOf(t.groups), t.summary)
+		fmt.Fprintf(&b, "%s (%s): %s\n", countGroups(len(t.groups)), someOf(t.groups), printable.Line(t.summary))
 	}
 	if len(troubles) > maxTroubles {
 		fmt.Fprintln(&b, "More groups need attention: -json lists all.")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/printable"
 )
 
 // inspect runs raftctl inspect, which verifies and describes servers' directories and backups. The exit status
@@ -77,12 +78,12 @@ func (l *inspection) write(w io.Writer, path string) error {
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) { fmt.Fprintf(t, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	if l.isOpen || l.checked > 0 {
-		line("server", "%s", cmp.Or(string(l.id), "its ID is not in its files"))
+		line("server", "%s", cmp.Or(printable.Line(l.id), "its ID is not in its files"))
 		line("cluster", "%s", l.describeCluster())
 		line("term", "%d, %s", l.term, l.describeVote())
 	}
 	for i, s := range l.plan.Configuration.Servers {
-		line([]string{"members", ""}[min(i, 1)], "%s  %s  %v", s.ID, s.Address, s.Suffrage)
+		line([]string{"members", ""}[min(i, 1)], "%s  %s  %v", printable.Line(s.ID), printable.Line(s.Address), s.Suffrage)
 	}
 	switch {
 	case !l.isOpen && l.checked == 0:
@@ -134,10 +135,10 @@ func (l *inspection) describeVote() string {
 	}
 	for _, s := range l.plan.Configuration.Servers {
 		if string(s.Address) == l.vote {
-			return "vote for " + string(s.ID)
+			return "vote for " + printable.Line(s.ID)
 		}
 	}
-	return "vote for " + l.vote
+	return "vote for " + printable.Line(l.vote)
 }
 
 // maxPrinted is the number of bytes printed of each entry's data.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"html/template"
 	"net/http"
-	"strings"
+	"regexp"
 )
 
 //go:embed *.html
@@ -66,16 +66,18 @@ func newPage(r Report) page {
 	return p
 }
 
+// backquoted matches a command in advice. Its boundaries keep a backquote in an ID from passing for one.
+var backquoted = regexp.MustCompile("\\B`[^`\\s][^`]*`\\B")
+
 // phrasesOf splits each line of advice into prose and commands.
 func phrasesOf(advice []string) (lines [][]phrase) {
 	for _, a := range advice {
 		var phrases []phrase
-		for i, text := range strings.Split(a, "`") {
-			if text != "" {
-				phrases = append(phrases, phrase{text, i%2 == 1})
-			}
+		done := 0
+		for _, at := range backquoted.FindAllStringIndex(a, -1) {
+			phrases, done = append(phrases, phrase{a[done:at[0]], false}, phrase{a[at[0]+1 : at[1]-1], true}), at[1]
 		}
-		lines = append(lines, phrases)
+		lines = append(lines, append(phrases, phrase{a[done:], false}))
 	}
 	return lines
 }

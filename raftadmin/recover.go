@@ -34,6 +34,9 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	if f.NArg() == 0 {
 		return 2, errors.New("from what? name the directories of all servers that are left")
 	}
+	if i := slices.IndexFunc(f.Args(), isArchive); i >= 0 {
+		return 2, fmt.Errorf("%s is a backup, and this command takes the directories of servers: start a new cluster, and run raftctl restore", f.Arg(i))
+	}
 	if opts.group == "" && slices.ContainsFunc(f.Args(), isHostDir) {
 		if id != "" {
 			return 2, errors.New("the directory of a host records its ID: leave -id out")
@@ -48,7 +51,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if !*yes {
-		fmt.Fprintf(c.out, "Nothing is changed yet. If the others are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags()+r.idFlag(), quote(r.path))
+		fmt.Fprintf(c.out, "Nothing is changed yet. If the others are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags()+r.idFlag(), operands(r.path))
 		return 0, nil
 	}
 	client, err := newRaftClient(&opts, nil)

@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/hashicorp/raft/internal/printable"
 )
 
 // This file formats lists, errors, commands, sizes and durations for use in sentences.
@@ -52,12 +55,36 @@ func lastPart(text string) string {
 
 var shellSafe = regexp.MustCompile(`^[\w./:,@=+-]+$`)
 
-// quote formats an argument of a suggested command so that the operator can paste it into a shell.
+// quote formats an argument of a suggested command so that the operator can paste it into a shell. The result has no control
+// character, and no backquote, which ends a command in advice. Those need the form $'…' of bash, zsh and POSIX.1-2024.
 func quote[S ~string](arg S) string {
-	if shellSafe.MatchString(string(arg)) {
-		return string(arg)
+	switch text := string(arg); {
+	case shellSafe.MatchString(text):
+		return text
+	case printable.Line(text) == text && !strings.Contains(text, "`"):
+		return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 	}
-	return "'" + strings.ReplaceAll(string(arg), "'", `'\''`) + "'"
+	quoted := []byte("$'")
+	for _, b := range []byte(arg) {
+		if b < ' ' || b > '~' || strings.IndexByte("`'\\!", b) >= 0 {
+			quoted = fmt.Appendf(quoted, `\%03o`, b)
+		} else {
+			quoted = append(quoted, b)
+		}
+	}
+	return string(quoted) + "'"
+}
+
+// operands quotes the arguments that follow the flags of a suggested command. It ends the flags if one could pass for a flag.
+func operands[S ~string](args ...S) string {
+	var quoted []string
+	if slices.ContainsFunc(args, func(arg S) bool { return strings.HasPrefix(string(arg), "-") }) {
+		quoted = append(quoted, "--")
+	}
+	for _, arg := range args {
+		quoted = append(quoted, quote(arg))
+	}
+	return strings.Join(quoted, " ")
 }
 
 // flagText formats a flag as " -name value", or returns "" if value is empty.
