@@ -6,13 +6,15 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/archive"
+	"github.com/hashicorp/raft/internal/printable"
 )
 
-// This file verifies backup archives for raftctl inspect.
+// This file verifies backup archives for raftctl inspect, backup and restore.
 
 // isArchive reports whether a file looks like a backup, that is, begins with gzip's magic number.
 func isArchive(path string) bool {
@@ -38,12 +40,12 @@ func (c *command) inspectArchive(path string) (isWhole bool) {
 	if !meta.Time.IsZero() {
 		fmt.Fprintf(c.out, "made    %s UTC\n", meta.Time.UTC().Format(time.DateTime))
 	}
-	fmt.Fprintf(c.out, "cluster %s\n", cmp.Or(meta.Cluster, "its ID is not known"))
+	fmt.Fprintf(c.out, "cluster %s\n", cmp.Or(printable.Line(meta.Cluster), "its ID is not known"))
 	if meta.Group != "" {
 		fmt.Fprintf(c.out, "group   %s\n", quote(meta.Group))
 	}
 	for _, s := range meta.Configuration.Servers {
-		fmt.Fprintf(c.out, "member  %s  %s  %v\n", s.ID, s.Address, s.Suffrage)
+		fmt.Fprintf(c.out, "member  %s  %s  %v\n", printable.Line(s.ID), printable.Line(s.Address), s.Suffrage)
 	}
 	return true
 }
@@ -54,6 +56,22 @@ type backupMeta struct {
 	archive.Origin
 }
 
+// describe says in one line where and when a backup was made, and how large its state is.
+func (m *backupMeta) describe() string {
+	var facts []string
+	if m.Cluster != "" {
+		facts = append(facts, "cluster "+quote(m.Cluster))
+	}
+	if m.Group != "" {
+		facts = append(facts, "group "+quote(m.Group))
+	}
+	facts = append(facts, fmt.Sprintf("up to entry %d", m.Index), byteCount(m.Size)+" of state")
+	if !m.Time.IsZero() {
+		facts = append(facts, "made "+m.Time.UTC().Format(time.DateTime)+" UTC")
+	}
+	return strings.Join(facts, ", ")
+}
+
 // readArchive reads a backup to its end, which verifies the checksums, and returns its metadata.
 func readArchive(path string) (meta backupMeta, err error) {
 	f, err := os.Open(path)
@@ -61,21 +79,15 @@ func readArchive(path string) (meta backupMeta, err error) {
 		return meta, err
 	}
 	defer f.Close()
-	state, err := archive.NewReader(f)
+	content, err := archive.Verify(f)
 	if err != nil {
 		return meta, err
 	}
-	if _, err := io.Copy(io.Discard, state); err != nil {
-		return meta, err
-	}
-	if err := json.Unmarshal(state.Meta, &meta); err != nil {
+	if err := json.Unmarshal(content.Meta, &meta); err != nil {
 		return meta, fmt.Errorf("its metadata: %w", err)
 	}
-	if meta.Size != state.Size {
-		return meta, fmt.Errorf("its state has %d bytes, and should have %d", state.Size, meta.Size)
-	}
-	if meta.Time.IsZero() && state.Packed.Unix() > 0 {
-		meta.Time = state.Packed
+	if meta.Time.IsZero() && content.Packed.Unix() > 0 {
+		meta.Time = content.Packed
 	}
 	return meta, nil
 }

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
+	"net"
+	"net/url"
 	"strings"
 	"time"
 
@@ -33,6 +36,12 @@ type client interface {
 	// drain tells a host to hand its leaderships away, or ends that. It does not wait for them to move.
 	drain(ctx context.Context, h *hostVerdict, undo bool) error
 
+	// download writes the backup of a group to w, and upload restores one. g is of the latest result of hosts, or nil for
+	// the cluster of the latest report. An error of upload matches raft.ErrNoEffect if nothing has changed. Both are safe
+	// for concurrent use with different groups.
+	download(ctx context.Context, g *groupVerdict, w io.Writer) error
+	upload(g *groupVerdict, archive io.Reader) error
+
 	close()
 }
 
@@ -40,6 +49,9 @@ type client interface {
 // handlers.
 func newClient(opts *options, servers []string) (client, error) {
 	for _, s := range servers {
+		if err := checkServer(s); err != nil {
+			return nil, err
+		}
 		if isURL(s) != isURL(servers[0]) {
 			return nil, fmt.Errorf("only one of %s and %s is a URL: name servers in one way", servers[0], s)
 		}
@@ -51,6 +63,21 @@ func newClient(opts *options, servers []string) (client, error) {
 		return nil, errors.New("-token-file is for URLs: a Raft address needs no token")
 	}
 	return newRaftClient(opts, servers)
+}
+
+// checkServer returns an error unless an argument has the form of a Raft address or of a handler's URL.
+func checkServer(arg string) error {
+	if !isURL(arg) {
+		if _, port, err := net.SplitHostPort(arg); err != nil || port == "" || strings.Contains(port, "/") {
+			return fmt.Errorf("%s is no ADDR: name a server as HOST:PORT, or by a URL such as http://HOST:PORT/raft/", quote(arg))
+		}
+		return nil
+	}
+	u, err := url.Parse(arg)
+	if err == nil && (u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
+		return fmt.Errorf("%s is no URL of a handler: begin it with http://HOST or https://HOST. A Raft address is HOST:PORT alone", u.Redacted())
+	}
+	return err
 }
 
 func isURL(arg string) bool { return strings.Contains(arg, "://") }
@@ -104,7 +131,7 @@ func (o *options) tls() (*raft.TransportTLS, error) {
 		return nil, nil
 	}
 	certificate, authority, ok := strings.Cut(o.tlsFiles, ",")
-	if !ok {
+	if !ok || certificate == "" || authority == "" {
 		return nil, errors.New("-tls takes two files: CERTIFICATE.pem,AUTHORITY.pem")
 	}
 	tls := raftnode.TLSFiles(certificate, authority)

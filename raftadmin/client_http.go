@@ -1,7 +1,6 @@
 package raftadmin
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,9 +8,12 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/hashicorp/raft/internal/dial"
 )
 
 // httpClient reaches a cluster through the [Handler] of a server. It serves clusters that use another transport,
@@ -19,15 +21,15 @@ import (
 type httpClient struct {
 	http     *http.Client
 	token    string
-	flags    string // the -group and -tls flags to repeat in commands suggested to the operator
+	opts     *options
+	named    []string // the URLs as the operator has given them
 	handlers []*url.URL
 	chosen   *url.URL  // the URL that delivered the latest status report; changes are sent there
-	group    string    // the selected group, if any
 	hostURLs []hostURL // the handlers that have answered, if they are those of whole hosts
 }
 
 func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, ExpectContinueTimeout: urlTimeout}
 	tls, err := opts.tls()
 	if err == nil && tls != nil {
 		transport.TLSClientConfig, err = tls.Config()
@@ -35,7 +37,7 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &httpClient{flags: opts.raftFlags(), group: opts.group, http: &http.Client{
+	c := &httpClient{opts: opts, named: handlers, http: &http.Client{
 		Transport: transport,
 		// After a redirect, the 200 of a login page would pass for a successful change.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -101,10 +103,36 @@ func (c *httpClient) report(patience time.Duration) (Report, error) {
 		return Report{}, errors.Join(failures...)
 	}
 	if all := judge(answersIn(reports), reports[0].At); all.Conflict != "" {
-		all.addFlags(c.flags)
+		all.addFlags(c.opts.raftFlags())
 		return all, nil
 	}
-	return reports[max(0, slices.IndexFunc(reports, func(r Report) bool { return r.Conflict != "" }))], nil
+	r := reports[max(0, slices.IndexFunc(reports, func(r Report) bool { return r.Conflict != "" }))]
+	if r.Conflict == "" {
+		c.adviseByURL(r.Advice)
+	}
+	return r, nil
+}
+
+// suggestedChange matches a suggested command that any server carries out. Its groups are the beginning, and the arguments
+// before the Raft address.
+var suggestedChange = regexp.MustCompile("(`raftctl (?:remove|drain))([^`]*) (?:[^ `']+|'[^ `']*')`")
+
+// adviseByURL makes the suggested changes use the operator's URLs and credentials. A handler names a Raft address, which may
+// be closed to the operator, or speak gRPC. URLs with a password are not printed.
+func (c *httpClient) adviseByURL(advice []string) {
+	if slices.ContainsFunc(c.handlers, func(u *url.URL) bool { return u.User != nil }) {
+		return
+	}
+	flags, urls := flagText("tls", c.opts.tlsFiles)+flagText("token-file", c.opts.tokenFile), ""
+	for _, u := range c.named {
+		urls += " " + quote(u)
+	}
+	for i, a := range advice {
+		advice[i] = suggestedChange.ReplaceAllStringFunc(a, func(command string) string {
+			parts := suggestedChange.FindStringSubmatch(command)
+			return parts[1] + flags + parts[2] + urls + "`"
+		})
+	}
 }
 
 // answersIn returns the answers from which handlers have made their reports. Judging them together shows whether the
@@ -145,11 +173,13 @@ func (c *httpClient) fetchReport(ctx context.Context, handler *url.URL) (r Repor
 	body, err := c.send(ctx, http.MethodGet, handler.JoinPath("status"), nil)
 	var host struct{ Running *int } // a field of raftgroups.Status
 	switch {
+	case dial.IsHangUp(err):
+		return r, fmt.Errorf("%w: if this is a Raft port, name it as %s alone", err, handler.Host)
 	case err != nil, json.Unmarshal(body, &r) == nil && r.Health != "":
 		return r, err
 	case json.Unmarshal(body, &host) != nil || host.Running == nil:
 		return r, fmt.Errorf("the answer is not the status of a cluster: does the service have its raftadmin.Handler at %s?", handler.Redacted())
-	case c.group != "":
+	case c.opts.group != "":
 		return r, fmt.Errorf("the host is too old to have the URL %s for this name: upgrade it, or name its Raft address", handler.Redacted())
 	default:
 		return r, errHosts
@@ -176,8 +206,11 @@ func (c *httpClient) applyAt(ctx context.Context, handler *url.URL, op operation
 	return err
 }
 
-// maxResponse limits the number of bytes read of a response.
-const maxResponse = 64 << 20
+// The limits on the number of bytes read of a response, and of one with an error.
+const (
+	maxResponse = 64 << 20
+	maxRefusal  = 1000
+)
 
 // send makes one request and returns the body of the response. Any status other than 200 is an error.
 func (c *httpClient) send(ctx context.Context, method string, target *url.URL, form url.Values) ([]byte, error) {
@@ -202,6 +235,9 @@ func (c *httpClient) open(ctx context.Context, method string, target *url.URL, c
 	if contentType != "" {
 		req.Header.Set("Content-Type", contentType)
 	}
+	if contentType == archiveType { // a refusal that arrives during an upload may be lost with the connection
+		req.Header.Set("Expect", "100-continue")
+	}
 	if c.token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.token)
 	}
@@ -213,12 +249,18 @@ func (c *httpClient) open(ctx context.Context, method string, target *url.URL, c
 		return resp.Body, nil
 	}
 	defer resp.Body.Close()
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponse)) // the status says enough
-	hint := ""
-	if resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusUnauthorized {
-		hint = " (pass credentials with -token-file or -tls)"
+	text := target.Redacted() + ": " + resp.Status
+	if !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") { // a proxy's page only repeats the status
+		body, _ := io.ReadAll(io.LimitReader(resp.Body, maxRefusal))
+		text += ": " + strings.TrimSpace(string(body))
 	}
-	return nil, &statusError{resp.StatusCode, fmt.Sprintf("%s: %s: %.1000s%s", target.Redacted(), resp.Status, bytes.TrimSpace(body), hint)}
+	switch resp.StatusCode {
+	case http.StatusForbidden, http.StatusUnauthorized:
+		text += " (pass credentials with -token-file or -tls)"
+	case http.StatusRequestEntityTooLarge:
+		text += " (raise the proxy's limit, in nginx client_max_body_size, or name the server's own URL)"
+	}
+	return nil, &statusError{resp.StatusCode, text}
 }
 
 // statusError is a response with another status than 200.

@@ -17,25 +17,15 @@ import (
 type raftClient struct {
 	network *raft.NetworkTransport // makes only outgoing connections
 	trans   raft.Transport         // carries the requests: network itself, or its transport for the selected group
-	flags   string                 // the -group and -tls flags to repeat in commands suggested to the operator
+	opts    *options
 	servers []raft.ServerAddress
-	isGroup bool // a group is selected
+	latest  Report // the latest result of report
 }
 
 func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
-	tls, err := opts.tls()
+	c, err := dialRaft(opts, statusTimeout)
 	if err != nil {
 		return nil, err
-	}
-	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &dialer{closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: statusTimeout, Logger: hclog.NewNullLogger(),
-	})
-	c := &raftClient{network: network, trans: network, flags: opts.raftFlags(), isGroup: opts.group != ""}
-	if c.isGroup {
-		if c.trans, err = network.Group(opts.group); err != nil {
-			c.close()
-			return nil, err
-		}
 	}
 	for _, a := range addresses {
 		c.servers = append(c.servers, raft.ServerAddress(a))
@@ -43,10 +33,29 @@ func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
 	return c, nil
 }
 
+// dialRaft returns a client whose connections fail when they are silent for timeout.
+func dialRaft(opts *options, timeout time.Duration) (*raftClient, error) {
+	tls, err := opts.tls()
+	if err != nil {
+		return nil, err
+	}
+	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: &dialer{closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: timeout, Logger: hclog.NewNullLogger(),
+	})
+	c := &raftClient{network: network, trans: network, opts: opts}
+	if opts.group != "" {
+		if c.trans, err = network.Group(opts.group); err != nil {
+			c.close()
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
 func (c *raftClient) report(time.Duration) (Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
-	if !c.isGroup {
+	if c.opts.group == "" {
 		if areHosts, err := c.reachesHosts(ctx); err != nil || areHosts {
 			return Report{}, cmp.Or(err, errHosts)
 		}
@@ -55,15 +64,15 @@ func (c *raftClient) report(time.Duration) (Report, error) {
 		ctx, cancel = context.WithTimeout(context.Background(), refreshInterval)
 		defer cancel()
 	}
-	r := Collect(ctx, c.trans, c.servers...)
-	r.addFlags(c.flags)
-	return r, nil
+	c.latest = Collect(ctx, c.trans, c.servers...)
+	c.latest.addFlags(c.opts.raftFlags())
+	return c.latest, nil
 }
 
 func (c *raftClient) apply(ctx context.Context, r *Report, op operation) error {
 	switch leader := r.leader(); {
 	case leader == nil:
-		return fmt.Errorf("there is no leader that can be asked. %s %s", r.Summary, r.Leader)
+		return fmt.Errorf("there is no leader that can be asked. %s", r.explain())
 	case op.kind == opAdd:
 		return raft.AskToAdd(ctx, c.trans, leader.Address, op.id, op.address)
 	case op.kind == opRemove:

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -28,9 +29,9 @@ import (
 //	POST members   adds or removes a server: a form with add=ID&address=ADDRESS, or with remove=ID
 //	POST transfer  transfers leadership: a form with id=ID, or none to let the leader choose
 //
-// Only the leader accepts restore; every other route works on any server. The first four routes are public. They
-// reveal the IDs, addresses and errors of servers but none of the service's data. The other four require Authorize,
-// and reject cross-origin requests from browsers.
+// Only the leader accepts restore, but with restore?lead=1 another voter takes the leadership first. Every other route
+// works on any server. The first four routes are public. They reveal the IDs, addresses and errors of servers but none
+// of the service's data. The other four require Authorize, and reject cross-origin requests from browsers.
 type Handler struct {
 	Raft *raft.Raft
 
@@ -78,8 +79,11 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if !to.isPublic {
-		if err := h.authorize(r); err != nil {
-			http.Error(w, err.Error(), http.StatusForbidden)
+		if err := h.authorize(r); err == errUnknownSite {
+			offerLink(w)
+			return
+		} else if err != nil {
+			serveError(w, err, http.StatusForbidden)
 			return
 		}
 		liftDeadlines(w)
@@ -94,9 +98,7 @@ func (h *Handler) authorize(r *http.Request) error {
 	if h.Authorize == nil {
 		return errNoAuthorize
 	}
-	asPost := *r
-	asPost.Method = http.MethodPost // the check lets every GET pass, but a backup takes a snapshot
-	if err := http.NewCrossOriginProtection().Check(&asPost); err != nil {
+	if err := checkSite(r); err != nil {
 		return err
 	}
 	return h.Authorize(r)
@@ -123,9 +125,12 @@ func (h *Handler) report(r *http.Request) Report {
 
 func (h *Handler) status(w http.ResponseWriter, r *http.Request) { serveJSON(w, h.report(r)) }
 
+// serveError answers with the text of an error, which curl prints to a terminal.
+func serveError(w http.ResponseWriter, err error, code int) { http.Error(w, indented(err), code) }
+
 func serveJSON(w http.ResponseWriter, value any) {
 	w.Header().Set("Content-Type", "application/json")
-	e := json.NewEncoder(w)
+	e := json.NewEncoder(terminal{new(sync.Mutex), w})
 	e.SetIndent("", "  ")
 	e.Encode(value) // fails only if the client has gone
 }

@@ -1,14 +1,24 @@
 package raftadmin
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-// This file serves backups and restores. Both stream the archive, so neither needs a temporary file.
+// This file serves backups and restores.
+
+const (
+	archiveType = "application/gzip"
+
+	// leadParameter in the query of a restore lets a follower take the leadership.
+	leadParameter = "lead"
+)
 
 func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
 	if h.Raft.Status().Leader.ID == "" { // Backup would wait for a leader for as long as the client does
@@ -16,13 +26,19 @@ func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	out := &download{w: w}
-	switch err := h.Raft.Backup(r.Context(), out); {
+	var to io.Writer = out
+	if !r.ProtoAtLeast(1, 1) {
+		to = sizedDownload{out}
+	}
+	switch err := h.Raft.Backup(r.Context(), to); {
 	case err == nil:
 	case out.started:
-		// The status 200 is already sent. Only a broken connection tells the client that the archive is incomplete.
+		// The status 200 is already sent. Only a broken connection tells the client that the archive is incomplete. The
+		// deadline breaks it even if the service recovers from panics.
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
 		panic(http.ErrAbortHandler)
 	default:
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		serveError(w, err, http.StatusServiceUnavailable)
 	}
 }
 
@@ -36,18 +52,45 @@ type download struct {
 func (d *download) Write(p []byte) (int, error) {
 	if !d.started {
 		d.started = true
-		d.w.Header().Set("Content-Type", "application/gzip")
+		d.w.Header().Set("Content-Type", archiveType)
 		d.w.Header().Set("Content-Disposition", "attachment; filename=backup-"+time.Now().UTC().Format("20060102-150405")+".snap")
 	}
 	return d.w.Write(p)
 }
 
+// sizedDownload is the archive.Announcer for HTTP/1.0, which proxies speak. A response without a length ends there with its
+// connection, so that a broken one would pass for complete.
+type sizedDownload struct{ *download }
+
+func (d sizedDownload) Announce(length int64) {
+	d.w.Header().Set("Content-Length", strconv.FormatInt(length, 10))
+}
+
 func (h *Handler) restore(w http.ResponseWriter, r *http.Request) {
-	if own := h.Raft.Status(); own.Role != raft.RoleLeader && own.Leader.ID != "" {
-		text := fmt.Sprintf("only the leader restores: send the archive to %s, or run raftctl transfer%s %s %s first",
-			own.Leader.ID, flagText("group", h.group), quote(own.ID), quote(own.Address))
-		http.Error(w, text, http.StatusConflict)
-		return
+	err := h.lead(r)
+	if err == nil {
+		err = h.Raft.RestoreBackup(r.Context(), r.Body)
 	}
-	respond(w, "The backup is restored.", h.Raft.RestoreBackup(r.Context(), r.Body))
+	respond(w, "The backup is restored.", err)
+}
+
+// lead returns an error if another server leads, unless the request lets this one take over and that succeeds.
+func (h *Handler) lead(r *http.Request) error {
+	own := h.Raft.Status()
+	if own.Role == raft.RoleLeader || own.Leader.ID == "" {
+		return nil
+	}
+	if r.URL.Query().Get(leadParameter) != "1" {
+		return noEffect{fmt.Errorf("only the leader restores: send the archive to %s, or use raftctl restore, which finds it", quote(own.Leader.ID))}
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
+	defer cancel()
+	err := h.Raft.HaveLeadershipTransferred(ctx, own.ID)
+	if err == nil {
+		_, err = h.Raft.ReadIndex(ctx) // waits for the end of the election
+	}
+	if err != nil {
+		return noEffect{fmt.Errorf("only the leader restores, and %s can't take over, so name the URL of %s: %w", quote(own.ID), quote(own.Leader.ID), err)}
+	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"net/url"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/printable"
 )
 
 // This file serves the routes that change the members or the leader.
@@ -66,7 +67,7 @@ func (h *Handler) change(w http.ResponseWriter, r *http.Request, parse func(url.
 		op, err = parse(form)
 	}
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
+		serveError(w, err, http.StatusBadRequest)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
@@ -87,10 +88,10 @@ func (h *Handler) change(w http.ResponseWriter, r *http.Request, parse func(url.
 func respond(w http.ResponseWriter, success string, err error) {
 	switch {
 	case err == nil:
-		fmt.Fprintln(w, success)
+		fmt.Fprintln(w, printable.Line(success))
 	case errors.Is(err, raft.ErrNoEffect):
-		http.Error(w, err.Error(), http.StatusConflict)
+		serveError(w, err, http.StatusConflict)
 	default:
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		serveError(w, err, http.StatusServiceUnavailable)
 	}
 }

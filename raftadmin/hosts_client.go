@@ -43,7 +43,7 @@ func (c *raftClient) asHostCaller(use func(hostcall.Caller) error) error {
 func (c *raftClient) hosts() (r *hostsReport, err error) {
 	err = c.asHostCaller(func(call hostcall.Caller) error {
 		r = collectHosts(context.Background(), call, c.servers)
-		insertFlags(r.Advice, c.flags)
+		insertFlags(r.Advice, c.opts.raftFlags())
 		return nil
 	})
 	return r, err
@@ -142,6 +142,7 @@ func (c *httpClient) fetchHosts(handler *url.URL) (*hostsReport, error) {
 	for i := range r.Groups {
 		r.Groups[i].Name, _ = groupIn(r.Groups[i].Path)
 	}
+	c.adviseByURL(r.Advice)
 	return r, nil
 }
 

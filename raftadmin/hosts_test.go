@@ -109,7 +109,7 @@ func TestBackupOfHosts(t *testing.T) {
 	s := newHostSite(t, map[string][]string{"..": firstThree, "\xff/": firstThree, "far": lastThree})
 	all := []string{"..", "\xff/", "far"}
 	s.propose("n2", "kept", all...)
-	s.expect("backup ./b @n1", 2, "name the URLs")
+	s.expect("backup ./b @n1", 2, "add -tls")
 	s.expect("backup ./refused URL/n2", 2, "who are you?", "3 groups failed")
 	s.expect("backup -token-file ./token ./part URL/n1", 2, "2 of 3 groups", "group far: no host that you have named")
 	s.expect("backup -token-file ./token ./part URL/n2", 2, "is not empty")

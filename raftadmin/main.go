@@ -9,9 +9,11 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/printable"
 )
 
 // statusTimeout is how long servers have to report their status. It lets raftctl status finish within 2 s.
@@ -47,66 +49,118 @@ func subcommands() []subcommand {
 		{"remove", "[-yes] ID ADDR...", "remove the server ID from the cluster, or with -yes the host ID from all groups", (*command).change},
 		{"transfer", "[ID] ADDR", "transfer leadership to the server ID, or to one that the leader chooses", (*command).change},
 		{"drain", "[-undo] ID ADDR...", "move all leaderships away from the host ID, and keep them away until it restarts", (*command).drain},
-		{"backup", "DIR URL...", "back up all groups of the hosts into a new directory", (*command).backup},
-		{"restore", "[-yes] DIR URL...", "replace the state of the hosts' groups with such a backup", (*command).restore},
+		{"backup", "FILE ADDR...", "write a verified backup to FILE, or those of all groups of hosts into a new directory", (*command).backup},
+		{"restore", "[-yes] FILE ADDR...", "replace the state of the cluster, or of the hosts' groups, with such a backup", (*command).restore},
 		{"inspect", "[-log] PATH...", "describe and verify a server's directory, a copy of it, or a backup", (*command).inspect},
 		{"recover", "[-yes] [-id ID] DIR...", "after losing the majority for good, continue with the most complete directory", (*command).recover},
 	}
 }
 
-func (c *command) run(args []string) int {
+// findSubcommand returns the subcommand with a name, or nil.
+func findSubcommand(name string) *subcommand {
 	for _, s := range subcommands() {
-		if len(args) == 0 || args[0] != s.name {
-			continue
+		if s.name == name {
+			return &s
 		}
-		exit, err := s.run(c, s.name, args[1:])
-		if errors.Is(err, flag.ErrHelp) {
+	}
+	return nil
+}
+
+func (c *command) run(args []string) int {
+	mu := new(sync.Mutex)
+	c = &command{terminal{mu, c.out}, terminal{mu, c.errors}}
+	if len(args) == 0 {
+		c.printUsage()
+		return 2
+	}
+	if slices.Contains([]string{"help", "-h", "-help", "--help"}, args[0]) {
+		if len(args) == 1 {
+			c.printUsage()
 			return 0
 		}
-		if err != nil {
-			fmt.Fprintf(c.errors, "raftctl %s: %v\n", s.name, err)
-			return 2
+		args = []string{args[1], "-h"}
+	}
+	s := findSubcommand(args[0])
+	if s == nil {
+		mistake := "there is no command " + quote(args[0])
+		if strings.HasPrefix(args[0], "-") {
+			mistake = "the command comes first, and " + quote(args[0]) + " behind it"
 		}
+		fmt.Fprintln(c.errors, "raftctl:", mistake)
+		c.printUsage()
+		return 2
+	}
+	exit, err := s.run(c, s.name, args[1:])
+	var help *helpRequest
+	switch {
+	case errors.As(err, &help):
+		fmt.Fprintf(c.errors, "usage: raftctl %s %s\n        %s\nflags:\n", s.name, s.usage, s.about)
+		help.flags.SetOutput(c.errors)
+		help.flags.PrintDefaults()
+		return 0
+	case err != nil:
+		fmt.Fprintf(c.errors, "raftctl %s: %s\n", s.name, indented(err))
+		return 2
+	default:
 		return exit
 	}
+}
+
+func (c *command) printUsage() {
 	fmt.Fprintln(c.errors, "usage:")
 	for _, s := range subcommands() {
 		fmt.Fprintf(c.errors, "  raftctl %s %s\n        %s\n", s.name, s.usage, s.about)
 	}
 	fmt.Fprintln(c.errors, "ADDR is the Raft address of any member, or the URL of its raftadmin.Handler.")
 	fmt.Fprintln(c.errors, "On hosts a command covers all groups, or one with -group NAME. raftctl COMMAND -h lists all flags.")
-	if len(args) == 1 && (args[0] == "help" || args[0] == "-h" || args[0] == "-help" || args[0] == "--help") {
-		return 0
-	}
-	return 2
 }
+
+// helpRequest is the error of parse for the flag -h.
+type helpRequest struct{ flags *flag.FlagSet }
+
+func (*helpRequest) Error() string { return flag.ErrHelp.Error() }
 
 // flagsOf returns an empty flag set for a subcommand.
 func (c *command) flagsOf(name string) *flag.FlagSet {
 	f := flag.NewFlagSet("raftctl "+name, flag.ContinueOnError)
-	f.SetOutput(c.errors)
+	f.SetOutput(io.Discard) // run prints the errors and the help
 	return f
 }
 
-// parse parses the flags. It rejects a flag after an argument, which package flag would take for an argument.
+// parse parses the flags. It rejects a flag after an argument, which package flag would take for an argument, unless --
+// has ended the flags.
 func parse(f *flag.FlagSet, args []string) error {
-	if err := f.Parse(args); err != nil {
+	const dashed = "If this is an ID or a path, put -- before the first argument"
+	if err := f.Parse(args); err == flag.ErrHelp {
+		return &helpRequest{f}
+	} else if err != nil && strings.Contains(err.Error(), "not defined") {
+		return fmt.Errorf("%w. %s -h lists the flags. %s", err, f.Name(), dashed)
+	} else if err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(f.Args(), func(a string) bool { return strings.HasPrefix(a, "-") }); i >= 0 {
-		return fmt.Errorf("flags come first: put %s before %s", f.Arg(i), f.Arg(0))
+	if slices.Contains(args[:len(args)-f.NArg()], "--") {
+		return nil
+	}
+	if i := slices.IndexFunc(f.Args(), func(a string) bool { return strings.HasPrefix(a, "-") && a != "-" }); i >= 0 {
+		return fmt.Errorf("flags come first: put %s before %s. %s", quote(f.Arg(i)), quote(f.Arg(0)), dashed)
 	}
 	return nil
 }
 
 func (c *command) status(name string, args []string) (exit int, err error) {
-	var restart string
+	var restart *string
 	f := c.flagsOf(name)
 	opts := clientFlags(f)
 	asJSON := f.Bool("json", false, "print the report as JSON")
-	f.StringVar(&restart, "restart", "", "print nothing but whether the server `ID` may be restarted now; exit with 0 if so, else with 1")
+	f.Func("restart", "print nothing but whether the server `ID` may be restarted now; exit with 0 if so, else with 1", func(id string) error {
+		restart = &id
+		return nil
+	})
 	if err := parse(f, args); err != nil {
 		return 2, err
+	}
+	if restart != nil && *restart == "" {
+		return 2, errors.New("-restart is empty: name the ID of the server that you want to restart")
 	}
 	if f.NArg() == 0 {
 		return 2, errors.New("which cluster? name the Raft address, host:port, of one of its servers")
@@ -116,14 +170,14 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	defer client.close()
-	r, err := statusOf(client, opts)
+	r, err := statusOf(client, opts, statusPatience)
 	if err != nil {
 		return 2, err
 	}
 	switch {
-	case restart != "":
-		if err := r.mayRestart(raft.ServerID(restart)); err != nil {
-			fmt.Fprintln(c.out, err)
+	case restart != nil:
+		if err := r.mayRestart(raft.ServerID(*restart)); err != nil {
+			fmt.Fprintln(c.out, printable.Line(err.Error()))
 			return 1, nil
 		}
 		return 0, nil
@@ -143,8 +197,8 @@ type verdict interface {
 	mayRestart(raft.ServerID) error
 }
 
-func statusOf(client client, opts *options) (verdict, error) {
-	r, err := client.report(statusPatience)
+func statusOf(client client, opts *options, patience time.Duration) (verdict, error) {
+	r, err := client.report(patience)
 	if !errors.Is(err, errHosts) {
 		return &r, err
 	}

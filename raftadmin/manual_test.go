@@ -70,7 +70,7 @@ func TestManual(t *testing.T) {
 	for i, block := range blocks[1:] {
 		var lost []string
 		switch {
-		case strings.Contains(block, "/raft/restore"):
+		case strings.Contains(block, "raftctl restore"):
 			s.propose("written after the backup")
 		case strings.Contains(block, "raftctl recover"):
 			lost = []string{"n2", "n3"}

@@ -8,14 +8,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/printable"
 )
 
-// Write writes the report as human-readable text.
+// Write writes the report as human-readable text, with control characters escaped.
 func (r *Report) Write(w io.Writer) error {
 	var b strings.Builder
-	fmt.Fprintln(&b, r.Summary)
+	fmt.Fprintln(&b, printable.Line(r.Summary))
 	if r.Leader != "" {
-		fmt.Fprintln(&b, r.Leader)
+		fmt.Fprintln(&b, printable.Line(r.Leader))
 	}
 	if len(r.Servers) > 0 {
 		fmt.Fprintln(&b)
@@ -32,7 +33,7 @@ func (r *Report) Write(w io.Writer) error {
 			if s.Behind != nil {
 				behind = fmt.Sprint(*s.Behind)
 			}
-			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", s.ID, s.Address, role, behind, disk, s.State)
+			fmt.Fprintln(t, cells(string(s.ID), string(s.Address), role, behind, disk, s.State))
 		}
 		t.Flush() // writing to a strings.Builder can't fail
 	}
@@ -48,9 +49,22 @@ func writeAdvice(b *strings.Builder, advice []string) {
 	if len(advice) > 0 {
 		fmt.Fprintln(b)
 	}
-	for _, a := range advice {
-		fmt.Fprintln(b, strings.ReplaceAll(a, "`", ""))
+	for _, line := range phrasesOf(advice) {
+		for _, p := range line {
+			b.WriteString(printable.Line(p.Text))
+		}
+		fmt.Fprintln(b)
 	}
+}
+
+// explain says why a cluster can't be asked to do something. If no server has reported its status, only the advice has the reasons.
+func (r *Report) explain() string {
+	var b strings.Builder
+	b.WriteString(printable.Line(strings.TrimSpace(r.Summary + " " + r.Leader)))
+	if len(r.Servers) == 0 {
+		writeAdvice(&b, r.Advice)
+	}
+	return strings.TrimSpace(b.String())
 }
 
 // mayRestart returns nil if the server may be restarted now, or else the reason why not.

@@ -1,0 +1,243 @@
+package raftadmin
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/backupcall"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// clusterSite is a site whose machines run the servers of one cluster. It borrows the way in which a hostSite runs raftctl.
+type clusterSite struct {
+	*hostSite
+	nodes   map[string]*raftnode.Node
+	applied map[string]*rafttest.MockFSM
+}
+
+// newClusterSite starts n1 and further servers, with TLS, and waits until all are voters.
+func newClusterSite(t *testing.T, size int, change func(*raftnode.Config)) *clusterSite {
+	mux := http.NewServeMux()
+	web := httptest.NewServer(mux)
+	t.Cleanup(web.Close)
+	s := &clusterSite{&hostSite{site: site{t: t, dir: t.TempDir(), addresses: freeAddresses(t, size), web: web.URL}},
+		map[string]*raftnode.Node{}, map[string]*rafttest.MockFSM{}}
+	withTLS(s.hostSite)
+	s.write("token", []byte("me\n"))
+	for i, address := range s.addresses {
+		id := fmt.Sprint("n", i+1)
+		config := raftnode.Config{ID: id, Advertise: address, Join: s.addresses,
+			TLS: &raft.TransportTLS{Config: func() (*tls.Config, error) { return s.authority.Config(id) }}}
+		if size == 1 {
+			config.Raft = quickAlone()
+		}
+		change(&config)
+		s.applied[id] = new(rafttest.MockFSM)
+		s.nodes[id] = openNodeWith(t, config, s.applied[id])
+		mux.Handle("/"+id+"/raft/", &Handler{Raft: s.nodes[id].Raft, Authorize: requireToken})
+	}
+	for id := range s.nodes {
+		if size > 1 {
+			s.await("status -restart "+id+" URL/n1", 0)
+		}
+	}
+	s.put("first")
+	return s
+}
+
+// quickAlone returns settings with which a server that has no peers leads soon.
+func quickAlone() *raft.Config {
+	conf, short := raft.DefaultConfig(), 50*time.Millisecond
+	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = short, short, short
+	return conf
+}
+
+func unchanged(*raftnode.Config) {}
+
+func (s *clusterSite) put(command string) {
+	s.t.Helper()
+	_, _, err := s.nodes["n1"].Propose(s.t.Context(), []byte(command))
+	must(s.t, err)
+}
+
+func (s *clusterSite) expectCommands(want ...string) {
+	s.t.Helper()
+	for id, node := range s.nodes {
+		_, err := node.ReadIndex(s.t.Context())
+		must(s.t, err)
+		if got := bytes.Join(s.applied[id].Logs(), []byte(" ")); string(got) != strings.Join(want, " ") {
+			s.t.Errorf("%s has %.40q, want %.40q", id, got, want)
+		}
+	}
+}
+
+func (s *clusterSite) follower() string {
+	return map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[leaderOf(s.t, s.nodes)]
+}
+
+// largeCommand fills several pieces of a transfer, and more blocks than an archive holds back.
+func largeCommand() string {
+	b := make([]byte, (min(runtime.GOMAXPROCS(0), 7)+3)*256<<10)
+	rand.Read(b)
+	return string(b)
+}
+
+// A backup moves the state into a new cluster by either route, whichever member is named.
+func TestBackupAndRestore(t *testing.T) {
+	t.Parallel()
+	old, large := newClusterSite(t, 1, unchanged), largeCommand()
+	old.put(large)
+	for _, at := range []string{"@n1", "URL/n1"} {
+		flags := map[bool]string{true: "-token-file ./token"}[at == "URL/n1"]
+		old.await("backup "+flags+" ./b.snap "+at, 0, "MB received in", "b.snap is a whole backup: cluster "+old.nodes["n1"].Status().Cluster.String())
+	}
+	path := filepath.Join(old.dir, "b.snap")
+	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 && runtime.GOOS != "windows" {
+		t.Errorf("the backup: %v, %v", info, err)
+	}
+	s := newClusterSite(t, 3, unchanged)
+	s.await("restore "+path+" @n2", 2, "replace  the state of n", "with     "+path+": cluster ", "is of another cluster", "add -yes")
+	s.await("restore -yes "+path+" URL/n2", 2, "nothing is changed", "who are you?")
+	s.await("restore -yes ./token @n2", 2, "nothing is changed", "can't be restored")
+	s.expectCommands("first")
+
+	s.await("restore -yes "+path+" @"+s.follower(), 0, "MB sent in", "The backup is restored.")
+	s.expectCommands("first", large)
+	s.put("lost")
+	s.await("restore -yes -token-file ./token "+path+" URL/"+s.follower(), 0, "The backup is restored.")
+	s.expectCommands("first", large)
+
+	client, err := newHTTPClient(new(options), []string{s.web + "/n1/raft/", s.web + "/n2/raft/", s.web + "/n3/raft/"})
+	must(t, err)
+	defer client.close()
+	for deadline := time.Now().Add(time.Minute); fmt.Sprint(client.leaderURL()) != s.web+"/"+leaderOf(t, s.nodes)+"/raft/"; {
+		if time.Now().After(deadline) {
+			t.Fatalf("of all URLs a restore would use %v", client.leaderURL())
+		}
+	}
+}
+
+// breakableSnapshots is a store whose snapshots can be read only up to their last byte while isBroken is set.
+type breakableSnapshots struct {
+	raft.SnapshotStore
+	isBroken atomic.Bool
+}
+
+func (s *breakableSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, state, err := s.SnapshotStore.Open(id)
+	if err == nil && s.isBroken.Load() {
+		state = io.NopCloser(io.MultiReader(io.LimitReader(state, meta.Size-1), iotest.ErrReader(syscall.EIO)))
+	}
+	return meta, state, err
+}
+
+// A backup that fails leaves the older file, and no other. The test replaces spaceOf, and so is not parallel.
+func TestFailedBackupKeepsOlderFile(t *testing.T) {
+	store := &breakableSnapshots{SnapshotStore: raft.NewInmemSnapshotStore()}
+	s := newClusterSite(t, 1, func(c *raftnode.Config) { c.Store.Snapshots = store })
+	s.put(largeCommand())
+	must(t, os.Mkdir(filepath.Join(s.dir, "to"), 0o700))
+	s.write("to/b.snap", []byte("older"))
+	fails := func(args, want string) {
+		t.Helper()
+		s.await("backup "+args, 2, "no backup is written", want)
+		files, _ := filepath.Glob(filepath.Join(s.dir, "to", "*"))
+		if content, _ := os.ReadFile(filepath.Join(s.dir, "to", "b.snap")); len(files) != 1 || string(content) != "older" {
+			t.Errorf("backup %s has left %q, with %.20q", args, files, content)
+		}
+	}
+	store.isBroken.Store(true)
+	fails("./to/b.snap @n1", syscall.EIO.Error())
+	fails("-token-file ./token ./to/b.snap URL/n1", "broken the download off")
+	store.isBroken.Store(false)
+
+	login := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "status") {
+			serveJSON(w, judge(of(3), now))
+		} else {
+			fmt.Fprintln(w, "<html>Please log in.</html>")
+		}
+	}))
+	defer login.Close()
+	fails("./to/b.snap "+login.URL, "is no whole backup")
+
+	free := int64(1 << 20)
+	spaceOf = func(string) vfs.Space { free /= 2; return vfs.Space{Total: 1 << 30, Free: free} }
+	defer func() { spaceOf = vfs.SpaceOf }()
+	fails("./to/b.snap @n1", "would fill the disk")
+}
+
+// A server refuses every step without a verified certificate, whatever the client checks.
+func TestRaftPortKeepsBackups(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		change        func(*raftnode.Config)
+		clientUsesTLS bool
+	}{
+		"plain":               {func(c *raftnode.Config) { c.TLS = nil }, false},
+		"AllowPlain":          {func(c *raftnode.Config) { c.TLS.AllowPlain = true }, false},
+		"AllowPlain with TLS": {func(c *raftnode.Config) { c.TLS.AllowPlain = true }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, opts := newClusterSite(t, 1, tt.change), new(options)
+			if tt.clientUsesTLS {
+				opts.tlsFiles = filepath.Join(s.dir, "ops.pem") + "," + filepath.Join(s.dir, "ca.pem")
+			}
+			expectNoBackups(t, opts, s.address("n1"))
+		})
+	}
+	t.Run("group", func(t *testing.T) {
+		expectNoBackups(t, &options{group: "g"}, newHostSite(t, map[string][]string{"g": {"n1"}}).address("n1"))
+	})
+}
+
+func expectNoBackups(t *testing.T, opts *options, address string) {
+	t.Helper()
+	client, err := dialRaft(opts, time.Minute)
+	must(t, err)
+	defer client.close()
+	for step := backupcall.BeginBackup; step <= backupcall.Cancel; step++ {
+		_, err := backupCaller(client.trans, raft.ServerAddress(address))(t.Context(), backupcall.Request{Step: step})
+		if !errors.Is(err, raft.ErrNoEffect) || !strings.Contains(err.Error(), "carries backups only with TLS") {
+			t.Errorf("step %d: %v", step, err)
+		}
+	}
+}
+
+// With a certificate, the address of any host is enough for all groups or for one.
+func TestBackupOfHostsWithCertificate(t *testing.T) {
+	t.Parallel()
+	s := newHostSite(t, map[string][]string{"\xff/": firstThree, "far": lastThree}, withTLS)
+	s.propose("n2", "kept", "\xff/", "far")
+	s.expect("backup ./all @n1", 0, "2 of 2 groups")
+	s.await("backup -group far ./far.snap @n2", 0, "group far")
+	s.propose("n2", "lost", "\xff/", "far")
+	s.await("restore ./all @n1", 2, "replace the group far with", "would replace the state of 2 groups")
+	s.await("restore -yes ./far.snap @n1", 2, "one group with -group NAME")
+	s.await("restore -yes -group far ./all @n2", 2, "is a directory")
+	s.expectState("n3", "[kept lost]", "\xff/", "far")
+	s.await("restore -yes ./all @n1", 0, "Restored 2 of 2 groups")
+	s.expectState("n3", "[kept]", "\xff/", "far")
+	s.propose("n2", "later", "\xff/", "far")
+	s.await("restore -yes -group far -token-file ./token ./far.snap URL/n4", 0, "The backup is restored.")
+	s.expectState("n3", "[kept]", "far")
+	s.expectState("n3", "[kept later]", "\xff/")
+}

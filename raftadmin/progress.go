@@ -1,0 +1,48 @@
+package raftadmin
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// meter counts the bytes of the archives that a command has transferred.
+type meter struct{ bytes atomic.Int64 }
+
+func (m *meter) Write(p []byte) (int, error) {
+	m.bytes.Add(int64(len(p)))
+	return len(p), nil
+}
+
+// showProgress prints a line such as "12 MB sent in 4 s" now and then, and a last one when end is called.
+func (j *archiveJob) showProgress(verb string) (end func()) {
+	began, ended := time.Now(), make(chan struct{})
+	show := func() {
+		if bytes := j.meter.bytes.Load(); bytes > 0 {
+			fmt.Fprintf(j.errors, "%s %s in %s\n", byteCount(bytes), verb, span(time.Since(began)))
+		}
+	}
+	var printer sync.WaitGroup
+	printer.Go(func() {
+		for ticks := time.Tick(progressInterval); ; show() {
+			select {
+			case <-ticks:
+			case <-ended:
+				return
+			}
+		}
+	})
+	return func() {
+		close(ended)
+		printer.Wait()
+		show()
+	}
+}
+
+func byteCount(bytes int64) string {
+	if bytes < 1e6 {
+		return fmt.Sprintf("%d bytes", bytes)
+	}
+	return megabytes(bytes)
+}

@@ -1,0 +1,37 @@
+package raftadmin
+
+import (
+	"io"
+	"strings"
+	"sync"
+
+	"github.com/hashicorp/raft/internal/printable"
+)
+
+// This file keeps IDs, names of groups and errors, which may contain any character, from controlling the operator's terminal.
+
+// terminal is an output of raftctl. It escapes control characters other than newline and tab.
+type terminal struct {
+	mu *sync.Mutex // shared by the outputs of one command
+	w  io.Writer
+}
+
+func (t terminal) Write(p []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if _, err := io.WriteString(t.w, printable.Text(string(p))); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// indented returns the text of an error with all lines but the first indented, so that none passes for a line of raftctl.
+func indented(err error) string { return strings.ReplaceAll(printable.Text(err.Error()), "\n", "\n  ") }
+
+// cells returns a row for a tabwriter.
+func cells(texts ...string) string {
+	for i, text := range texts {
+		texts[i] = printable.Line(text)
+	}
+	return strings.Join(texts, "\t")
+}
