@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft/internal/reserve"
 	"github.com/hashicorp/raft/internal/vfs"
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 )
 
 // ErrKeyNotFound is returned by [BoltStore.Get] and [BoltStore.GetUint64] for a missing key. Every version of
@@ -55,6 +56,9 @@ type BoltStore struct {
 	path     string
 	pageSize int
 	newTime  bool
+
+	// reusesPages says that a write to a free page of the file needs no disk space. It is immutable too.
+	reusesPages bool
 
 	// writing is held during a write transaction. It protects reserve.
 	writing sync.Mutex
@@ -101,7 +105,8 @@ func New(options Options) (*BoltStore, error) {
 	db.AllocSize = growStep
 	s := &BoltStore{
 		db: db, path: options.Path, pageSize: db.Info().PageSize, newTime: options.MsgpackUseNewTimeFormat,
-		reserve: reserve.New(vfs.OS{FilePerm: fileMode}, options.Path+reserved, reserveSize),
+		reusesPages: !vfs.SpaceOf(options.Path).CopiesOnWrite,
+		reserve:     reserve.New(vfs.OS{FilePerm: fileMode}, options.Path+reserved, reserveSize),
 	}
 	if err := s.prepare(); err != nil {
 		return nil, errors.Join(err, db.Close())
@@ -134,7 +139,7 @@ func (s *BoltStore) prepare() error {
 		return err
 	case len(missing) == 0:
 	case s.db.IsReadOnly():
-		return fmt.Errorf("raftboltdb: %s has no bucket %s", s.path, strings.Join(missing, " and "))
+		return fmt.Errorf("raftboltdb: %s has no bucket %s: %w", s.path, strings.Join(missing, " and "), bolterrors.ErrBucketNotFound)
 	case len(missing) == 1 || transactions > emptyFile: // both are made by the first transaction
 		return damaged(s.path, errors.New("it has lost its log, or its term and vote, or was copied while it was in use"))
 	default:

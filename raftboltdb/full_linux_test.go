@@ -57,6 +57,7 @@ func TestRoomForDeleting(t *testing.T) {
 		if !s.reserve.IsKept() {
 			t.Fatal("the room that was kept is forgotten")
 		}
+		s.reusesPages = true // also where temporary files are copied on write
 		s.reserve = reserve.New(fullDisk{vfs.OS{}, func() { limit(12 << 20) }}, path+reserved, reserveSize)
 		for i := uint64(0); s.reserve.IsKept(); i++ { // until there is no other room
 			must(t, s.Set(uint64Bytes(i+1), make([]byte, 64<<10)))

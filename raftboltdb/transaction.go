@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/reserve"
 	"github.com/hashicorp/raft/internal/vfs"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
@@ -24,13 +25,16 @@ import (
 // reserveSize is the disk space held back for calls that must work on a full disk.
 const reserveSize = 1 << 20
 
+// reserveStep is how much of the reserve a transaction gets at a time. Other programs take whatever it does not use.
+const reserveStep = 4 * reserve.Piece
+
 // update calls do in a transaction that is durable if update returns nil, and is rolled back otherwise. On a
-// full disk update releases the reserve and calls do again. It serves all writes except new entries.
+// full disk update releases a part of the reserve and calls do again. It serves all writes except new entries.
 func (s *BoltStore) update(do func(*bbolt.Tx) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	err := s.transact(do)
-	if isFull(err) && s.reserve.Give() {
+	for isFull(err) && s.reserve.GiveSome(reserveStep) {
 		err = s.transact(do)
 	}
 	return err
@@ -50,7 +54,7 @@ func (s *BoltStore) updateLog(logs []*raft.Log, do func(*bbolt.Tx) error) error 
 // ensureReserve returns an error unless space for term and vote remains after logs are stored, either in the file's
 // free pages or in the reserve. It looks at the free pages first: on a full disk each attempt to reserve is slow.
 func (s *BoltStore) ensureReserve(logs []*raft.Log) error {
-	if s.reserve.IsKept() || s.db.IsReadOnly() || s.failure.Load() != nil {
+	if s.reserve.IsWhole() || s.db.IsReadOnly() || s.failure.Load() != nil {
 		return nil
 	}
 	needed := reserveSize
@@ -58,7 +62,7 @@ func (s *BoltStore) ensureReserve(logs []*raft.Log) error {
 		needed += len(l.Data) + len(l.Extensions)
 	}
 	// Stats.FreeAlloc would be 0 until the first write transaction.
-	if stats := s.db.Stats(); stats.FreePageN+stats.PendingPageN > needed/s.pageSize {
+	if stats := s.db.Stats(); s.reusesPages && stats.FreePageN+stats.PendingPageN > needed/s.pageSize {
 		return nil
 	}
 	if err := s.reserve.Keep(); isFull(err) {

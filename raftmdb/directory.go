@@ -160,7 +160,7 @@ func makeDir(path string, sync bool) error {
 // These are variables so that tests can observe the calls.
 var (
 	syncDir = vfs.OS{}.SyncDir
-	reload  = vfs.Reload
+	reload  = osFiles.Reload
 )
 
 // create atomically creates an empty environment, unless one exists. LMDB initializes its file in place, and

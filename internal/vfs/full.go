@@ -2,6 +2,9 @@ package vfs
 
 import (
 	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
 	"slices"
 	"syscall"
 )
@@ -14,4 +17,14 @@ func IsFull(err error) bool {
 	}
 	var number syscall.Errno
 	return errors.As(err, &number) && slices.Contains(fullErrors, number) && !IsBroken(err)
+}
+
+// NameInodes returns err, the result of creating a file or a directory, with the cause added if that is a lack of inodes.
+// The system reports a lack of inodes and a lack of bytes alike.
+func NameInodes(err error) error {
+	var file *fs.PathError
+	if !IsFull(err) || !errors.As(err, &file) || !SpaceOf(filepath.Dir(file.Path)).OutOfInodes {
+		return err
+	}
+	return fmt.Errorf("%w (the file system is out of inodes)", err)
 }

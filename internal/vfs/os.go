@@ -11,12 +11,19 @@ import (
 // umask.
 type OS struct{ FilePerm, DirPerm fs.FileMode }
 
-func (o OS) Mkdir(dir string) error                    { return os.Mkdir(dir, o.DirPerm) }
+func (o OS) Mkdir(dir string) error                    { return NameInodes(os.Mkdir(dir, o.DirPerm)) }
 func (o OS) ReadDir(dir string) ([]fs.DirEntry, error) { return os.ReadDir(dir) }
 func (o OS) Rename(from, to string) error              { return os.Rename(from, to) }
 func (o OS) Remove(name string) error                  { return os.Remove(name) }
 func (o OS) RemoveAll(name string) error               { return os.RemoveAll(name) }
-func (o OS) Reload(name string) error                  { return Reload(name) }
+
+func (o OS) Reload(name string) error {
+	f, err := os.OpenFile(name, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(Reload(f), f.Close())
+}
 
 func (o OS) Create(name string) (File, error) {
 	return o.open(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)
@@ -28,7 +35,7 @@ func (o OS) OpenReadWrite(name string) (File, error) { return o.open(name, os.O_
 func (o OS) open(name string, flag int) (File, error) {
 	f, err := os.OpenFile(name, flag, o.FilePerm)
 	if err != nil {
-		return nil, err
+		return nil, NameInodes(err)
 	}
 	return osFile{f}, nil
 }

@@ -6,8 +6,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// readAheadStep is the default readahead window of a device. Linux silently cuts each request down to the window.
+const readAheadStep = 128 << 10
+
 // ReadAhead asks the kernel to prefetch a file sequentially, for a caller that will read all of it in random
-// order.
+// order. It stops at half of the machine's memory, where the end of the file would begin to evict its start.
 func ReadAhead(f *os.File) {
-	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_WILLNEED) // only a hint
+	var machine unix.Sysinfo_t
+	info, err := f.Stat()
+	if err != nil || unix.Sysinfo(&machine) != nil {
+		return
+	}
+	end := min(info.Size(), int64(machine.Totalram)*int64(machine.Unit)/2)
+	for at := int64(0); at < end; at += readAheadStep {
+		if unix.Fadvise(int(f.Fd()), at, readAheadStep, unix.FADV_WILLNEED) != nil {
+			return // only a hint
+		}
+	}
 }

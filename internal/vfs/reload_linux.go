@@ -18,13 +18,9 @@ import (
 // that a reboot loses, and on ext4 later writes to these pages are lost too, even after a successful fsync.
 // Earlier releases may have acknowledged data that exists only in the cache. Reload writes such pages with
 // O_DIRECT, which stores them, repairs their extents and drops them from the cache. It works in place, because
-// other processes may be waiting for a lock on the file.
-func Reload(name string) error {
-	f, err := os.OpenFile(name, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
+// other processes may be waiting for a lock on the file, and opens no second descriptor, because on SMB the lock
+// keeps every other descriptor out. The caller must not use f meanwhile.
+func Reload(f *os.File) error {
 	// The first fsync may report an error left by an earlier process, so only a second failure counts.
 	if f.Sync() != nil {
 		if err := (osFile{f}).Sync(); err != nil {
@@ -35,21 +31,30 @@ func Reload(name string) error {
 	if err != nil {
 		return err
 	}
-	return storeDirect(f, cached)
+	if err := storeCached(f, directFile{f}, cached); !isUnsupported(err) {
+		return err
+	}
+	return nil // the file system has no O_DIRECT
 }
 
-// storeDirect rewrites, with O_DIRECT, the cached pages of a file that differ from the disk. It does nothing if
-// the file system does not support O_DIRECT.
-func storeDirect(f *os.File, cached []bool) error {
-	disk, err := os.OpenFile(f.Name(), os.O_RDWR|unix.O_DIRECT, 0)
+// directFile reads and writes a file past the page cache, by setting O_DIRECT for the length of each call.
+type directFile struct{ f *os.File }
+
+func (d directFile) readAt(b []byte, at int64) (int, error)  { return d.do(d.f.ReadAt, b, at) }
+func (d directFile) writeAt(b []byte, at int64) (int, error) { return d.do(d.f.WriteAt, b, at) }
+func (d directFile) sync() error                             { return osFile{d.f}.Sync() }
+
+func (d directFile) do(transfer func([]byte, int64) (int, error), b []byte, at int64) (int, error) {
+	flags, err := unix.FcntlInt(d.f.Fd(), unix.F_GETFL, 0)
 	if err == nil {
-		defer disk.Close()
-		err = storeCached(f, disk, cached)
+		_, err = unix.FcntlInt(d.f.Fd(), unix.F_SETFL, flags|unix.O_DIRECT)
 	}
-	if isUnsupported(err) {
-		return nil
+	if err != nil {
+		return 0, os.NewSyscallError("fcntl", err)
 	}
-	return err
+	n, err := transfer(b, at)
+	_, restoring := unix.FcntlInt(d.f.Fd(), unix.F_SETFL, flags)
+	return n, errors.Join(err, os.NewSyscallError("fcntl", restoring))
 }
 
 // pieceSize is the unit, in pages, in which Reload compares and writes. It is the size of Linux's largest folio.
@@ -62,12 +67,12 @@ var pageSize = int64(os.Getpagesize())
 // storeCached writes the cached content of a file to the disk wherever the two differ. It works backwards, so
 // that a power cut leaves a file with a gap, which a store refuses, and not an older file that looks intact.
 // Only pages marked in cached can differ; if cached is nil, any page can.
-func storeCached(f, disk *os.File, cached []bool) error {
+func storeCached(f *os.File, disk directFile, cached []bool) error {
 	info, err := f.Stat()
 	if err != nil || info.Size() == 0 {
 		return err
 	}
-	p := piece{f: f, disk: disk, fileSize: info.Size(), blockSize: blockSize(f)}
+	p := piece{f: f, disk: disk, fileSize: info.Size()}
 	for _, buf := range []*[]byte{&p.read, &p.stored} { // page-aligned, as O_DIRECT requires
 		if *buf, err = unix.Mmap(-1, 0, int(min(pieceSize*pageSize, roundUp(p.fileSize))), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON); err != nil {
 			return os.NewSyscallError("mmap", err)
@@ -76,7 +81,7 @@ func storeCached(f, disk *os.File, cached []bool) error {
 	}
 	for first := (p.fileSize - 1) / pageSize / pieceSize * pieceSize; first >= 0; first -= pieceSize {
 		if first == 0 && p.written { // the meta pages of a database must reach the disk last
-			if err := (osFile{disk}).Sync(); err != nil {
+			if err := disk.sync(); err != nil {
 				return err
 			}
 		}
@@ -88,15 +93,16 @@ func storeCached(f, disk *os.File, cached []bool) error {
 	if !p.written {
 		return nil
 	}
-	return osFile{disk}.Sync()
+	return disk.sync()
 }
 
 // piece holds a part of a file twice: as read through the cache, and as stored on the disk.
 type piece struct {
-	f, disk             *os.File
-	fileSize, blockSize int64
-	read, stored        []byte
-	written             bool // whether any piece has been written
+	f            *os.File
+	disk         directFile
+	fileSize     int64
+	read, stored []byte
+	written      bool // whether any piece has been written
 }
 
 // store compares the part of the file at an offset, as the page cache has it, with the disk, and rewrites it if
@@ -104,11 +110,7 @@ type piece struct {
 func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	size := min(int64(len(p.read)), p.fileSize-at)
 	pages := roundUp(size) / pageSize
-	needed := false
-	for i := range pages {
-		needed = needed || isCached(i)
-	}
-	if !needed {
+	if !anyCached(0, pages, isCached) {
 		return nil
 	}
 	clear(p.read)
@@ -134,37 +136,36 @@ func (p *piece) store(at int64, isCached func(page int64) bool) error {
 
 // storeRun makes the disk match the pages [from, to) of the buffer, all of which have been read through the
 // page cache. If the disk differs or is unreadable, it writes the whole run at once. Otherwise it writes only
-// the cached pages with a block of zeros, whose extent ext4 may still regard as unwritten.
+// the cached zeros whose extent is still marked as unwritten: ext4 would lose later writes to these. An intact
+// file must get no write, which costs time, and space where the file system copies on write.
 func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) error {
 	if from >= to {
 		return nil
 	}
 	size := min(to*pageSize, p.fileSize-at) - from*pageSize
 	read, stored := p.read[from*pageSize:to*pageSize], p.stored[from*pageSize:to*pageSize]
-	n, err := p.disk.ReadAt(stored, at+from*pageSize)
+	n, err := p.disk.readAt(stored, at+from*pageSize)
 	if isUnsupported(err) {
 		return err
 	}
 	if int64(n) < size || !bytes.Equal(read[:size], stored[:size]) {
 		return p.write(read, at+from*pageSize)
 	}
-	for i := int64(0); i < int64(len(read)); i += pageSize {
-		page := read[i : i+pageSize]
-		if !isCached(from+i/pageSize) || !p.hasEmptyBlock(page) {
+	for _, s := range unwrittenIn(p.disk.f.Fd(), span{at + from*pageSize, at + from*pageSize + size}) {
+		from, to := (s.from-at)/pageSize, roundUp(s.to-at)/pageSize
+		if !anyCached(from, to, isCached) {
 			continue
 		}
-		if err := p.write(page, at+from*pageSize+i); err != nil && !errors.Is(err, unix.ENOSPC) { // ENOSPC: the block is a hole
+		if err := p.write(p.read[from*pageSize:to*pageSize], at+from*pageSize); err != nil && !IsFull(err) { // full: the pages cover a hole
 			return err
 		}
 	}
 	return nil
 }
 
-func (p *piece) hasEmptyBlock(page []byte) bool {
-	empty := p.stored[:p.blockSize]
-	clear(empty)
-	for ; len(page) > 0; page = page[p.blockSize:] {
-		if bytes.Equal(page[:p.blockSize], empty) {
+func anyCached(from, to int64, isCached func(page int64) bool) bool {
+	for page := from; page < to; page++ {
+		if isCached(page) {
 			return true
 		}
 	}
@@ -174,7 +175,7 @@ func (p *piece) hasEmptyBlock(page []byte) bool {
 // write writes whole pages with O_DIRECT, in one call.
 func (p *piece) write(b []byte, at int64) error {
 	p.written = true
-	_, err := p.disk.WriteAt(b, at)
+	_, err := p.disk.writeAt(b, at)
 	size := min(int64(len(b)), p.fileSize-at)
 	if size < int64(len(b)) {
 		err = errors.Join(err, p.f.Truncate(p.fileSize))
@@ -189,15 +190,6 @@ func (p *piece) write(b []byte, at int64) error {
 }
 
 func roundUp(size int64) int64 { return (size + pageSize - 1) / pageSize * pageSize }
-
-// blockSize returns the block size of the file system, at most one page.
-func blockSize(f *os.File) int64 {
-	var s unix.Stat_t
-	if err := unix.Fstat(int(f.Fd()), &s); err != nil || s.Blksize < 512 || pageSize%int64(s.Blksize) != 0 {
-		return pageSize
-	}
-	return int64(s.Blksize)
-}
 
 // cachedPages reports which pages of a file are in the page cache. It returns nil, for unknown, under a seccomp
 // filter: the filters of service managers may kill a process that calls mincore.

@@ -8,12 +8,13 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
 
 // openBoth opens two files: one stands for what is read of a file, the other for what its disk has.
-func openBoth(t *testing.T, read, stored []byte, flags int) (f, disk *os.File) {
+func openBoth(t *testing.T, read, stored []byte, flags int) (f *os.File, disk directFile) {
 	t.Helper()
 	dir := t.TempDir()
 	for name, content := range map[string][]byte{"read": read, "stored": stored} {
@@ -25,14 +26,14 @@ func openBoth(t *testing.T, read, stored []byte, flags int) (f, disk *os.File) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	disk, err = os.OpenFile(filepath.Join(dir, "stored"), flags|unix.O_DIRECT, 0)
+	disk.f, err = os.OpenFile(filepath.Join(dir, "stored"), flags|unix.O_DIRECT, 0)
 	if errors.Is(err, syscall.EINVAL) {
 		t.Skip("temporary files have no disk here")
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { f.Close(); disk.Close() })
+	t.Cleanup(func() { f.Close(); disk.f.Close() })
 	return f, disk
 }
 
@@ -73,7 +74,7 @@ func TestReloadStores(t *testing.T) {
 			if err := storeCached(f, disk, cached); err != nil {
 				t.Fatal(err)
 			}
-			got, err := os.ReadFile(disk.Name())
+			got, err := os.ReadFile(disk.f.Name())
 			want := stored
 			if tt.want {
 				want = whole
@@ -119,11 +120,99 @@ func TestReloadKeeps(t *testing.T) {
 			defer unix.Munmap(m)
 		}
 		before, err1 := os.Stat(name)
-		err2 := Reload(name)
+		err2 := OS{}.Reload(name)
 		after, err3 := os.Stat(name)
 		got, err4 := os.ReadFile(name)
 		if err := errors.Join(err1, err2, err3, err4); err != nil || !bytes.Equal(got, want) || !os.SameFile(before, after) {
 			t.Errorf("%d bytes: %d are read, %v; or another file", size, len(got), err)
+		}
+	}
+}
+
+// create returns a new file with a durable content.
+func create(t *testing.T, content []byte) *os.File {
+	t.Helper()
+	f, err := os.Create(filepath.Join(t.TempDir(), "file"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	if _, err = f.Write(content); errors.Join(err, f.Sync()) != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+// Zeros that the disk has, and holes, are no reason to write. The descriptor for the disk refuses any write.
+func TestReloadLeavesZeros(t *testing.T) {
+	zeros := make([]byte, 64*pageSize)
+	f, disk := openBoth(t, zeros, zeros[:len(zeros)/2], os.O_RDONLY)
+	if err := errors.Join(os.Truncate(disk.f.Name(), int64(len(zeros))), disk.sync()); err != nil {
+		t.Fatal(err)
+	}
+	if err := storeCached(f, disk, nil); err != nil {
+		t.Error(err)
+	}
+}
+
+// Cached zeros in extents that are marked as unwritten are written, however many extents there are.
+func TestReloadRepairsExtents(t *testing.T) {
+	const extents = 50
+	f := create(t, nil)
+	for i := range int64(extents) {
+		if err := unix.Fallocate(int(f.Fd()), 0, 2*i*pageSize, pageSize); err != nil {
+			t.Skip("temporary files have no extents here:", err)
+		}
+	}
+	all := span{0, (2*extents - 1) * pageSize}
+	if _, err := f.ReadAt(make([]byte, all.to), 0); err != nil {
+		t.Fatal(err)
+	}
+	switch before := unwrittenIn(f.Fd(), all); len(before) {
+	case 0:
+		t.Skip("temporary files have no unwritten extents here")
+	case extents:
+	default:
+		t.Fatalf("%d unwritten extents are found, want %d", len(before), extents)
+	}
+	if err := storeCached(f, directFile{f}, nil); err != nil {
+		t.Fatal(err)
+	}
+	if after := unwrittenIn(f.Fd(), all); len(after) > 0 {
+		t.Errorf("still unwritten: %v", after)
+	}
+	if flags, err := unix.FcntlInt(f.Fd(), unix.F_GETFL, 0); err != nil || flags&unix.O_DIRECT != 0 {
+		t.Errorf("the descriptor is left with the flags %#x, %v", flags, err)
+	}
+}
+
+// ReadAhead fetches more than the window of any device.
+func TestReadAhead(t *testing.T) {
+	f := create(t, make([]byte, 64<<20))
+	count := func() (cached, all int) {
+		pages, err := cachedPages(f)
+		if err != nil || pages == nil {
+			t.Skip("the cache can't be asked:", err)
+		}
+		for _, isCached := range pages {
+			if isCached {
+				cached++
+			}
+		}
+		return cached, len(pages)
+	}
+	if err := unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED); err != nil {
+		t.Fatal(err)
+	}
+	if cached, _ := count(); cached > 0 {
+		t.Skip("temporary files stay in memory here")
+	}
+	ReadAhead(f)
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+		if cached, all := count(); cached > all*3/4 {
+			return
+		} else if time.Now().After(deadline) {
+			t.Fatalf("%d pages of %d are fetched", cached, all)
 		}
 	}
 }

@@ -2,17 +2,8 @@
 
 package vfs
 
-import (
-	"errors"
-	"os"
-)
+import "os"
 
 // Reload syncs a file that is about to be opened for writing. Nothing more is needed here: only Linux is known
 // to keep serving pages that a failed fsync has not written.
-func Reload(name string) error {
-	f, err := os.OpenFile(name, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	return errors.Join(osFile{f}.Sync(), f.Close())
-}
+func Reload(f *os.File) error { return osFile{f}.Sync() }

@@ -11,5 +11,5 @@ func SpaceOf(dir string) Space {
 		return Space{}
 	}
 	block := int64(s.Bsize)
-	return Space{Total: int64(s.Blocks) * block, Free: max(int64(s.Bavail), 0) * block}
+	return Space{Total: int64(s.Blocks) * block, Free: max(int64(s.Bavail), 0) * block, OutOfInodes: s.Files > 0 && s.Ffree < neededInodes}
 }

@@ -1,6 +1,14 @@
 package vfs
 
-import "golang.org/x/sys/unix"
+import (
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+const zfsMagic = 0x2fc12fc1
+
+var copyingSystems = []uint32{unix.BTRFS_SUPER_MAGIC, unix.BCACHEFS_SUPER_MAGIC, zfsMagic}
 
 // SpaceOf returns the total and the available space of the file system that holds dir.
 func SpaceOf(dir string) Space {
@@ -9,5 +17,9 @@ func SpaceOf(dir string) Space {
 		return Space{}
 	}
 	block := int64(s.Frsize)
-	return Space{Total: int64(s.Blocks) * block, Free: max(int64(s.Bavail), 0) * block}
+	return Space{
+		Total: int64(s.Blocks) * block, Free: max(int64(s.Bavail), 0) * block,
+		OutOfInodes:   s.Files > 0 && s.Ffree < neededInodes,
+		CopiesOnWrite: slices.Contains(copyingSystems, uint32(s.Type)),
+	}
 }

@@ -66,3 +66,9 @@ type File interface {
 	// Sync makes the bytes and the size of the file durable.
 	Sync() error
 }
+
+// DivisibleWriter is a File on which a plain write may take space that a later Truncate frees only all at once.
+type DivisibleWriter interface {
+	// WriteDivisible writes b at an offset, so that truncating the file to a multiple of piece frees the rest.
+	WriteDivisible(b []byte, at, piece int64) error
+}

@@ -1,0 +1,75 @@
+package vfs
+
+import (
+	"errors"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// This file deals with extents, the runs of blocks in which a file system stores a file.
+
+// span is the part [from, to) of a file, in bytes.
+type span struct{ from, to int64 }
+
+// extentMap is struct fiemap of linux/fiemap.h, with room for the answer.
+type extentMap struct {
+	start, length           uint64
+	flags, mapped, count, _ uint32
+	extents                 [32]struct {
+		logical, _, length uint64
+		_                  [2]uint64
+		flags              uint32
+		_                  [3]uint32
+	}
+}
+
+const (
+	ioctlFiemap     = 0xC020660B // FS_IOC_FIEMAP
+	extentUnwritten = 0x800      // FIEMAP_EXTENT_UNWRITTEN
+)
+
+// unwrittenIn returns the parts of a span whose blocks are allocated and marked as never written. If the query
+// fails on a file system that offers it, any part may be such, and the whole span is returned.
+func unwrittenIn(fd uintptr, s span) (unwritten []span) {
+	for at := s.from; at < s.to; {
+		m := extentMap{start: uint64(at), length: uint64(s.to - at)}
+		m.count = uint32(len(m.extents))
+		_, _, number := unix.Syscall(unix.SYS_IOCTL, fd, ioctlFiemap, uintptr(unsafe.Pointer(&m)))
+		if errors.Is(number, errors.ErrUnsupported) || number == unix.ENOTTY {
+			return nil
+		}
+		if number != 0 {
+			return []span{s}
+		}
+		for _, e := range m.extents[:m.mapped] {
+			at = min(int64(e.logical+e.length), s.to)
+			if e.flags&extentUnwritten != 0 {
+				unwritten = append(unwritten, span{max(int64(e.logical), s.from), at})
+			}
+		}
+		if m.mapped < m.count {
+			break
+		}
+	}
+	return unwritten
+}
+
+// WriteDivisible implements [DivisibleWriter]. btrfs frees an extent only as a whole, so there each piece is sent to the
+// disk before the next is written, which gives it an extent of its own.
+func (f osFile) WriteDivisible(b []byte, at, piece int64) error {
+	var s unix.Statfs_t
+	if unix.Fstatfs(int(f.Fd()), &s) != nil || uint32(s.Type) != unix.BTRFS_SUPER_MAGIC {
+		_, err := f.WriteAt(b, at)
+		return err
+	}
+	for len(b) > 0 {
+		size := min(int64(len(b)), piece-at%piece)
+		if _, err := f.WriteAt(b[:size], at); err != nil {
+			return err
+		}
+		_ = unix.SyncFileRange(int(f.Fd()), at, size, unix.SYNC_FILE_RANGE_WRITE) // a failure only makes the pieces larger
+		b, at = b[size:], at+size
+	}
+	return nil
+}

@@ -1,0 +1,24 @@
+package raftboltdb
+
+import (
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"go.etcd.io/bbolt"
+)
+
+// On SMB the lock of a file keeps every other descriptor out. Here the descriptor's name does, which leads nowhere.
+func TestOpeningUsesOneDescriptor(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "raft.db")
+	s, err := NewBoltStore(path)
+	must(t, err)
+	must(t, s.Close())
+	s, err = New(Options{Path: path, BoltOptions: &bbolt.Options{OpenFile: func(name string, flag int, mode os.FileMode) (*os.File, error) {
+		fd, err := syscall.Open(name, flag|syscall.O_CLOEXEC, uint32(mode))
+		return os.NewFile(uintptr(fd), name+".nowhere"), err
+	}}})
+	must(t, err)
+	must(t, s.SetUint64([]byte("CurrentTerm"), 1), s.Close())
+}
