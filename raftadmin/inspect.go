@@ -14,7 +14,7 @@ import (
 )
 
 // inspect runs raftctl inspect, which verifies and describes servers' directories and backups. The exit status
-// is 1 if any path is damaged and 2 if any can't be read.
+// is 1 if any path is damaged and 2 if any can't be read in full.
 func (c *command) inspect(name string, args []string) (exit int, err error) {
 	f := c.flagsOf(name)
 	var opts options
@@ -31,7 +31,9 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 			fmt.Fprintln(c.out)
 		}
 		isWhole, err := c.inspectOne(path, &opts, *entries)
-		if err != nil {
+		if err == errNotChecked {
+			exit = 2
+		} else if err != nil {
 			fmt.Fprintf(c.errors, "raftctl %s: %v\n", name, err)
 			exit = 2
 		} else if !isWhole {
@@ -40,6 +42,9 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 	}
 	return exit, nil
 }
+
+// errNotChecked is the error of inspectOne after it has printed which parts it could not check.
+var errNotChecked = errors.New("not checked in full")
 
 // inspectOne verifies and describes one backup, or the files of one server or host. If entries is set it also
 // prints the log.
@@ -61,23 +66,32 @@ func (c *command) inspectOne(path string, opts *options, entries bool) (isWhole 
 	if err == nil && entries && l.checked > 0 {
 		err = l.writeLog(c.out)
 	}
-	return len(l.problems) == 0, err
+	if err == nil && !l.isDamaged() && !l.isChecked() {
+		err = errNotChecked
+	}
+	return !l.isDamaged(), err
 }
 
 // write prints the result of inspecting a server's files: any damage, and its term, members, log and snapshots.
 func (l *inspection) write(w io.Writer, path string) error {
 	var b strings.Builder
-	if len(l.problems) == 0 {
-		fmt.Fprintf(&b, "%s is whole.\n", path)
-	} else {
+	switch {
+	case l.isDamaged():
 		fmt.Fprintf(&b, "%s IS DAMAGED.\n", path)
+	case !l.isChecked():
+		fmt.Fprintf(&b, "%s is not checked in full. The parts that raftctl can read show no fault.\n", path)
+	default:
+		fmt.Fprintf(&b, "%s is whole.\n", path)
 	}
 	for _, p := range l.problems {
 		fmt.Fprintf(&b, "- %s\n", p)
 	}
+	for _, part := range l.unchecked {
+		fmt.Fprintf(&b, "- not checked: %s\n", part)
+	}
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) { fmt.Fprintf(t, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
-	if l.isOpen || l.checked > 0 {
+	if (l.isOpen || l.checked > 0) && !l.keepsValuesElsewhere() {
 		line("server", "%s", cmp.Or(printable.Line(l.id), "its ID is not in its files"))
 		line("cluster", "%s", l.describeCluster())
 		line("term", "%d, %s", l.term, l.describeVote())
@@ -95,7 +109,7 @@ func (l *inspection) write(w io.Writer, path string) error {
 	for i, s := range l.whole {
 		line([]string{"snapshots", ""}[min(i, 1)], "up to entry %d, of term %d, %d bytes: %s", s.Index, s.Term, s.Size, s.ID)
 	}
-	if l.isDamaged() && l.stored != (stored{}) {
+	if l.isDamaged() && l.isChecked() && l.stored != (stored{}) {
 		line("rest", "%s", l.describeSalvage())
 		line("note", "keep these files until another server is known to have the data; if none has, run raftctl recover on all directories")
 	}
@@ -152,6 +166,9 @@ func (l *inspection) writeLog(w io.Writer) error {
 	}
 	defer store.Close()
 	for i := l.first; i <= l.checked && i > 0; i++ {
+		if i == l.skipped.first {
+			i = l.skipped.last + 1
+		}
 		var e raft.Log
 		if err := store.GetLog(i, &e); err != nil {
 			fmt.Fprintf(w, "%d\t%v\n", i, err)

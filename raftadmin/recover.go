@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/lmdbhook"
 	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/raftboltdb"
@@ -50,6 +51,10 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	if err != nil {
 		return 2, err
 	}
+	if r.kind == layout.HashiWAL {
+		return 2, fmt.Errorf("nothing is changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
+			"such as a file peers.json, or take the log over with raftwal.Move first", r.log, r.self.ID)
+	}
 	if !*yes {
 		fmt.Fprintf(c.out, "Nothing is changed yet. If the others are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags()+r.idFlag(), operands(r.path))
 		return 0, nil
@@ -79,6 +84,12 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	fmt.Fprintf(c.out, "%s leads alone at its next start. Start the others on empty directories only, never on what they had. "+
 		"Keep their old directories, which alone may have the lost writes.\n", r.self.ID)
 	return 0, nil
+}
+
+// refuseUnchecked returns the error for a directory that may have more than the others, or may be damaged.
+func refuseUnchecked(path, parts string) error {
+	return fmt.Errorf("nothing is changed: %s is not checked (%s), so raftctl can't tell which server has most. "+
+		"Recover with the service's own means, which call raft.RecoverCluster on its stores", path, parts)
 }
 
 func refuseForAlive(alive []string) error {
@@ -112,6 +123,10 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 		switch {
 		case err != nil:
 			return nil, err
+		case !l.isChecked():
+			return nil, refuseUnchecked(path, strings.Join(l.unchecked, "; "))
+		case l.isPart && l.plan.LastIndex == 0 && l.term > 0 && !l.isDamaged():
+			return nil, refuseUnchecked(path, "the snapshots are not beside the log")
 		case l.unsalvageable != nil:
 			fmt.Fprintf(t, "%s\t%s\t\tis damaged: raftctl inspect says how. It %s\n", path, cmp.Or(l.id, "?"), l.describeSalvage())
 		case l.isDamaged():
@@ -302,10 +317,10 @@ func (s *stored) openLog() (logStore, error) {
 	if s.group != "" {
 		return s.openGroup(sharedlog.Options{})
 	}
-	if s.isLMDB {
+	if s.kind == layout.LMDB {
 		return lmdbhook.Open(s.log, false)
 	}
-	if s.isBolt {
+	if s.kind == layout.Bolt {
 		return raftboltdb.New(raftboltdb.Options{Path: s.log})
 	}
 	return raftwal.Open(s.log)

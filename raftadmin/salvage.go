@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/salvage"
 	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/raftboltdb"
@@ -24,14 +25,12 @@ func (l *inspection) readRemains() (logStore, error) {
 	switch {
 	case l.isOpen:
 		return l.readLog()
-	case l.isWAL():
+	case l.kind == layout.WAL:
 		return salvage.ReadWAL(l.log)
 	default:
 		return new(salvage.WAL), nil
 	}
 }
-
-func (s *stored) isWAL() bool { return s.log != "" && !s.isBolt && !s.isLMDB && s.group == "" }
 
 // intactPrefix returns the entries of a damaged log that continue the newest intact snapshot.
 func (l *inspection) intactPrefix(remains logStore) *salvage.Prefix {
@@ -49,15 +48,17 @@ func (l *inspection) planSalvage() error {
 		return errors.New("the log is gone")
 	case l.group != "":
 		return errors.New("raftctl can't repair a group in the shared log of a host")
-	case l.isLMDB:
+	case l.kind == layout.LMDB:
 		return errors.New("raftctl can't repair a log in LMDB")
+	case l.kind == layout.HashiWAL:
+		return errors.New("raftctl can't repair a log of hashicorp/raft-wal")
 	}
 	remains, err := l.readRemains()
 	if err != nil {
 		return err
 	}
 	defer remains.Close()
-	if !l.isOpen && l.isWAL() {
+	if !l.isOpen && l.kind == layout.WAL {
 		l.checkValues(remains)
 		l.checkLog(remains)
 	}
@@ -72,7 +73,7 @@ func (l *inspection) planSalvage() error {
 	switch {
 	case err != nil || l.plan.LastIndex > 0:
 		return err
-	case l.isBolt && !l.isOpen:
+	case l.kind == layout.Bolt && !l.isOpen:
 		return errors.New("raftctl can't read entries from a BoltDB file that does not open, and there is no snapshot")
 	default:
 		return errors.New("neither a snapshot nor the first entry is intact")
@@ -85,7 +86,7 @@ func (l *inspection) describeSalvage() string {
 	switch {
 	case l.unsalvageable != nil:
 		return fmt.Sprintf("can't be salvaged: %v", l.unsalvageable)
-	case l.isBolt && !l.isOpen:
+	case l.kind == layout.Bolt && !l.isOpen:
 		return fmt.Sprintf("has only its snapshot, up to entry %d: raftctl can't read entries from a BoltDB file that does not open", kept)
 	case l.last > kept:
 		return fmt.Sprintf("is intact up to entry %d, without %s", kept, entryRange(kept+1, l.last))
@@ -109,7 +110,7 @@ func (r *recovery) salvage() (originals string, err error) {
 		return "", err
 	}
 	dir := filepath.Dir(log)
-	if r.isWAL() {
+	if r.kind == layout.WAL {
 		dir = log // may be a mount point, or have the snapshots too
 		unlock, err := wal.Format{ErrLocked: r.inUse()}.Lock(dir)
 		if err != nil {
@@ -130,7 +131,7 @@ func (r *recovery) salvage() (originals string, err error) {
 	if err != nil {
 		return "", errors.Join(fmt.Errorf("nothing is changed: %w", err), os.RemoveAll(work))
 	}
-	if r.isBolt {
+	if r.kind == layout.Bolt {
 		err = replaceFiles(dir, copied, originals, filepath.Base(log))
 	} else {
 		err = replaceWAL(dir, copied, originals)
@@ -157,7 +158,7 @@ func (r *recovery) recoverCopy(dir, name string) error {
 		return err
 	}
 	var store logStore
-	if r.isBolt {
+	if r.kind == layout.Bolt {
 		store, err = raftboltdb.NewBoltStore(filepath.Join(dir, name))
 	} else {
 		store, err = raftwal.Open(dir)
@@ -173,7 +174,7 @@ func (r *recovery) recoverCopy(dir, name string) error {
 
 // stableKeys returns the keys of all stable values in a log that opens.
 func (s *stored) stableKeys() (keys []string, err error) {
-	if !s.isBolt {
+	if s.kind != layout.Bolt {
 		w, err := salvage.ReadWAL(s.log)
 		if err != nil {
 			return nil, err

@@ -1,14 +1,13 @@
 package raftadmin
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +15,8 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hashiwal"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/lmdbhook"
 	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/internal/vfs"
@@ -27,12 +28,12 @@ import (
 
 // stored holds the paths of a server's log and snapshots.
 type stored struct {
-	log       string // directory of a raftwal.Store or of LMDB, or a BoltDB file; empty if there is no log
-	isBolt    bool
-	isLMDB    bool
-	group     string // the Raft group to read if log is the shared log of a raftgroups.Host; otherwise empty
-	snapshots string // parent of the directory "snapshots"; empty if there is none
-	isPart    bool   // the user has named only the log, so the snapshots may be elsewhere
+	home      string      // the directory that has, or should have, the log and the snapshots; empty for a group
+	log       string      // a directory or a BoltDB file; empty if no log is found
+	kind      layout.Kind // the format of log; None for a group
+	group     string      // the Raft group to read if log is the shared log of a raftgroups.Host; otherwise empty
+	snapshots string      // parent of the directory "snapshots"; empty if there is none
+	isPart    bool        // the user has named only the log, so the snapshots may be elsewhere
 }
 
 // logStore is a store for both the log and the stable values.
@@ -44,98 +45,93 @@ type logStore interface {
 
 const (
 	snapshotsName = "snapshots"
-	boltName      = "raft.db"
 	boltSuffix    = ".db"
-	lmdbName      = "data.mdb"
-	lmdbDirName   = "mdb"
 )
 
 // findStored locates the files of a server. path is the server's directory, or its log.
 func findStored(path, group string) (s stored, err error) {
 	info, err := os.Stat(path)
-	if err != nil {
-		return s, err
-	}
-	if group != "" || isHostDir(path) {
-		return findGroup(path, group)
-	}
-	dir := path
-	if !info.IsDir() {
-		dir = filepath.Dir(path)
-	}
-	if exists(filepath.Join(dir, snapshotsName)) {
-		s.snapshots = dir
-	}
-	if !info.IsDir() && info.Name() != lmdbName {
-		s.log, s.isBolt, s.isPart = path, true, s.snapshots == ""
-		if filepath.Ext(path) != boltSuffix && !hasBoltMark(path) {
-			return s, fmt.Errorf("%s is neither a log nor a backup: name the directory of the server", path)
-		}
-		return s, nil
-	}
-	logs := logsIn(dir)
 	switch {
-	case len(logs) > 1:
-		return s, fmt.Errorf("%s has several logs: name the one that the server uses: %s", dir, strings.Join(logs, ", "))
-	case len(logs) == 1 && logs[0] == dir && isHostDir(filepath.Join(dir, "..")):
-		return s, fmt.Errorf("%s is the shared log of a host: name the directory above it", dir)
-	case len(logs) == 1:
-		s.log, s.isBolt = logs[0], strings.HasSuffix(logs[0], boltSuffix)
-		if s.isLMDB = exists(filepath.Join(s.log, lmdbName)); s.isLMDB && lmdbhook.Open == nil {
-			return s, fmt.Errorf("%s has its log in LMDB, which this program can't open: use a program that imports "+
-				"github.com/hashicorp/raft/raftmdb and calls raftadmin.Main, built with cgo", dir)
-		}
-		if s.log == dir && s.snapshots == "" {
-			if parent := filepath.Join(dir, ".."); exists(filepath.Join(parent, snapshotsName)) {
-				s.snapshots = parent
-			}
-			s.isPart = s.snapshots == ""
-		}
-	case s.snapshots == "":
-		return s, fmt.Errorf("%s has no files of a server: neither a log (a directory with files named *.wal, or a file %s) nor a directory named %s",
-			dir, boltName, snapshotsName)
+	case err != nil:
+		return s, err
+	case group != "" || isHostDir(path):
+		return findGroup(path, group)
+	case info.IsDir():
+		return findInDir(filepath.Clean(path))
+	case info.Name() == layout.LMDBName || info.Name() == layout.HashiWALName:
+		return findInDir(filepath.Dir(path))
+	case info.Mode().IsRegular() && isArchive(path):
+		return s, fmt.Errorf("%s is a backup, which has no log: start a new cluster, and give it the backup with raftctl restore", path)
+	case !info.Mode().IsRegular() || !layout.MayBeBoltLog(path):
+		return s, fmt.Errorf("%s is not checked: it is neither a log nor a backup that raftctl knows. Name the directory of the server", path)
 	}
+	s = storedIn(filepath.Dir(path))
+	s.log, s.kind, s.isPart = path, layout.Bolt, s.snapshots == ""
 	return s, nil
 }
 
-// logsIn returns the paths of all logs in dir, including dir itself if it is a directory of raftwal or LMDB.
-func logsIn(dir string) (logs []string) {
-	below, _ := filepath.Glob(filepath.Join(escapeGlob(dir), "*"))
-	for _, d := range append([]string{dir}, below...) {
-		segments, _ := filepath.Glob(filepath.Join(escapeGlob(d), "*.wal"))
-		isLMDB := (d == dir || filepath.Base(d) == lmdbDirName) && exists(filepath.Join(d, lmdbName))
-		if isLMDB || len(segments) > 0 || exists(filepath.Join(d, "closed")) {
-			logs = append(logs, d)
-		}
+// storedIn returns the files of a server whose directory is home, without the log.
+func storedIn(home string) stored {
+	if exists(filepath.Join(home, snapshotsName)) {
+		return stored{home: home, snapshots: home}
 	}
-	files, _ := filepath.Glob(filepath.Join(escapeGlob(dir), "*"+boltSuffix))
-	for _, f := range files {
-		if filepath.Base(f) == boltName || hasBoltMark(f) { // a service may have other files with this suffix
-			logs = append(logs, f)
-		}
-	}
-	return logs
+	return stored{home: home}
 }
 
-func escapeGlob(path string) string {
-	return strings.NewReplacer("*", `\*`, "?", `\?`, "[", `\[`).Replace(path)
+// findInDir is findStored for a directory.
+func findInDir(dir string) (s stored, err error) {
+	if _, err := os.ReadDir(dir); err != nil {
+		return s, err
+	}
+	for _, home := range layout.Homes(dir) {
+		if logs := withoutCopies(layout.LogsIn(home)); len(logs) > 0 {
+			return storedWith(home, logs)
+		}
+	}
+	for _, home := range layout.Homes(dir) {
+		if s = storedIn(home); s.snapshots != "" || s.foreignSnapshots() != "" {
+			return s, nil
+		}
+	}
+	return s, fmt.Errorf("%s has no files of a server: neither a log (a directory with files named *.wal, or a file %s) nor a directory named %s",
+		dir, layout.BoltName, snapshotsName)
+}
+
+// withoutCopies drops Bolt files with names like raft.db.old, unless there is no other log.
+func withoutCopies(logs []layout.Log) []layout.Log {
+	rest := slices.DeleteFunc(slices.Clone(logs), func(l layout.Log) bool { return l.Kind == layout.Bolt && filepath.Ext(l.Path) != boltSuffix })
+	if len(rest) == 0 {
+		return logs
+	}
+	return rest
+}
+
+// storedWith returns the files of the server that has its log among the logs in home.
+func storedWith(home string, logs []layout.Log) (stored, error) {
+	s, log, parent := storedIn(home), logs[0], filepath.Join(home, "..")
+	switch {
+	case len(logs) > 1:
+		var paths []string
+		for _, l := range logs {
+			paths = append(paths, l.Path)
+		}
+		return s, fmt.Errorf("%s has several logs: name the one that the server uses: %s", home, strings.Join(paths, ", "))
+	case log.Path == home && isHostDir(parent):
+		return s, fmt.Errorf("%s is the shared log of a host: name the directory above it", home)
+	case log.Kind == layout.LMDB && lmdbhook.Open == nil:
+		return s, fmt.Errorf("%s is not checked: it has its log in LMDB, which this program can't open: use a program that imports "+
+			"github.com/hashicorp/raft/raftmdb and calls raftadmin.Main, built with cgo", home)
+	case log.Path == home && s.snapshots == "":
+		s = storedIn(parent)
+		s.isPart = s.snapshots == ""
+	}
+	s.log, s.kind = log.Path, log.Kind
+	return s, nil
 }
 
 func exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
-}
-
-// hasBoltMark reports whether a file contains BoltDB's magic number, which is stored in each of the first two pages.
-func hasBoltMark(path string) bool {
-	f, err := os.Open(path)
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	b := make([]byte, 64<<10)
-	n, _ := io.ReadFull(f, b)
-	return bytes.Contains(b[:n], binary.NativeEndian.AppendUint32(nil, 0xED0CDAED))
 }
 
 // errInUse means that a running server holds an exclusive lock on the log.
@@ -147,30 +143,55 @@ func (s *stored) inUse() error {
 
 // readLog opens the log read-only. A raftwal.Store may be in use by a running server.
 func (s *stored) readLog() (logStore, error) {
-	if s.log == "" {
-		return nil, errors.New("there are snapshots and no log: this server has lost it, and with it its term and its vote")
-	}
-	if s.group != "" {
+	switch {
+	case s.log == "":
+		return nil, s.explainMissingLog()
+	case s.group != "":
 		return s.openGroup(sharedlog.Options{ReadOnly: true})
-	}
-	if s.isLMDB {
+	case s.kind == layout.LMDB:
 		store, err := lmdbhook.Open(s.log, true)
 		if errors.Is(err, lmdbhook.ErrLocked) {
 			return nil, s.inUse()
 		}
 		return store, err
+	case s.kind == layout.HashiWAL:
+		return s.readHashiWAL()
+	case s.kind == layout.Bolt:
+		return s.readBolt(s.log)
 	}
-	if !s.isBolt {
-		store, err := vfs.OpenLog(vfs.ReadOnly{}, s.log)
-		if err != nil {
-			return nil, err
-		}
-		return store.(*raftwal.Store), nil
+	store, err := vfs.OpenLog(vfs.ReadOnly{}, s.log)
+	if err != nil {
+		return nil, err
 	}
-	if info, err := os.Stat(s.log); err == nil && info.Size() == 0 {
-		return nil, fmt.Errorf("%s is empty", s.log)
+	return store.(*raftwal.Store), nil
+}
+
+// readBolt verifies the pages of a Bolt file, and opens it read-only.
+func (s *stored) readBolt(path string) (logStore, error) {
+	if info, err := os.Stat(path); err == nil && info.Size() == 0 {
+		return nil, fmt.Errorf("%s is empty", path)
 	}
-	store, err := raftboltdb.New(raftboltdb.Options{Path: s.log, BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: lockTimeout}})
+	store, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: lockTimeout}})
+	if errors.Is(err, bolterrors.ErrTimeout) {
+		return nil, s.inUse()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return store, nil
+}
+
+// readHashiWAL opens a log of hashicorp/raft-wal read-only.
+func (s *stored) readHashiWAL() (logStore, error) {
+	// bbolt ends the process on a damaged page. An intact file passes the check of its pages, and then lacks the buckets of a log.
+	meta, err := s.readBolt(filepath.Join(s.log, layout.HashiWALName))
+	if err == nil {
+		err = meta.Close()
+	}
+	if err != nil && !errors.Is(err, bolterrors.ErrBucketNotFound) {
+		return nil, err
+	}
+	store, err := hashiwal.Open(s.log, lockTimeout)
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, s.inUse()
 	}

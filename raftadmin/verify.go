@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/wal"
 )
 
@@ -31,6 +32,15 @@ type inspection struct {
 	changed  bool                 // a running server changed the log during the read, so the findings mean nothing
 	problems []string             // findings of damage
 
+	// unchecked says which parts were not found or not understood, and why. These may well be intact.
+	unchecked []string
+
+	// hasForeignSnapshots says that the service has state in a format of its own, which may cover any part of the log.
+	hasForeignSnapshots bool
+
+	// skipped is a gap in the log that a snapshot may cover; see skipGap.
+	skipped gaps
+
 	// unsalvageable says why a recovery can use nothing of damaged files. If it is nil, plan describes their intact part.
 	unsalvageable error
 }
@@ -45,7 +55,7 @@ func verify(path, group string) (*inspection, error) {
 		l := &inspection{stored: s}
 		return l, l.read(l.readLog)
 	})
-	if err == nil && l.isDamaged() {
+	if err == nil && l.isDamaged() && l.isChecked() {
 		l.unsalvageable = l.planSalvage()
 	}
 	return l, err
@@ -75,14 +85,20 @@ func confirm(read func() (*inspection, error)) (*inspection, error) {
 
 func (l *inspection) isDamaged() bool { return len(l.problems) > 0 }
 
+func (l *inspection) isChecked() bool { return len(l.unchecked) == 0 }
+
+func (l *inspection) notChecked(format string, args ...any) {
+	l.unchecked = append(l.unchecked, fmt.Sprintf(format, args...))
+}
+
 func (l *inspection) problem(format string, args ...any) {
 	err := fmt.Errorf(format, args...)
 	l.changed = l.changed || errors.Is(err, wal.ErrChanged)
 	l.problems = append(l.problems, err.Error())
 }
 
-// read checks the files once and records any damage in l.problems. It returns an error only if the files
-// are inaccessible or the group does not exist.
+// read checks the files once and records any damage in l.problems, and unknown parts in l.unchecked. It returns an
+// error only if the files are inaccessible or the group does not exist.
 //
 // The log is opened before the snapshots are listed. In the other order, a running server could take a snapshot
 // and compact its log in between, which would look like a gap.
@@ -91,6 +107,8 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	switch {
 	case errors.Is(logErr, errInUse), errors.Is(logErr, errNoGroup), errors.Is(logErr, fs.ErrPermission):
 		return logErr
+	case isUnknownLog(logErr):
+		l.notChecked("the log: %v", logErr)
 	case logErr != nil:
 		l.problem("%w", logErr)
 	default:
@@ -107,12 +125,15 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	l.checkValues(store)
 	l.checkLog(store)
 	l.checkFit(store)
-	if len(l.problems) > 0 {
+	if l.keepsValuesElsewhere() {
+		l.notChecked("term and vote: %s has none, so the service seems to keep them in a store of their own", l.log)
+	}
+	if l.isDamaged() {
 		return nil
 	}
 	_, trans := raft.NewInmemTransport("")
 	defer trans.Close()
-	if l.plan, err = raft.PlanRecovery(store, store, snaps, trans); err != nil && !l.isPart {
+	if l.plan, err = raft.PlanRecovery(store, store, snaps, trans); err != nil && !l.isPart && l.isChecked() {
 		l.problem("%w", err)
 	}
 	return nil
@@ -124,10 +145,19 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 	if err != nil {
 		return err
 	}
+	if place := l.foreignSnapshots(); place != "" {
+		l.notChecked("the snapshots: the service keeps its state in a format of its own, in %s", place)
+		l.hasForeignSnapshots = true
+	}
 	for _, name := range names {
 		meta, state, err := snaps.Open(name)
 		if errors.Is(err, fs.ErrPermission) {
 			return err
+		}
+		if err != nil && !l.isFileSnapshot(name) {
+			l.notChecked("snapshot %s: it is not in the format of FileSnapshotStore", name)
+			l.hasForeignSnapshots = true
+			continue
 		}
 		if err != nil {
 			l.problem("snapshot %s: %w", name, err)
@@ -193,6 +223,9 @@ func (l *inspection) checkLog(store raft.LogStore) {
 		l.checked = i
 		var e raft.Log
 		switch err := store.GetLog(i, &e); {
+		case errors.Is(err, raft.ErrLogNotFound) && missing.count+l.skipped.count == 0 && l.skipGap(store, i):
+			i, before = l.skipped.last, raft.Log{}
+			continue
 		case errors.Is(err, raft.ErrLogNotFound):
 			missing.add(i, nil)
 			continue
@@ -211,12 +244,44 @@ func (l *inspection) checkLog(store raft.LogStore) {
 	if missing.count > 0 {
 		l.problem("%s are missing in the log, which has %d to %d", &missing, first, last)
 	}
-	if damaged.count > 0 {
+	switch {
+	case damaged.count == 0:
+	case errors.Is(damaged.err, fs.ErrPermission), isUnknownLog(damaged.err), before.Index == 0 && l.mayHaveOtherEncoding():
+		l.notChecked("the log: %s can't be read: %v", &damaged, damaged.err)
+	default:
 		l.problem("%s can't be read: %w", &damaged, damaged.err)
 	}
-	if before.Term > l.term {
+	if before.Term > l.term && !l.keepsValuesElsewhere() {
 		l.problem("its term is %d, and it has an entry of term %d: it has forgotten its votes", l.term, before.Term)
 	}
+}
+
+// skipGap reports whether the entries that are missing from an index on may be covered by a snapshot, and if so notes them in
+// l.skipped. A server of hashicorp/raft that receives a snapshot keeps its old entries in a database, and goes on after the snapshot.
+func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
+	if l.kind != layout.Bolt && l.kind != layout.LMDB {
+		return false
+	}
+	to := l.last
+	for to > from && !errors.Is(store.GetLog(to, new(raft.Log)), raft.ErrLogNotFound) {
+		to--
+	}
+	if !l.mayHaveOtherSnapshots() && (len(l.whole) == 0 || l.whole[0].Index < to) {
+		return false
+	}
+	l.skipped = gaps{first: from, last: to, count: to - from + 1}
+	l.notes = append(l.notes, fmt.Sprintf("the log goes on without %s, as after hashicorp/raft has received a snapshot", entryRange(from, to)))
+	return true
+}
+
+// keepsValuesElsewhere reports whether an intact log has no term at all, as when a service has a separate stable store.
+func (l *inspection) keepsValuesElsewhere() bool {
+	return l.isOpen && l.group == "" && l.term == 0 && l.id == "" && l.last > 0
+}
+
+// mayHaveOtherSnapshots reports whether the server may have snapshots that were not read.
+func (l *inspection) mayHaveOtherSnapshots() bool {
+	return l.hasForeignSnapshots || len(l.whole) == 0 && !l.usesFileSnapshots()
 }
 
 // gaps summarizes a set of missing or unreadable entries.
@@ -242,16 +307,26 @@ func (g *gaps) String() string {
 
 // checkFit checks that the newest snapshot is consistent with the log and with the current term.
 func (l *inspection) checkFit(store raft.LogStore) {
+	if l.hasForeignSnapshots {
+		return
+	}
 	if len(l.whole) == 0 {
-		if l.first > 1 && l.isPart {
-			l.notes = append(l.notes, fmt.Sprintf("what was before entry %d is in a snapshot, which is not here", l.first))
-		} else if l.first > 1 {
-			l.problem("the log begins with entry %d, and no usable snapshot has what was before", l.first)
+		begins := max(l.first, l.skipped.last+1)
+		switch {
+		case begins > 1 && l.isPart:
+			l.notes = append(l.notes, fmt.Sprintf("the snapshots are not checked: what was before entry %d is in one, which is not here", begins))
+		case begins > 1 && l.mayHaveOtherSnapshots():
+			l.notChecked("the snapshots: the log begins with entry %d, and %s has no snapshot of FileSnapshotStore. "+
+				"Unless the service keeps its state in another way, the entries before are lost", begins, l.home)
+		case begins > 1:
+			l.problem("the log begins with entry %d, and no usable snapshot has what was before", begins)
+		case l.last == 0 && l.term > 0 && !l.isPart && l.mayHaveOtherSnapshots():
+			l.notChecked("the snapshots: the log is empty, and %s has no snapshot of FileSnapshotStore", l.home)
 		}
 		return
 	}
 	newest := l.whole[0]
-	if newest.Term > l.term {
+	if newest.Term > l.term && !l.keepsValuesElsewhere() {
 		l.problem("its term is %d, and snapshot %s is of term %d: it has forgotten its votes, or the snapshot is another server's", l.term, newest.ID, newest.Term)
 	}
 	var e raft.Log

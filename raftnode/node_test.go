@@ -35,6 +35,13 @@ func freeAddrs(t *testing.T, n int) (addrs []string) {
 	return addrs
 }
 
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // quick are timeouts with which an election takes no second.
 func quick() *raft.Config {
 	conf := raft.DefaultConfig()

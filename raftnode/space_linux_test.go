@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/binary"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -101,24 +100,20 @@ func serveValues(addr, dir string, join []string) {
 }
 
 // smallDisk creates a tmpfs that is attached nowhere, so that it cannot outlive the test. It returns a path that
-// child processes can use, and a function that changes the size.
-func smallDisk(t *testing.T) (dir string, resize func(size int)) {
-	check := func(errs ...error) {
-		if err := errors.Join(errs...); err != nil {
-			t.Fatal(err)
-		}
-	}
+// child processes can use, and a function that changes the size. 0 inodes is no limit.
+func smallDisk(t *testing.T, inodes int) (dir string, resize func(size int)) {
 	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
 		t.Skipf("needs the right to mount a tmpfs: %v", err)
 	}
-	t.Cleanup(func() { check(unix.Close(config)) })
-	check(unix.FsconfigSetString(config, "size", strconv.Itoa(diskSize)), unix.FsconfigCreate(config))
+	t.Cleanup(func() { must(t, unix.Close(config)) })
+	must(t, unix.FsconfigSetString(config, "size", strconv.Itoa(diskSize)), unix.FsconfigSetString(config, "nr_inodes", strconv.Itoa(inodes)),
+		unix.FsconfigCreate(config))
 	mount, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, 0)
-	check(err)
-	t.Cleanup(func() { check(unix.Close(mount)) })
+	must(t, err)
+	t.Cleanup(func() { must(t, unix.Close(mount)) })
 	return fmt.Sprintf("/proc/%d/fd/%d/data", os.Getpid(), mount), func(size int) {
-		check(unix.FsconfigSetString(config, "size", strconv.Itoa(size)), unix.FsconfigReconfigure(config))
+		must(t, unix.FsconfigSetString(config, "size", strconv.Itoa(size)), unix.FsconfigReconfigure(config))
 	}
 }
 
@@ -182,7 +177,7 @@ func TestSmallDisks(t *testing.T) {
 	var resizers []func(int)
 	addrs := freeAddrs(t, 3)
 	for _, addr := range addrs {
-		dir, resize := smallDisk(t)
+		dir, resize := smallDisk(t, 0)
 		p := &process{addr: addr, dir: dir}
 		p.start(t, output, addrs)
 		defer p.kill()

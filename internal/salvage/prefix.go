@@ -14,7 +14,7 @@ type Store interface {
 
 // Prefix is a read-only view of a damaged store. Its log has only the entries that follow a snapshot without a break.
 type Prefix struct {
-	readOnly
+	ReadOnly
 	source      Store
 	first, last uint64 // both 0 if no entry follows the snapshot
 	term        uint64 // the term of the last entry, or of the snapshot
@@ -60,16 +60,16 @@ func (p *Prefix) GetUint64(key []byte) (uint64, error) {
 	return n, err
 }
 
-// readOnly refuses all writes of a Store.
-type readOnly struct{}
+// ReadOnly refuses all writes of a Store.
+type ReadOnly struct{}
 
-var errReadOnly = errors.New("a damaged log is only read")
+var errReadOnly = errors.New("this log is only read")
 
-func (readOnly) StoreLog(*raft.Log) error       { return errReadOnly }
-func (readOnly) StoreLogs([]*raft.Log) error    { return errReadOnly }
-func (readOnly) DeleteRange(_, _ uint64) error  { return errReadOnly }
-func (readOnly) Set(_, _ []byte) error          { return errReadOnly }
-func (readOnly) SetUint64([]byte, uint64) error { return errReadOnly }
+func (ReadOnly) StoreLog(*raft.Log) error       { return errReadOnly }
+func (ReadOnly) StoreLogs([]*raft.Log) error    { return errReadOnly }
+func (ReadOnly) DeleteRange(_, _ uint64) error  { return errReadOnly }
+func (ReadOnly) Set(_, _ []byte) error          { return errReadOnly }
+func (ReadOnly) SetUint64([]byte, uint64) error { return errReadOnly }
 
 // Close does nothing, because no file stays open.
-func (readOnly) Close() error { return nil }
+func (ReadOnly) Close() error { return nil }

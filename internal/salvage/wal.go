@@ -24,7 +24,7 @@ const walMagic = "raftwal1"
 // WAL is a read-only store with the intact entries and the last intact stable values of a raftwal directory. It is not
 // safe for concurrent use.
 type WAL struct {
-	readOnly
+	ReadOnly
 	first, next uint64  // the log was [first, next) at the last intact record
 	entries     []place // the intact entries, by index
 	values      map[string][]byte

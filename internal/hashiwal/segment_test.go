@@ -1,0 +1,33 @@
+package hashiwal
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+// Files that hashicorp/raft-wal has written are read in testing/compat, which may import it.
+
+// No content of a segment ends the process, and no entry is returned from beyond the intact batches.
+func FuzzSegment(f *testing.F) {
+	b := append(new(segment).header(), entryFrame, 0, 0, 0, 7, 0, 0, 0, 1, 1, 0, 1, 'x', 0, 1, 0)
+	f.Add(binary.LittleEndian.AppendUint32(append(b, commitFrame, 0, 0, 0), crc32.Checksum(b, table)))
+	f.Add(append(new(segment).header(), entryFrame, 0, 0, 0, 0xff, 0xff, 0xff, 0xff))
+	f.Add([]byte{1, 1, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
+	f.Fuzz(func(t *testing.T, b []byte) {
+		entries, end := readBatches(b)
+		size := 0
+		for _, entry := range entries {
+			size += frameHead + len(entry)
+		}
+		if size > end || end > len(b) {
+			t.Errorf("%d bytes of entries in batches that end at %d of %d", size, end, len(b))
+		}
+		hasBatchAfter(b, end)
+		if e := new(raft.Log); decodeEntry(b, e) && len(e.Data)+len(e.Extensions) > len(b) {
+			t.Errorf("%d bytes are decoded to %+v", len(b), e)
+		}
+	})
+}

@@ -1,0 +1,85 @@
+package layout
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+	"os"
+	"slices"
+)
+
+// This file tells a log in BoltDB from a service's other Bolt files, by the names of the buckets. It reads only the
+// meta pages and the root page, and trusts nothing in them.
+
+const (
+	boltMagic   = 0xED0CDAED
+	maxPageSize = 64 << 10
+	pageHead    = 16 // number, kind, count of elements, overflow
+	elementSize = 16 // flags, distance to the key, sizes of key and value
+	leafPage    = 2
+
+	// Offsets in a meta page.
+	magicAt, pageSizeAt, rootAt, transactionAt, metaEnd = 16, 24, 32, 64, 80
+)
+
+var order = binary.NativeEndian
+
+// isBoltLog reports whether a file has both buckets of raft-boltdb, or is known to have had them.
+func isBoltLog(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	names, _ := buckets(f)
+	return slices.Contains(names, "logs") && slices.Contains(names, "conf") || HasReserve(path)
+}
+
+// MayBeBoltLog reports whether a file that is said to be a log is one in BoltDB, intact or not. It is false for a file of
+// another format, and for a Bolt file with other buckets.
+func MayBeBoltLog(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return true // the caller gets the error when it opens the log
+	}
+	defer f.Close()
+	if HasReserve(path) {
+		return true
+	}
+	if names, ok := buckets(f); ok {
+		return slices.Contains(names, "logs") || slices.Contains(names, "conf")
+	}
+	start := make([]byte, maxPageSize+metaEnd)
+	_, _ = f.ReadAt(start, 0) // the rest counts as zeros
+	isFirstPage := order.Uint64(start) == 0
+	return isFirstPage || bytes.Contains(start, order.AppendUint32(nil, boltMagic))
+}
+
+// buckets returns the names of a Bolt file's buckets, as far as the root page has them. ok is false if the file is
+// damaged or of another format.
+func buckets(f io.ReaderAt) (names []string, ok bool) {
+	read := func(at, size uint64) []byte {
+		b := make([]byte, size)
+		_, _ = f.ReadAt(b, int64(at)) // the rest counts as zeros
+		return b
+	}
+	meta := read(0, metaEnd)
+	size := uint64(order.Uint32(meta[pageSizeAt:]))
+	if order.Uint32(meta[magicAt:]) != boltMagic || size < metaEnd || size > maxPageSize {
+		return nil, false
+	}
+	if second := read(size, metaEnd); order.Uint32(second[magicAt:]) == boltMagic && order.Uint64(second[transactionAt:]) > order.Uint64(meta[transactionAt:]) {
+		meta = second
+	}
+	root := order.Uint64(meta[rootAt:])
+	head := read(root*size, pageHead)
+	if order.Uint64(head) != root || order.Uint16(head[8:]) != leafPage {
+		return nil, false
+	}
+	for i := range min(uint64(order.Uint16(head[10:])), size/elementSize) {
+		at := root*size + pageHead + i*elementSize
+		element := read(at, elementSize)
+		names = append(names, string(read(at+uint64(order.Uint32(element[4:])), min(uint64(order.Uint32(element[8:])), size))))
+	}
+	return names, true
+}

@@ -1,0 +1,94 @@
+package raftnode
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/layout"
+)
+
+// This file keeps a server from starting on a new log while its real one lies beside it. Such a server would have
+// forgotten its votes and its entries, and would lead without them.
+
+// foreignLog is a log in Config.Dir that the default store does not open. Its Kind is layout.None if there is none.
+type foreignLog struct {
+	layout.Log
+	dir, own string // Config.Dir, and the directory of the default store
+}
+
+// findForeignLog looks for another log than the default one. It returns an error, before anything is created, if the
+// default one is absent.
+func findForeignLog(dir string) (foreignLog, error) {
+	dir = filepath.Clean(dir)
+	f := foreignLog{dir: dir, own: filepath.Join(dir, layout.OwnName)}
+	if _, err := os.Lstat(filepath.Join(dir, layout.BoltName)); err == nil {
+		return f, fmt.Errorf("%s has a log in BoltDB, %s: open it with package raftboltdb, as Store, "+
+			"or take it over with raftwal.Move to the directory log in it, and move %[2]s away", dir, layout.BoltName)
+	}
+	for _, home := range layout.Homes(dir) {
+		for _, log := range layout.LogsIn(home) {
+			switch {
+			case isSameFile(log.Path, f.own) && log.Kind == layout.WAL, log.Path == hostdir.Log(dir):
+			case log.Path == home && log.Kind == layout.LMDB: // the state of a service; a log is in the directory mdb
+			case log.Path == f.own:
+				return f, fmt.Errorf("%s has a log of %s: rename that directory, and start again to be told how to take it over", f.own, openers[log.Kind])
+			case f.Kind == layout.None:
+				f.Log = log
+			}
+		}
+	}
+	if _, err := os.Lstat(f.own); f.Kind != layout.None && errors.Is(err, fs.ErrNotExist) {
+		return f, f.refusal()
+	}
+	return f, nil
+}
+
+func isSameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+// openers names the package that opens each kind of log.
+var openers = map[layout.Kind]string{
+	layout.WAL:      "package raftwal",
+	layout.HashiWAL: "github.com/hashicorp/raft-wal",
+	layout.Bolt:     "package raftboltdb",
+	layout.LMDB:     "package raftmdb",
+}
+
+func (f foreignLog) refusal() error {
+	home, hint := filepath.Dir(f.Path), ""
+	if f.Path == f.dir {
+		home = f.dir
+	} else if home != f.dir {
+		hint = fmt.Sprintf("set Dir to %s, where the snapshots belong; ", home)
+	}
+	return fmt.Errorf("%s has a log that this server would ignore, %s: %sopen it with %s and pass it as Store.Log, "+
+		"or take it over once with raftwal.Move(%q, store) and then move it out of the directory",
+		f.dir, f.Path, hint, openers[f.Kind], filepath.Join(home, layout.OwnName))
+}
+
+// judge returns an error if the default log is empty beside a foreign one, and warns if both exist.
+func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
+	if f.Kind == layout.None {
+		return nil
+	}
+	last, err := own.LastIndex()
+	if err != nil {
+		return err
+	}
+	if last == 0 {
+		return fmt.Errorf("%w; %s has no entries: move it away before raftwal.Move, unless it is the result of that", f.refusal(), f.own)
+	}
+	logger.Warn("the directory has another log, which is ignored: if it was not taken over with raftwal.Move, its writes are missing here",
+		"path", f.Path, "log-in-use", f.own)
+	return nil
+}

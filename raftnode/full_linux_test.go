@@ -1,0 +1,125 @@
+package raftnode_test
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/reserve"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/raftboltdb"
+	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/raftwal"
+)
+
+// This file tests disks that other programs have filled.
+
+// btrfsDisk returns a directory on a new btrfs that is attached nowhere, so that it cannot outlive the test.
+func btrfsDisk(t *testing.T) string {
+	image, dir := filepath.Join(t.TempDir(), "image"), t.TempDir()
+	must(t, os.WriteFile(image, nil, 0o600), os.Truncate(image, 128<<20))
+	for _, command := range [][]string{{"mkfs.btrfs", "-q", image}, {"mount", "-o", "loop", image, dir}} {
+		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
+			t.Skipf("needs btrfs-progs and the right to mount: %v: %s", err, out)
+		}
+	}
+	root, err := os.Open(dir)
+	must(t, err, unix.Unmount(dir, unix.MNT_DETACH))
+	t.Cleanup(func() { must(t, root.Close()) })
+	return fmt.Sprintf("/proc/self/fd/%d", root.Fd())
+}
+
+// fillUp takes all free space of a file system.
+func fillUp(t *testing.T, dir string) {
+	f, err := os.CreateTemp(dir, "other")
+	must(t, err)
+	for _, size := range []int{1 << 20, 4096} {
+		b := make([]byte, size)
+		_, _ = rand.Read(b)
+		for err = nil; err == nil; {
+			_, err = f.Write(b)
+		}
+		if !vfs.IsFull(err) {
+			t.Fatal(err)
+		}
+	}
+	must(t, f.Sync(), f.Close())
+}
+
+// On btrfs an overwrite needs space too. Votes are stored although another program takes all space before each start.
+func TestVotesOnFullBtrfs(t *testing.T) {
+	type store interface {
+		raft.LogStore
+		raft.StableStore
+		io.Closer
+	}
+	for name, open := range map[string]func(string) (store, error){
+		"wal":  func(path string) (store, error) { return raftwal.Open(path) },
+		"bolt": func(path string) (store, error) { return raftboltdb.NewBoltStore(path) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := btrfsDisk(t)
+			use := func(do func(store) error) {
+				t.Helper()
+				s, err := open(filepath.Join(dir, "log"))
+				must(t, err)
+				must(t, do(s), s.Close())
+			}
+			use(func(s store) error { // leaves free pages in a Bolt file
+				return errors.Join(s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 4<<20)}), s.DeleteRange(1, 1))
+			})
+			must(t, os.RemoveAll(filepath.Join(dir, "log.reserve"))) // as in a file of hashicorp/raft
+			use(func(s store) error { return s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 512<<10)}) })
+			for term := range uint64(3) {
+				fillUp(t, dir)
+				use(func(s store) error { return s.SetUint64([]byte("CurrentTerm"), term+2) })
+			}
+		})
+	}
+}
+
+// Each part that a reserve gives on btrfs is free at once, and not only with the last one.
+func TestReserveOnFullBtrfs(t *testing.T) {
+	const part = 4 * reserve.Piece
+	dir := btrfsDisk(t)
+	r := reserve.New(vfs.OS{FilePerm: 0o600}, filepath.Join(dir, "reserve"), 16*part)
+	must(t, r.Keep())
+	fillUp(t, dir)
+	for i := range 3 {
+		r.GiveSome(2 * part)
+		must(t, os.WriteFile(filepath.Join(dir, fmt.Sprint(i)), make([]byte, part), 0o600))
+	}
+}
+
+// A server starts without inodes, and names their lack in its status and in errors.
+func TestOutOfInodes(t *testing.T) {
+	dir, _ := smallDisk(t, 50)
+	config := raftnode.Config{Dir: dir, Advertise: freeAddrs(t, 1)[0]}
+	node := open(t, config)
+	propose(t, node, "x")
+	stop(t, node)
+	for i := 0; os.WriteFile(filepath.Join(dir, fmt.Sprint(i)), nil, 0o600) == nil; i++ {
+	}
+	node = open(t, config)
+	propose(t, node, "y")
+	if err := node.Snapshot().Error(); err == nil || !strings.Contains(err.Error(), "out of inodes") {
+		t.Errorf("a snapshot returns %v", err)
+	}
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+		if space := node.Status().Space; space != nil && space.OutOfInodes && space.Low {
+			return
+		} else if time.Now().After(deadline) {
+			t.Fatalf("the status has %+v", space)
+		}
+	}
+}
