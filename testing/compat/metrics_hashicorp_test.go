@@ -1,5 +1,3 @@
-//go:build hashicorpmetrics
-
 package compat
 
 import (
@@ -9,9 +7,9 @@ import (
 	"github.com/hashicorp/go-metrics"
 )
 
-// captureGlobal makes an in-memory sink the global one, and returns a function
+// captureHashicorp makes an in-memory sink the global one, and returns a function
 // that names the counters and samples that have arrived there.
-func captureGlobal(t *testing.T) func() []string {
+func captureHashicorp(t *testing.T) func() []string {
 	sink := metrics.NewInmemSink(time.Hour, time.Hour)
 	conf := metrics.DefaultConfig("")
 	conf.EnableHostname = false
