@@ -10,8 +10,8 @@ require (
 // For the build tag grpc; without it none of these is downloaded.
 require (
 	github.com/hashicorp/raft/raftgrpc v0.0.0
-	golang.org/x/net v0.53.0 // indirect
-	golang.org/x/text v0.36.0 // indirect
+	golang.org/x/net v0.58.0 // indirect
+	golang.org/x/text v0.41.0 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260414002931-afd174a4e478 // indirect
 	google.golang.org/grpc v1.82.1
 	google.golang.org/protobuf v1.36.11 // indirect
