@@ -42,7 +42,7 @@ func (s *stored) explainMissingLog() error {
 		inside, err := os.ReadDir(path)
 		switch name := e.Name(); {
 		case name == snapshotsName, name == snapshotsName+layout.ReserveSuffix, name == "lost+found":
-		case strings.HasSuffix(name, boltSuffix+layout.ReserveSuffix), err == nil && isRestOfLog(name, inside):
+		case name == layout.OwnMarkName, strings.HasSuffix(name, boltSuffix+layout.ReserveSuffix), err == nil && isRestOfLog(inside):
 			hasTrace = true
 		case errors.Is(err, fs.ErrPermission):
 			return err
@@ -59,13 +59,12 @@ func (s *stored) explainMissingLog() error {
 	return fmt.Errorf("%w: it is lost unless the service keeps it elsewhere, or in one of %.200q", errUnknownLog, others[:min(len(others), 10)])
 }
 
-// isRestOfLog reports whether a directory without a log has had one of this library: it has only the lock and the reserve,
-// or is the empty directory of raftnode's log.
-func isRestOfLog(name string, inside []fs.DirEntry) bool {
+// isRestOfLog reports whether the files of a directory are the lock and the reserves of a log of this library.
+func isRestOfLog(inside []fs.DirEntry) bool {
 	isData := func(e fs.DirEntry) bool {
 		return !slices.Contains([]string{"lock", "lock.mdb", "reserve.tmp", "spare.tmp"}, e.Name())
 	}
-	return (len(inside) > 0 || name == layout.OwnName) && !slices.ContainsFunc(inside, isData)
+	return len(inside) > 0 && !slices.ContainsFunc(inside, isData)
 }
 
 // mayHaveOtherEncoding reports whether the log is a database that only other libraries have written. Their forks keep the

@@ -92,3 +92,14 @@ func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
 		"path", f.Path, "log-in-use", f.own)
 	return nil
 }
+
+// markDefaultLog records in dir whether the server uses the default log. By that mark raftctl inspect tells a lost log from
+// one in a store that it does not know. Errors are ignored, because the server does not need the mark.
+func markDefaultLog(dir string, isUsed bool) {
+	switch mark := filepath.Join(dir, layout.OwnMarkName); {
+	case isUsed:
+		_ = os.WriteFile(mark, nil, 0o600)
+	case dir != "":
+		_ = os.Remove(mark)
+	}
+}
