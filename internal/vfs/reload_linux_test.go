@@ -207,8 +207,8 @@ func TestReadAhead(t *testing.T) {
 	if cached, _ := count(); cached > 0 {
 		t.Skip("temporary files stay in memory here")
 	}
-	ReadAhead(f)
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		ReadAhead(f) // a kernel that is short of memory ignores the hint
 		if cached, all := count(); cached > all*3/4 {
 			return
 		} else if time.Now().After(deadline) {
