@@ -25,11 +25,14 @@ type extentMap struct {
 }
 
 const (
-	ioctlFiemap     = 0xC020660B // FS_IOC_FIEMAP
-	extentUnwritten = 0x800      // FIEMAP_EXTENT_UNWRITTEN
+	ioctlFiemap = 0xC020660B // FS_IOC_FIEMAP
+
+	// extentUnwritten has FIEMAP_EXTENT_UNWRITTEN and FIEMAP_EXTENT_DELALLOC. The version of the kernel decides which of
+	// them an extent has after its first write has failed.
+	extentUnwritten = 0x800 | 0x4
 )
 
-// unwrittenIn returns the parts of a span whose blocks are allocated and marked as never written. If the query
+// unwrittenIn returns the parts of a span that have an extent, and no data on the disk yet. If the query
 // fails on a file system that offers it, any part may be such, and the whole span is returned.
 func unwrittenIn(fd uintptr, s span) (unwritten []span) {
 	for at := s.from; at < s.to; {

@@ -64,6 +64,14 @@ func (d *Disk) Break(none, *none) error {
 	return nil
 }
 
+// FailNextWrite lets one write fail, wherever it goes.
+func (d *Disk) FailNextWrite(none, *none) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.faults = append(d.faults, &fault{number: syscall.EIO, to: math.MaxInt64, times: 1})
+	return nil
+}
+
 // Repair ends all faults.
 func (d *Disk) Repair(none, *none) error {
 	d.mu.Lock()
