@@ -14,9 +14,9 @@ type span struct{ from, to int64 }
 
 // extentMap is struct fiemap of linux/fiemap.h, with room for the answer.
 type extentMap struct {
-	start, length           uint64
-	flags, mapped, count, _ uint32
-	extents                 [32]struct {
+	start, length       uint64
+	_, mapped, count, _ uint32
+	extents             [32]struct {
 		logical, _, length uint64
 		_                  [2]uint64
 		flags              uint32
