@@ -12,18 +12,19 @@ import (
 	"testing/iotest"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/halt"
 )
 
 // CheckFSM tests an implementation of [raft.FSM], including the optional interfaces [raft.BatchingFSM],
-// [raft.ConfigurationStore] and [raft.DurableFSM]. Each check is a subtest of t. It gets fresh FSMs from
-// newFSM, and closes those that are an [io.Closer]. For a DurableFSM pass [FSMDirectory], which adds checks
-// of the state that a killed process leaves on disk.
+// [raft.ConfigurationStore], [raft.DurableFSM] and [raft.ComparableFSM]. Each check is a subtest of t. It gets
+// fresh FSMs from newFSM, and closes those that are an [io.Closer]. For a DurableFSM pass [FSMDirectory], which
+// adds checks of the state that a killed process leaves on disk.
 //
 // command returns one command of a random workload, and must take all its randomness from rng. Choose
-// commands whose order affects both the state and the results.
+// commands whose order affects both the state and the results. A [raft.Halt] fails a check.
 //
-// One check detects an FSM that reads the clock, by applying the same commands some 400 days later in virtual
-// time. That check calls newFSM inside a [testing/synctest] bubble.
+// Two checks detect an FSM that reads the clock, by applying the same commands some 400 days later in virtual
+// time. They call newFSM inside a [testing/synctest] bubble.
 //
 // Results of Apply are compared with [reflect.DeepEqual], errors by their text. States are compared by the
 // bytes of their snapshots; use [FSMState] if the FSM can encode one state in several ways.
@@ -43,7 +44,7 @@ func FSMState(state func(raft.FSM) any) CheckOption {
 // failures.
 func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, o *checkOptions) suite {
 	beVictim(t, command, o)
-	return bindChecks(slices.Concat(fsmChecks, durableChecks), func(p *probe) *fsmProbe {
+	return bindChecks(slices.Concat(fsmChecks, durableChecks, digestChecks), func(p *probe) *fsmProbe {
 		m := &fsmProbe{probe: p, t: t, command: command, stateOf: o.fsmState, openFSM: o.openFSM}
 		m.newFSM = func() raft.FSM { return m.another(newFSM) }
 		p.cleanup(m.closeFSMs)
@@ -269,9 +270,9 @@ func (m *fsmProbe) checkBatches() {
 	var want []any
 	for _, e := range log {
 		if e.Type == raft.LogCommand {
-			want = append(want, single.Apply(ownEntry(e)))
+			want = append(want, m.applyOne(single, e))
 		} else {
-			want = append(want, single.ApplyBatch([]*raft.Log{ownEntry(e)})[0])
+			want = append(want, m.applyBatch(single, []*raft.Log{e})...)
 		}
 	}
 	for seed := range uint64(4) {
@@ -280,15 +281,7 @@ func (m *fsmProbe) checkBatches() {
 		var got []any
 		for rest := log; len(rest) > 0; {
 			n := min(1+rng.IntN(64), len(rest))
-			var batch []*raft.Log
-			for _, e := range rest[:n] {
-				batch = append(batch, ownEntry(e))
-			}
-			results := batching.ApplyBatch(batch)
-			if len(results) != n {
-				m.fatalf("ApplyBatch returns %d results for %d entries", len(results), n)
-			}
-			got = append(got, results...)
+			got = append(got, m.applyBatch(batching, rest[:n])...)
 			rest = rest[n:]
 		}
 		m.sameResults("in batches, and one by one", log, got, want)
@@ -325,6 +318,28 @@ func (m *fsmProbe) apply(fsm raft.FSM, log []*raft.Log) (results []any) {
 		results = append(results, m.applyOne(fsm, e))
 	}
 	return results
+}
+
+// applyBatch gives fsm a copy of a batch, and returns a result for each entry.
+func (m *fsmProbe) applyBatch(fsm raft.BatchingFSM, log []*raft.Log) []any {
+	var batch []*raft.Log
+	for _, e := range log {
+		batch = append(batch, ownEntry(e))
+	}
+	results := fsm.ApplyBatch(batch)
+	m.refuseHalt(log, results...)
+	if len(results) != len(log) {
+		m.fatalf("ApplyBatch returns %d results for %d entries", len(results), len(log))
+	}
+	return results
+}
+
+// refuseHalt fails the check if one of the results for a log is a Halt.
+func (m *fsmProbe) refuseHalt(log []*raft.Log, results ...any) {
+	if h, i := halt.Find(results); h != nil {
+		m.fatalf("the FSM halts at the command %s: %v\nThat would stop every server. For a command that all servers reject alike, return an ordinary response.",
+			shorten(log[min(i, len(log)-1)].Data), h.Cause)
+	}
 }
 
 func (m *fsmProbe) handle(fsm raft.FSM) raft.FSMSnapshot {

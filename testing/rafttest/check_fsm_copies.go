@@ -32,9 +32,14 @@ func (m *fsmProbe) effect(log []*raft.Log) effect {
 	return effect{results, m.state(fsm)}
 }
 
-// effectLater applies a log to a fresh FSM in a synctest bubble whose clock has advanced by age. It does not
-// wait for goroutines that the FSM leaves running after Close.
 func (m *fsmProbe) effectLater(age time.Duration, log []*raft.Log) (e effect) {
+	m.later(age, func() { e = m.effect(log) })
+	return e
+}
+
+// later calls do in a synctest bubble whose clock has advanced by age, and closes the FSMs that it makes. It does not
+// wait for goroutines that an FSM leaves running after Close.
+func (m *fsmProbe) later(age time.Duration, do func()) {
 	done := make(chan struct{})
 	go func() {
 		defer func() { _ = recover() }() // synctest panics if goroutines are left
@@ -45,13 +50,12 @@ func (m *fsmProbe) effectLater(age time.Duration, log []*raft.Log) (e effect) {
 			m.made = nil
 			<-m.spawn(func() {
 				defer m.closeFSMs() // an FSM made in a bubble must be closed there
-				e = m.effect(log)
+				do()
 			})
 			m.made = outside
 		})
 	}()
 	<-done
-	return e
 }
 
 // checkDeterminism verifies that two FSMs that apply the same log at about the same time reach the same results
@@ -145,13 +149,15 @@ func (m *fsmProbe) closeFSMs() {
 	m.made = nil
 }
 
-// applyOne gives fsm a copy of one command and returns the result. A panic fails the check, with the command in
-// the message.
+// applyOne gives fsm a copy of one command and returns the result. A panic or a Halt fails the check, with the
+// command in the message.
 func (m *fsmProbe) applyOne(fsm raft.FSM, e *raft.Log) any {
 	defer func() {
 		if v := recover(); v != nil {
 			m.fatalf("Apply panics at the command %s: %v\n%s", shorten(e.Data), v, debug.Stack())
 		}
 	}()
-	return fsm.Apply(ownEntry(e))
+	result := fsm.Apply(ownEntry(e))
+	m.refuseHalt([]*raft.Log{e}, result)
+	return result
 }

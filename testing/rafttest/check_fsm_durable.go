@@ -22,7 +22,8 @@ import (
 // middle of a call.
 
 // FSMDirectory sets the function with which [CheckFSM] opens a [raft.DurableFSM] in a directory, as a service
-// does at startup. An FSM that is an [io.Closer] is closed before the directory is opened again.
+// does at startup. The directory exists, and is empty at first. An FSM that is an [io.Closer] is closed before the
+// directory is opened again.
 //
 // The suite reruns the calling test in child processes, which get killed. A test should therefore call
 // CheckFSM with this option only once, and before any slow work.
@@ -119,9 +120,8 @@ func (m *fsmProbe) durableLog(size int) []*raft.Log {
 const rounds = 4
 
 func (m *fsmProbe) checkKilledApplying(call string) {
-	m.needsDirectory()
+	dir := m.directory()
 	reference, applied, log := m.newFSM(), uint64(0), m.durableLog(victimLog)
-	dir := filepath.Join(m.dir, "fsm")
 	for range rounds {
 		m.kill(victim{Call: call, Directory: dir})
 		m.reopen(dir, func(fsm raft.DurableFSM, last entryPosition) {
@@ -132,6 +132,9 @@ func (m *fsmProbe) checkKilledApplying(call string) {
 			applied = last.Index
 			m.sameState(fmt.Sprintf("LastDurable returns %d, but the state found after the process was killed within %s", last.Index, call),
 				m.state(fsm), m.state(reference))
+			if _, ok := asComparable(fsm); ok {
+				m.sameDigest("found after the process was killed within "+call, m.digest(fsm), m.digest(reference))
+			}
 		})
 	}
 	if applied == 0 {
@@ -140,8 +143,7 @@ func (m *fsmProbe) checkKilledApplying(call string) {
 }
 
 func (m *fsmProbe) checkKilledRestoring() {
-	m.needsDirectory()
-	v := victim{Call: callRestoreAt, Directory: filepath.Join(m.dir, "fsm")}
+	v := victim{Call: callRestoreAt, Directory: m.directory()}
 	want := map[entryPosition]any{{}: m.state(m.newFSM())}
 	for i, size := range []int{200, 300} {
 		original := m.newFSM()
@@ -164,11 +166,15 @@ func (m *fsmProbe) checkKilledRestoring() {
 	}
 }
 
-func (m *fsmProbe) needsDirectory() {
+// directory makes an empty directory for a DurableFSM, or skips the check if it cannot open one.
+func (m *fsmProbe) directory() string {
 	m.durable()
 	if m.openFSM == nil {
 		m.skipf("the option FSMDirectory is missing")
 	}
+	dir := filepath.Join(m.dir, "fsm")
+	m.must(os.Mkdir(dir, 0o700), "make a directory")
+	return dir
 }
 
 // reopen opens the FSM that a killed process left in dir, calls look with the FSM and the index and term of its

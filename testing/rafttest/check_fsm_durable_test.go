@@ -35,7 +35,7 @@ func openFile(dir, fault string) (*fileFSM, error) {
 	newTable(&f.tableFSM)
 	b, err := os.ReadFile(f.file)
 	if errors.Is(err, os.ErrNotExist) {
-		return f, os.MkdirAll(dir, 0o700)
+		return f, nil
 	}
 	var s fileState
 	if err == nil {

@@ -1,6 +1,7 @@
 package rafttest
 
 import (
+	"context"
 	"io"
 
 	"github.com/hashicorp/raft"
@@ -14,48 +15,102 @@ func heldBy(fsm raft.FSM, g *gate.Gate) raft.FSM {
 	batching, isBatching := fsm.(raft.BatchingFSM)
 	store, isStore := fsm.(raft.ConfigurationStore)
 	durable, isDurable := fsm.(raft.DurableFSM)
-	batches, configurations, disk := heldBatches{batching, g}, heldConfigurations{store, g}, heldDisk{durable, g}
-	switch [3]bool{isBatching, isStore, isDurable} {
-	case [3]bool{true, true, true}:
+	digesting, isComparable := asComparable(fsm)
+	batches, configurations := heldBatches{batching, g}, heldConfigurations{store, g}
+	disk, digests := heldDisk{durable, g}, heldDigests{digesting, g}
+	switch [4]bool{isBatching, isStore, isDurable, isComparable} {
+	case [4]bool{true, true, true, true}:
+		return struct {
+			*heldFSM
+			heldBatches
+			heldConfigurations
+			heldDisk
+			heldDigests
+		}{h, batches, configurations, disk, digests}
+	case [4]bool{true, true, true, false}:
 		return struct {
 			*heldFSM
 			heldBatches
 			heldConfigurations
 			heldDisk
 		}{h, batches, configurations, disk}
-	case [3]bool{true, true, false}:
+	case [4]bool{true, true, false, true}:
+		return struct {
+			*heldFSM
+			heldBatches
+			heldConfigurations
+			heldDigests
+		}{h, batches, configurations, digests}
+	case [4]bool{true, true, false, false}:
 		return struct {
 			*heldFSM
 			heldBatches
 			heldConfigurations
 		}{h, batches, configurations}
-	case [3]bool{true, false, true}:
+	case [4]bool{true, false, true, true}:
+		return struct {
+			*heldFSM
+			heldBatches
+			heldDisk
+			heldDigests
+		}{h, batches, disk, digests}
+	case [4]bool{true, false, true, false}:
 		return struct {
 			*heldFSM
 			heldBatches
 			heldDisk
 		}{h, batches, disk}
-	case [3]bool{true, false, false}:
+	case [4]bool{true, false, false, true}:
+		return struct {
+			*heldFSM
+			heldBatches
+			heldDigests
+		}{h, batches, digests}
+	case [4]bool{true, false, false, false}:
 		return struct {
 			*heldFSM
 			heldBatches
 		}{h, batches}
-	case [3]bool{false, true, true}:
+	case [4]bool{false, true, true, true}:
+		return struct {
+			*heldFSM
+			heldConfigurations
+			heldDisk
+			heldDigests
+		}{h, configurations, disk, digests}
+	case [4]bool{false, true, true, false}:
 		return struct {
 			*heldFSM
 			heldConfigurations
 			heldDisk
 		}{h, configurations, disk}
-	case [3]bool{false, true, false}:
+	case [4]bool{false, true, false, true}:
+		return struct {
+			*heldFSM
+			heldConfigurations
+			heldDigests
+		}{h, configurations, digests}
+	case [4]bool{false, true, false, false}:
 		return struct {
 			*heldFSM
 			heldConfigurations
 		}{h, configurations}
-	case [3]bool{false, false, true}:
+	case [4]bool{false, false, true, true}:
+		return struct {
+			*heldFSM
+			heldDisk
+			heldDigests
+		}{h, disk, digests}
+	case [4]bool{false, false, true, false}:
 		return struct {
 			*heldFSM
 			heldDisk
 		}{h, disk}
+	case [4]bool{false, false, false, true}:
+		return struct {
+			*heldFSM
+			heldDigests
+		}{h, digests}
 	default:
 		return h
 	}
@@ -114,4 +169,14 @@ func (h heldDisk) LastDurable() (index, term uint64, err error) {
 func (h heldDisk) RestoreAt(snapshot io.ReadCloser, index, term uint64) error {
 	h.held.Pass(nil)
 	return h.durable.RestoreAt(snapshot, index, term)
+}
+
+type heldDigests struct {
+	digesting raft.ComparableFSM
+	held      *gate.Gate
+}
+
+func (h heldDigests) Digest() (string, func(context.Context) ([]byte, error)) {
+	h.held.Pass(nil)
+	return h.digesting.Digest()
 }

@@ -43,6 +43,9 @@ type SimulateOptions struct {
 
 	Faults Faults
 
+	// Upgrade, if not nil, adds the service's previous binary to the cluster.
+	Upgrade *Upgrade
+
 	// SettleWithin is how long the cluster may take, after the faults have ended, to
 	// elect a leader, commit a write and bring all servers to the same state; a
 	// minute if 0.
@@ -107,6 +110,9 @@ type Report struct {
 // FSMs applied the same entries, once each and in the same order, and that the history is linearizable, see
 // [Model.Check].
 //
+// The servers of a [raft.ComparableFSM] compare their states every few seconds, and any difference fails the
+// simulation. A server whose FSM returns [raft.Halt] is restarted.
+//
 // If a check fails, Simulate fails t with the seed, the faults and the calls concerned. It always returns the
 // report. It blocks until the simulation ends, a few seconds with the defaults. It may be called from
 // parallel tests, but not inside a synctest bubble.
@@ -129,6 +135,9 @@ func SimulateWithErr(t *testing.T, opts SimulateOptions) (*Report, error) {
 	t.Helper()
 	if opts.NewFSM == nil || opts.Command == nil || (opts.Query == nil) != (opts.Read == nil) {
 		return &Report{Seed: opts.Seed}, errors.New("rafttest: NewFSM and Command are required, and Query and Read go together")
+	}
+	if err := opts.Upgrade.validate(); err != nil {
+		return &Report{Seed: opts.Seed}, err
 	}
 	opts.setDefaults()
 	var s *simulation

@@ -60,13 +60,29 @@ func (c *simClient) call() {
 		c.read(server)
 		return
 	}
-	command := c.command()
 	if c.rng.IntN(4) == 0 {
-		anyone, timeout := c.servers()[c.rng.IntN(len(c.servers()))], around(c.rng, proposeTimeout)
-		c.start(func() { c.propose(anyone, command, timeout) })
+		w, timeout := c.draw(pick(c.rng, c.servers()...), c.rng), around(c.rng, proposeTimeout)
+		c.start(func() { c.propose(w, timeout) })
 		return
 	}
-	c.start(func() { c.write(server, command) })
+	w := c.draw(server, c.rng)
+	c.start(func() { c.write(w) })
+}
+
+// simWrite is a command for one run of a server.
+type simWrite struct {
+	*life   // nil if the server is down
+	server  raft.ServerID
+	command []byte
+}
+
+// draw returns a random command of the binary that a server runs.
+func (c *simClient) draw(server *simServer, rng *rand.Rand) simWrite {
+	life, command := server.life.Load(), c.opts.Command
+	if life != nil && life.fsm.isOld {
+		command = c.opts.Upgrade.OldCommand
+	}
+	return simWrite{life, server.ID(), command(rng, c.number)}
 }
 
 // proposeTimeout is the average timeout of a client's call of Propose.
@@ -74,15 +90,14 @@ const proposeTimeout = 5 * time.Second
 
 // propose submits a command with Propose on a server that need not be the leader, and adds the outcome to the
 // history.
-func (c *simClient) propose(server *simServer, command []byte, timeout time.Duration) {
-	life := server.life.Load()
-	if life == nil {
+func (c *simClient) propose(w simWrite, timeout time.Duration) {
+	if w.life == nil || !c.passesGate(w) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
-	op := c.history.Begin(Operation{Kind: Write, Client: c.number, Server: server.ID(), Command: command})
-	response, index, err := life.raft.Propose(ctx, markCommand(op, command))
+	op := c.history.Begin(Operation{Kind: Write, Client: c.number, Server: w.server, Command: w.command})
+	response, index, err := w.raft.Propose(ctx, markCommand(op, w.command))
 	c.history.End(op, func(op *Operation) {
 		op.Outcome, op.Err, op.Index, op.Result = OutcomeOf(err), err, index, response
 	})
@@ -115,16 +130,13 @@ func (c *simClient) start(call func()) {
 	}()
 }
 
-func (c *simClient) command() []byte { return c.opts.Command(c.rng, c.number) }
-
 // write submits a command with ApplyLog and records the outcome in the history.
-func (c *simClient) write(server *simServer, command []byte) Outcome {
-	life := server.life.Load()
-	if life == nil {
+func (c *simClient) write(w simWrite) Outcome {
+	if w.life == nil || !c.passesGate(w) {
 		return Refused
 	}
-	op := c.history.Begin(Operation{Kind: Write, Client: c.number, Server: server.ID(), Command: command})
-	f := life.raft.ApplyLog(raft.Log{Data: command, Extensions: op.Extensions()}, enqueueTimeout)
+	op := c.history.Begin(Operation{Kind: Write, Client: c.number, Server: w.server, Command: w.command})
+	f := w.raft.ApplyLog(raft.Log{Data: w.command, Extensions: op.Extensions()}, enqueueTimeout)
 	err := f.Error()
 	outcome := OutcomeOf(err)
 	c.history.End(op, func(op *Operation) {
@@ -133,7 +145,7 @@ func (c *simClient) write(server *simServer, command []byte) Outcome {
 		}
 	})
 	if outcome == Done && c.opts.Hooks.Wrote != nil {
-		c.hooked("write", c.opts.Hooks.Wrote(op, life.raft))
+		c.hooked("write", c.opts.Hooks.Wrote(op, w.raft))
 	}
 	return outcome
 }
@@ -176,7 +188,7 @@ func ReadMethods() []string {
 func (c *simClient) read(server *simServer) {
 	method := readMethods[c.rng.IntN(len(readMethods))]
 	asked, other := server.life.Load(), c.servers()[c.rng.IntN(len(c.servers()))].life.Load()
-	if asked == nil || other == nil {
+	if asked == nil || other == nil || asked.fsm.isOld || other.fsm.isOld {
 		return
 	}
 	query := c.opts.Query(c.rng, c.number)

@@ -13,7 +13,7 @@ type SimulateCounts struct {
 	Faults map[Fault]int // faults that took effect, by kind
 
 	Starts          int // how many times a server was started
-	Stops           int // servers that shut themselves down after a disk error
+	Stops           int // servers that shut themselves down after a disk error or a Halt
 	Elections       int // elections won
 	Changes         int // membership changes
 	Truncations     int // deletions of a log suffix
@@ -21,6 +21,12 @@ type SimulateCounts struct {
 	FailedSnapshots int
 	Installs        int // snapshots received from a leader and restored
 	FailedRestores  int // received snapshots whose restore failed
+	Halts           int // calls of an FSM that returned [raft.Halt]
+	Comparisons     int // comparisons in which two or more servers had equal digests
+
+	Upgrades         int // starts of the new binary after the old one; see [Upgrade]
+	Rollbacks        int // starts of the old binary after the new one
+	RefusedRollbacks int // starts of the old binary that failed with [raft.ErrOldVersion]
 
 	Network NetworkCounts
 	Disk    DiskCounts // the sum over all disks
@@ -66,6 +72,11 @@ func (c *SimulateCounts) Add(o *SimulateCounts) {
 	c.FailedSnapshots += o.FailedSnapshots
 	c.Installs += o.Installs
 	c.FailedRestores += o.FailedRestores
+	c.Halts += o.Halts
+	c.Comparisons += o.Comparisons
+	c.Upgrades += o.Upgrades
+	c.Rollbacks += o.Rollbacks
+	c.RefusedRollbacks += o.RefusedRollbacks
 	c.Network.add(o.Network)
 	c.Disk.add(o.Disk)
 	c.Writes.add(o.Writes)
@@ -101,6 +112,8 @@ func (c *SimulateCounts) String() string {
 		c.Starts, c.Stops, c.Elections, c.Changes)
 	fmt.Fprintf(&b, "logs: %d truncations; snapshots: %d taken, %d failed, %d installed, %d restores failed\n",
 		c.Truncations, c.Snapshots, c.FailedSnapshots, c.Installs, c.FailedRestores)
+	fmt.Fprintf(&b, "FSMs: %d comparisons, %d halts; binaries: %d upgrades, %d rollbacks, %d rollbacks refused\n",
+		c.Comparisons, c.Halts, c.Upgrades, c.Rollbacks, c.RefusedRollbacks)
 	fmt.Fprintf(&b, "disks: %d log writes, %d stable writes, %d failed, %d crashes, %d torn writes\n",
 		c.Disk.LogWrites, c.Disk.StableWrites, c.Disk.Failed, c.Disk.Crashes, c.Disk.Torn)
 	fmt.Fprintf(&b, "messages: %d sent, %d lost, %d repeated, %d refused, %d stalled\n",

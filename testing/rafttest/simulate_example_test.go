@@ -1,7 +1,9 @@
 package rafttest_test
 
 import (
+	"context"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -24,4 +26,50 @@ func TestExampleSimulate(t *testing.T) {
 		Faults:   rafttest.Faults{Without: []rafttest.Fault{rafttest.FaultReplacement}},
 	})
 	t.Logf("%v of virtual time\n%v", report.Virtual, &report.SimulateCounts)
+}
+
+// forgettingWords is the next release of words. It adds the command "-WORD", which the old one would count as a word.
+type forgettingWords struct{ *words }
+
+func (w forgettingWords) Apply(log *raft.Log) any {
+	word, forgets := strings.CutPrefix(string(log.Data), "-")
+	if !forgets {
+		return w.words.Apply(log)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.counts, word)
+	return 0
+}
+
+// Two releases of a service in one cluster, whose servers are upgraded and rolled back. The simulation passes with the
+// service's gate. Without the gate it names the command that needs one.
+func TestExampleSimulateUpgrade(t *testing.T) {
+	draw := func(commands ...string) func(*rand.Rand, int) []byte {
+		return func(rng *rand.Rand, _ int) []byte { return []byte(commands[rng.IntN(len(commands))]) }
+	}
+	opts := rafttest.SimulateOptions{
+		Seed:     1,
+		Duration: 30 * time.Second,
+		NewFSM:   func() raft.FSM { return forgettingWords{newWords().(*words)} },
+		Command:  draw("raft", "log", "-raft"),
+		Upgrade: &rafttest.Upgrade{
+			OldVersion: 1, NewVersion: 2,
+			OldFSM:     newWords,
+			OldCommand: draw("raft", "log"),
+			Gate: func(ctx context.Context, r *raft.Raft, command []byte) error {
+				if command[0] == '-' {
+					return r.RequireVersion(ctx, 2)
+				}
+				return nil
+			},
+		},
+	}
+	rafttest.Simulate(t, opts)
+
+	opts.Upgrade.Gate, opts.Faults.Every = nil, -1
+	_, err := rafttest.SimulateWithErr(t, opts)
+	if t.Log(err); err == nil || !strings.Contains(err.Error(), "-raft") {
+		t.Error("the command that lacks a gate was not found")
+	}
 }

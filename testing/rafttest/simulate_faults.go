@@ -41,7 +41,7 @@ const (
 	FaultPause        Fault = "pause"         // a server freezes, as with SIGSTOP
 
 	FaultSlowFSM         Fault = "slow FSM"
-	FaultSlowSnapshot    Fault = "slow snapshot" // Persist and Restore are slow
+	FaultSlowSnapshot    Fault = "slow snapshot" // Persist, Restore and digests are slow
 	FaultFailingSnapshot Fault = "failing snapshot"
 	FaultFailingRestore  Fault = "failing restore"
 
@@ -260,8 +260,8 @@ func depose(s *simulation, _ *simServer) (func(), bool) {
 	undo, done := isolate(s, leader)
 	c := s.newClient(s.opts.Clients)
 	for range 1 + s.rng.IntN(50) {
-		command := s.opts.Command(s.rng, s.opts.Clients)
-		c.start(func() { c.write(leader, command) })
+		w := c.draw(leader, s.rng)
+		c.start(func() { c.write(w) })
 	}
 	return undo, done
 }

@@ -8,9 +8,11 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/halt"
 )
 
 // The values of Violation.Property for the checks made while FSMs apply entries.
@@ -19,6 +21,7 @@ const (
 	appliedAgain     = "applied index went back"
 	entriesMissing   = "entries missing in an FSM"
 	brokenFSMUsed    = "entry applied to an FSM that could not be restored"
+	haltedFSMUsed    = "FSM called after a Halt"
 )
 
 // journal keeps in memory every entry that any FSM of a simulation has applied, to check that the servers
@@ -30,6 +33,7 @@ type journal struct {
 	mu      sync.Mutex
 	applied map[uint64]journalEntry
 	last    uint64
+	lastOld uint64 // the last index that an FSM of the old binary was given
 }
 
 type journalEntry struct {
@@ -96,7 +100,7 @@ func (j *journal) number() uint64 {
 // fsmTrouble is the fault settings of an FSM. The zero value has no faults.
 type fsmTrouble struct {
 	apply    time.Duration // the delay of each applied entry
-	persist  time.Duration // the delay of Persist
+	persist  time.Duration // the delay of Persist, and of a digest
 	restore  time.Duration
 	restores int // how many of the next restores fail
 	persists int // how many of the next calls of Persist fail
@@ -111,14 +115,18 @@ type simFSM struct {
 	raft.FSM
 	journal *journal
 	counts  *eventCounts
+	isOld   bool // the user's FSM is that of an Upgrade's old binary
 
 	mu      sync.Mutex
 	server  raft.ServerID // empty until the server has started
 	trouble fsmTrouble
 
+	summing atomic.Int32 // the digests that are captured and not computed yet
+
 	// Owned by the goroutine that calls the FSM.
 	position
-	broken bool
+	broken   bool
+	isHalted bool
 }
 
 // position is the index of an FSM's last applied entry, and the number of entries it has applied.
@@ -134,16 +142,36 @@ func readPosition(r io.Reader) (p position, err error) {
 	return position{binary.BigEndian.Uint64(header[:8]), binary.BigEndian.Uint64(header[8:])}, err
 }
 
-// newSimFSM wraps the user's FSM, preserving its BatchingFSM or ConfigurationStore interface.
+// newSimFSM wraps the user's FSM, preserving its BatchingFSM or ConfigurationStore interface, and ComparableFSM.
 func newSimFSM(user raft.FSM, j *journal, counts *eventCounts) raft.FSM {
 	f := &simFSM{FSM: user, journal: j, counts: counts}
-	switch user := user.(type) {
-	case raft.BatchingFSM:
-		return simBatchingFSM{f, user}
-	case raft.ConfigurationStore:
-		return simConfigurationStore{f, user}
+	batching, isBatching := user.(raft.BatchingFSM)
+	store, isStore := user.(raft.ConfigurationStore)
+	digesting, isComparable := asComparable(user)
+	batches, configurations, digests := simBatchingFSM{f, batching}, simConfigurationStore{f, store}, simDigests{f, digesting}
+	switch {
+	case isBatching && isComparable:
+		return struct {
+			simBatchingFSM
+			simDigests
+		}{batches, digests}
+	case isBatching:
+		return batches
+	case isStore && isComparable:
+		return struct {
+			simConfigurationStore
+			simDigests
+		}{configurations, digests}
+	case isStore:
+		return configurations
+	case isComparable:
+		return struct {
+			*simFSM
+			simDigests
+		}{f, digests}
+	default:
+		return f
 	}
-	return f
 }
 
 func (f *simFSM) base() *simFSM { return f }
@@ -201,10 +229,28 @@ func (f *simFSM) delay(trouble func(*fsmTrouble) time.Duration) {
 	}
 }
 
-func (f *simFSM) Apply(e *raft.Log) interface{} {
+func (f *simFSM) Apply(e *raft.Log) (response any) {
 	f.take(e)
 	defer f.panicked("Apply", e)
-	return f.FSM.Apply(e)
+	defer f.containPanic("Apply", func(err error) { response = raft.Halt(err) })
+	response = f.FSM.Apply(e)
+	f.noteHalt(response)
+	return response
+}
+
+// noteHalt remembers whether a response of the user's FSM is a Halt.
+func (f *simFSM) noteHalt(responses ...any) {
+	if h, _ := halt.Find(responses); h != nil {
+		f.isHalted = true
+		f.counts.add(&f.counts.n.Halts)
+	}
+}
+
+// checkNotHalted reports a violation if the node makes a call after a Halt.
+func (f *simFSM) checkNotHalted(call string) {
+	if f.isHalted {
+		f.journal.violate(violation(haltedFSMUsed, "%s calls %s", f.name(), call))
+	}
 }
 
 // take runs before the user's FSM applies an entry: it sleeps for any injected delay, and checks that the entry
@@ -216,6 +262,7 @@ func (f *simFSM) take(given *raft.Log) {
 	given.Extensions = nil
 	e := &marked
 	f.delay(func(t *fsmTrouble) time.Duration { return t.apply })
+	f.checkNotHalted("Apply")
 	if f.broken {
 		f.journal.violate(violation(brokenFSMUsed, "%s applies %s", f.name(), entryString(e)))
 	}
@@ -225,9 +272,11 @@ func (f *simFSM) take(given *raft.Log) {
 	}
 	f.position = position{e.Index, f.number + 1}
 	f.journal.note(f, e)
+	f.reach(e.Index)
 }
 
 func (f *simFSM) Snapshot() (raft.FSMSnapshot, error) {
+	f.checkNotHalted("Snapshot")
 	defer f.panicked("Snapshot")
 	user, err := f.FSM.Snapshot()
 	if err != nil {
@@ -240,7 +289,10 @@ var errTrouble = errors.New("rafttest: the simulation makes it fail")
 
 // Restore loads a snapshot into the user's FSM, subject to injected delays and failures. It first reads the
 // applied index and the entry count that simSnapshot put before the data.
-func (f *simFSM) Restore(r io.ReadCloser) error {
+func (f *simFSM) Restore(r io.ReadCloser) (err error) {
+	if f.summing.Load() > 0 {
+		f.journal.violate(violation(restoredWhileSumming, "on %s", f.name()))
+	}
 	defer f.panicked("Restore")
 	at, err := readPosition(r)
 	if err != nil {
@@ -256,6 +308,8 @@ func (f *simFSM) Restore(r io.ReadCloser) error {
 		f.broken = true
 		return errors.Join(errTrouble, r.Close())
 	}
+	f.reach(at.last)
+	defer f.containPanic("Restore", func(cause error) { f.broken, err = true, cause })
 	err = restoreAny(f.FSM, r)
 	f.broken = err != nil
 	if err == nil {
@@ -303,12 +357,15 @@ type simBatchingFSM struct {
 	user raft.BatchingFSM
 }
 
-func (f simBatchingFSM) ApplyBatch(entries []*raft.Log) []interface{} {
+func (f simBatchingFSM) ApplyBatch(entries []*raft.Log) (responses []any) {
 	for _, e := range entries {
 		f.take(e)
 	}
 	defer f.panicked("ApplyBatch", entries...)
-	return f.user.ApplyBatch(entries)
+	defer f.containPanic("ApplyBatch", func(err error) { responses = []any{raft.Halt(err)} })
+	responses = f.user.ApplyBatch(entries)
+	f.noteHalt(responses...)
+	return responses
 }
 
 // simConfigurationStore wraps a user's raft.ConfigurationStore in a simulation, to record applied entries and

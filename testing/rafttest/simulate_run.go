@@ -38,24 +38,26 @@ type simulation struct {
 	begin   time.Time
 	took    time.Duration
 
-	cuts     map[link]int // how many faults cut each link
-	troubles []*trouble
-	disks    []*Disk                // every disk created, including wiped ones
-	fsms     []*simFSM              // the servers' FSMs that are not closed yet
-	replays  []raft.FSM             // the FSMs made for replays, closed at the end
-	members  map[raft.ServerID]bool // the members of the final configuration
-	changing bool                   // a change of the membership is under way
+	cuts      map[link]int // how many faults cut each link
+	troubles  []*trouble
+	disks     []*Disk                // every disk created, including wiped ones
+	fsms      []*simFSM              // the servers' FSMs that are not closed yet
+	replays   []raft.FSM             // the FSMs made for replays, closed at the end
+	members   map[raft.ServerID]bool // the members of the final configuration
+	changing  bool                   // a change of the membership is under way
+	startsOld bool                   // the server that is being started runs the old binary of an Upgrade
 
 	// Safe for any goroutine.
-	history *History
-	journal *journal
-	counts  eventCounts
-	ctx     context.Context // the context of reads and proposals; canceled at the end
-	cancel  context.CancelFunc
-	sent    sentSnapshots
-	calls   atomic.Int32 // the number of outstanding calls
-	healed  atomic.Bool
-	all     atomic.Pointer[[]*simServer]
+	history  *History
+	journal  *journal
+	counts   eventCounts
+	ctx      context.Context // the context of reads and proposals; canceled at the end
+	cancel   context.CancelFunc
+	sent     sentSnapshots
+	verdicts sync.Map     // has the index of each comparison that was checked
+	calls    atomic.Int32 // the number of outstanding calls
+	healed   atomic.Bool
+	all      atomic.Pointer[[]*simServer]
 
 	mu       sync.Mutex
 	broken   []error
@@ -67,6 +69,7 @@ type simServer struct {
 	*Node
 	life      atomic.Pointer[life] // nil while the node is down
 	last      *simFSM              // the FSM of the server's latest start
+	isOld     bool                 // the server's next start runs the old binary of an Upgrade
 	paused    bool
 	reloading bool   // a ReloadConfig is pending; a second one would block
 	lost      bool   // the server has lost its disk and never returns
@@ -145,7 +148,7 @@ func (s *simulation) configure(c *raft.Config) {
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = p.heartbeat, p.election, p.heartbeat/2
 	c.CommitTimeout = p.heartbeat / 20
 	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = p.trailing, p.threshold, p.interval
-	c.MaxAppendEntries = p.batch
+	c.MaxAppendEntries, c.CompareInterval = p.batch, p.interval
 	c.PreVoteDisabled = p.preVote == 0 || p.preVote == 1 && s.rng.IntN(2) == 0
 	c.ShutdownOnRemove = s.rng.IntN(2) == 0
 	c.LeaseReads = p.leases && s.rng.IntN(8) > 0
@@ -153,6 +156,7 @@ func (s *simulation) configure(c *raft.Config) {
 	if s.opts.Configure != nil {
 		s.opts.Configure(c)
 	}
+	s.setVersion(c)
 }
 
 // play runs the simulation: workload and faults, recovery, and the final checks.
@@ -161,6 +165,9 @@ func (s *simulation) play() {
 	s.in(0, s.tend)
 	if s.plan.every > 0 && len(s.kinds) > 0 {
 		s.in(s.plan.every, s.disturb)
+	}
+	if s.opts.Upgrade != nil {
+		s.in(s.plan.election, s.exchange)
 	}
 	for i := range s.opts.Clients {
 		go s.newClient(i).work()
@@ -173,6 +180,9 @@ func (s *simulation) play() {
 	s.stopAll()
 	if !s.failed() {
 		s.compare()
+	}
+	if s.opts.Upgrade != nil {
+		s.checkUpgrade()
 	}
 	s.closeFSMs(func(*simFSM) bool { return true })
 	for _, fsm := range s.replays {
@@ -236,8 +246,8 @@ func (s *simulation) tracef(format string, args ...any) {
 	}
 }
 
-// request sees every request on the network: it saves snapshots for a duplicate delivery, and calls
-// Hooks.Request. Any goroutine may call it.
+// request sees every request on the network: it saves snapshots for a duplicate delivery, checks comparisons, and
+// calls Hooks.Request. Any goroutine may call it.
 func (s *simulation) request(m Message) error {
 	if m.From == ghost {
 		return nil
@@ -248,6 +258,9 @@ func (s *simulation) request(m Message) error {
 				s.sent.keep(sv.Disk(), m.To, install)
 			}
 		}
+	}
+	if req, ok := m.Request.(*raft.ForwardRequest); ok && req.Kind == raft.ForwardVerdict {
+		s.checkVerdict(req)
 	}
 	if s.opts.Hooks.Request != nil {
 		s.hooked("request", s.opts.Hooks.Request(m))
@@ -304,7 +317,7 @@ func (s *simulation) await(call func() error, done func(error)) {
 	s.in(0, look)
 }
 
-// heal ends all faults, starts the servers that are down, and stops those that were removed.
+// heal ends all faults and upgrades, starts the servers that are down, and stops those that were removed.
 func (s *simulation) heal() {
 	s.tracef("heal")
 	s.healed.Store(true)
@@ -314,6 +327,7 @@ func (s *simulation) heal() {
 	s.troubles = nil
 	clear(s.cuts)
 	s.recut()
+	s.upgradeAll()
 	for _, sv := range s.servers() {
 		if life := sv.life.Load(); life != nil {
 			life.fsm.changeTroubles(func(t *fsmTrouble) { *t = fsmTrouble{} })
@@ -363,8 +377,8 @@ func (s *simulation) serves(c *simClient) error {
 	if leader == nil {
 		return errors.New("no leader")
 	}
-	command := c.command()
-	c.start(func() { c.wrote.Store(c.write(leader, command) == Done) })
+	w := c.draw(leader, c.rng)
+	c.start(func() { c.wrote.Store(c.write(w) == Done) })
 	return errors.New("nothing written")
 }
 

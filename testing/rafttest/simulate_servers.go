@@ -2,6 +2,7 @@ package rafttest
 
 import (
 	"cmp"
+	"errors"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 // boot creates, bootstraps and starts the initial servers of a simulation.
 func (s *simulation) boot(t *testing.T) {
+	s.startsOld = s.opts.Upgrade != nil
 	s.cluster = MakeClusterCustom(t, &MakeClusterOpts{
 		Peers:           s.opts.Nodes,
 		Bootstrap:       true,
@@ -32,7 +34,7 @@ func (s *simulation) boot(t *testing.T) {
 
 // adopt registers a server with the simulation after its first start.
 func (s *simulation) adopt(n *Node) *simServer {
-	sv := &simServer{Node: n, spare: true}
+	sv := &simServer{Node: n, spare: true, isOld: s.startsOld}
 	all := append(s.servers()[:len(s.servers()):len(s.servers())], sv)
 	s.all.Store(&all)
 	s.begun(sv)
@@ -40,6 +42,7 @@ func (s *simulation) adopt(n *Node) *simServer {
 }
 
 func (s *simulation) newServer() *simServer {
+	s.startsOld = s.opts.Upgrade != nil && !s.healed.Load() && s.rng.IntN(2) == 0
 	sv := s.adopt(s.cluster.AddNode())
 	s.tracef("new server %s", sv.ID())
 	return sv
@@ -58,8 +61,14 @@ func (s *simulation) makeDisk(id raft.ServerID) (*Disk, error) {
 }
 
 func (s *simulation) makeFSM() raft.FSM {
-	fsm := newSimFSM(s.opts.NewFSM(), s.journal, &s.counts)
-	s.fsms = append(s.fsms, fsm.(interface{ base() *simFSM }).base())
+	newFSM := s.opts.NewFSM
+	if s.startsOld {
+		newFSM = s.opts.Upgrade.OldFSM
+	}
+	fsm := newSimFSM(newFSM(), s.journal, &s.counts)
+	base := fsm.(interface{ base() *simFSM }).base()
+	base.isOld = s.startsOld
+	s.fsms = append(s.fsms, base)
 	return fsm
 }
 
@@ -70,6 +79,7 @@ func (s *simulation) begun(sv *simServer) {
 	life.fsm.begin(sv.ID())
 	life.raft.RegisterObserver(raft.NewObserver(nil, false, s.observe))
 	sv.life.Store(life)
+	s.countExchange(sv.last, life.fsm)
 	sv.last = life.fsm
 	s.counts.add(&s.counts.n.Starts)
 	if s.opts.Hooks.Started != nil {
@@ -90,8 +100,14 @@ func (s *simulation) start(sv *simServer) {
 	if sv.life.Load() != nil || sv.lost {
 		return
 	}
+	s.startsOld = sv.isOld
+	s.setVersion(sv.conf)
 	err := sv.Start()
 	s.tracef("start %s: %v", sv.ID(), err)
+	if sv.isOld && errors.Is(err, raft.ErrOldVersion) {
+		s.counts.add(&s.counts.n.RefusedRollbacks)
+		s.install(sv, false)
+	}
 	if err != nil {
 		s.startIn(sv, s.plan.heartbeat)
 		return

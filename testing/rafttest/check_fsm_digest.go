@@ -1,0 +1,176 @@
+package rafttest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file checks that the digests of a ComparableFSM are equal exactly if the states are.
+
+// digestChecks are the checks that apply only to a ComparableFSM.
+var digestChecks = []check[*fsmProbe]{
+	{
+		"DigestOfCopies",
+		"FSMs that have applied the same commands have the same scheme and sum, whenever they did so and in whatever batches",
+		"healthy servers are reported as diverged",
+		(*fsmProbe).checkDigestOfCopies,
+	},
+	{
+		"DigestAfterRestore",
+		"an FSM that restores another one's snapshot has its digest, whatever it had before and at whatever position",
+		"a server that was restarted or got a snapshot is reported as diverged",
+		func(m *fsmProbe) {
+			used := m.comparable()
+			m.apply(used, m.log(3, 100))
+			for _, size := range []int{300, 1, 0} {
+				original, fresh := m.newFSM(), m.newFSM()
+				m.apply(original, m.log(1, size))
+				snapshot, want := m.snapshot(original), m.digest(original)
+				m.apply(original, m.log(2, 20))
+				for _, copied := range []raft.FSM{fresh, used} {
+					m.restore(copied, snapshot)
+					m.sameDigest(fmt.Sprintf("restored from a snapshot after %d commands", size), m.digest(copied), want)
+					m.apply(copied, m.log(2, 20))
+					m.sameDigest("after Restore and more commands", m.digest(copied), m.digest(original))
+				}
+			}
+		},
+	},
+	{
+		"DigestIsOfItsMoment",
+		"sum returns the digest of the state at the time of Digest, whatever is applied before and meanwhile",
+		"servers under load are reported as diverged",
+		(*fsmProbe).checkDigestMoment,
+	},
+	{
+		"DigestFollowsTheState",
+		"states that differ have different sums under one scheme, and equal states have equal ones",
+		"a server that has diverged counts as equal, or is never compared",
+		(*fsmProbe).checkDigestFollows,
+	},
+	{
+		"DigestChangesNothing",
+		"Digest and sum leave the state as it was, and sum releases the captured state even if its context is cancelled",
+		"a comparison makes servers differ, or the next Restore hangs",
+		func(m *fsmProbe) {
+			with, without := m.comparable(), m.newFSM()
+			cancelled, cancel := context.WithCancel(context.Background())
+			cancel()
+			for i := range uint64(5) {
+				log := m.log(i, 40)
+				m.sameResults("with digests between the commands, and without", log, m.apply(with, log), m.apply(without, log))
+				m.digest(with)
+				_, sum := m.capture(with)
+				_, _ = sum(cancelled) // the node drops this result
+			}
+			m.sameState("the state", m.state(with), m.state(without))
+			m.restore(with, m.snapshot(without))
+			m.sameDigest("after cancelled digests and a Restore", m.digest(with), m.digest(without))
+		},
+	},
+}
+
+// fsmDigest is the result of Digest and its sum.
+type fsmDigest struct{ scheme, sum string }
+
+func (d fsmDigest) String() string { return fmt.Sprintf("%.32x of the scheme %q", d.sum, d.scheme) }
+
+// comparable returns a new FSM, or skips the check if that is no ComparableFSM.
+func (m *fsmProbe) comparable() raft.FSM {
+	fsm := m.newFSM()
+	if _, ok := asComparable(fsm); !ok {
+		m.skipf("the FSM is no ComparableFSM")
+	}
+	return fsm
+}
+
+func (m *fsmProbe) capture(fsm raft.FSM) (string, func(context.Context) ([]byte, error)) {
+	digesting, _ := asComparable(fsm)
+	scheme, sum := digesting.Digest()
+	if sum == nil {
+		m.fatalf("Digest returns no function")
+	}
+	return scheme, sum
+}
+
+func (m *fsmProbe) compute(scheme string, sum func(context.Context) ([]byte, error)) fsmDigest {
+	result, err := sum(context.Background())
+	m.must(err, "the sum of Digest")
+	return fsmDigest{scheme, string(result)}
+}
+
+func (m *fsmProbe) digest(fsm raft.FSM) fsmDigest { return m.compute(m.capture(fsm)) }
+
+func (m *fsmProbe) sameDigest(when string, got, want fsmDigest) {
+	if got != want {
+		m.errorf("the digest %s is %v, want %v", when, got, want)
+	}
+}
+
+func (m *fsmProbe) checkDigestOfCopies() {
+	original, log := m.comparable(), m.log(1, 300)
+	m.apply(original, log)
+	want := m.digest(original)
+	m.sameDigest("at a second call", m.digest(original), want)
+	m.later(muchLater, func() {
+		copied := m.newFSM()
+		m.apply(copied, log)
+		m.sameDigest("of a copy at another time", m.digest(copied), want)
+	})
+	if batching, ok := m.newFSM().(raft.BatchingFSM); ok {
+		m.applyBatch(batching, log[:7])
+		m.applyBatch(batching, log[7:64])
+		m.apply(batching, log[64:])
+		m.sameDigest("after batches", m.digest(batching), want)
+	}
+}
+
+func (m *fsmProbe) checkDigestMoment() {
+	fsm := m.comparable()
+	m.apply(fsm, m.log(1, 200))
+	want := m.digest(fsm)
+	scheme, sum := m.capture(fsm)
+	before, meanwhile := m.log(2, 50), m.log(3, 300)
+	isAhead := make(chan struct{})
+	done := m.spawn(func() {
+		m.apply(fsm, before)
+		close(isAhead)
+		m.apply(fsm, meanwhile)
+	})
+	defer func() { <-done }()
+	select {
+	case <-isAhead:
+	case <-time.After(time.Second): // Apply may wait for sum, as for a read transaction of bbolt
+	}
+	m.sameDigest("that was computed after later commands", m.compute(scheme, sum), want)
+}
+
+// checkDigestFollows gives two copies different commands at one index, so that positions and counts in their snapshots
+// stay equal.
+func (m *fsmProbe) checkDigestFollows() {
+	a, b := m.comparable(), m.newFSM()
+	others := m.log(2, 100)
+	for i, e := range m.log(1, len(others)) {
+		snapshot, other := m.snapshot(a), ownEntry(e)
+		other.Data = bytes.Clone(others[i].Data)
+		m.restore(a, snapshot)
+		m.restore(b, snapshot)
+		m.applyOne(a, e)
+		m.applyOne(b, other)
+		x, y := m.digest(a), m.digest(b)
+		commands := fmt.Sprintf("the commands %s and %s", shorten(e.Data), shorten(other.Data))
+		switch isSame := reflect.DeepEqual(m.state(a), m.state(b)); {
+		case x.scheme != y.scheme:
+			m.fatalf("%s lead to the schemes %q and %q", commands, x.scheme, y.scheme)
+		case isSame && x != y:
+			m.fatalf("%s lead to one state, but to the digests %v and %v", commands, x, y)
+		case !isSame && x == y:
+			m.fatalf("%s lead to different states, but both to the digest %v; if the states differ only in their encoding, use FSMState", commands, x)
+		}
+	}
+}

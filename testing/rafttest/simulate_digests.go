@@ -1,0 +1,63 @@
+package rafttest
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file watches the servers of a simulation compare their states.
+
+// The values of Violation.Property for the comparisons of a raft.ComparableFSM.
+const (
+	differentDigests     = "digests differ"
+	restoredWhileSumming = "Restore called while a digest is computed"
+)
+
+// simDigests adds the method of raft.ComparableFSM to a simFSM.
+type simDigests struct {
+	fsm  *simFSM
+	user raft.ComparableFSM
+}
+
+// Digest passes the call on to the user's FSM. Its sum is as slow as the server's snapshots are.
+func (d simDigests) Digest() (string, func(context.Context) ([]byte, error)) {
+	f := d.fsm
+	f.checkNotHalted("Digest")
+	defer f.panicked("Digest")
+	scheme, sum := d.user.Digest()
+	if sum == nil {
+		return scheme, nil
+	}
+	f.summing.Add(1)
+	return scheme, func(ctx context.Context) ([]byte, error) {
+		defer f.summing.Add(-1)
+		if delay := f.troubles().persist; delay > 0 {
+			select {
+			case <-time.After(delay):
+			case <-ctx.Done():
+			}
+		}
+		defer f.panicked("the sum of Digest")
+		return sum(ctx)
+	}
+}
+
+// checkVerdict sees the result of a comparison on its way to a member, and fails the simulation if states differ. Any
+// goroutine may call it.
+func (s *simulation) checkVerdict(req *raft.ForwardRequest) {
+	var c raft.Comparison
+	s.check(json.Unmarshal(req.Commands[0], &c))
+	if _, isKnown := s.verdicts.LoadOrStore(c.Index, true); isKnown {
+		return
+	}
+	switch {
+	case len(c.Equal) > 1:
+		s.fail(violation(differentDigests, "at entry %d the servers fall into the sets %v: their states differ, or Digest gives equal states different sums\n%s",
+			c.Index, c.Equal, usualCauses))
+	case len(c.Equal) == 1 && len(c.Equal[0]) > 1:
+		s.counts.add(&s.counts.n.Comparisons)
+	}
+}

@@ -1,0 +1,221 @@
+package rafttest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file runs two binaries of a service in one simulated cluster.
+
+// Upgrade makes [Simulate] run two binaries of a service in one cluster. [SimulateOptions] describes the new one. All
+// servers begin with the old one, and are then upgraded and rolled back in random order, amid the faults. A server whose
+// old binary fails with [raft.ErrOldVersion] gets the new one again. All servers are upgraded when the faults end.
+//
+// Up to the last entry that has reached an old FSM, both FSMs must give equal responses and states, and restore each
+// other's snapshots. Otherwise the simulation fails, and names the first command that needs a gate.
+//
+// Clients read only from new servers. SameState gets only new FSMs, and Equal gets the responses of both.
+type Upgrade struct {
+	// OldVersion and NewVersion are the binaries' [raft.Config.Version].
+	OldVersion, NewVersion uint64
+
+	// OldFSM and OldCommand are the old binary's NewFSM and Command. Both are required.
+	OldFSM     func() raft.FSM
+	OldCommand func(rng *rand.Rand, client int) []byte
+
+	// Gate is the code that the new binary runs before it proposes a command, which calls [raft.Raft.RequireVersion] for
+	// some commands. After an error the command is dropped. Nil lets every command pass.
+	Gate func(ctx context.Context, r *raft.Raft, command []byte) error
+}
+
+// ungated is the Violation.Property for a command or a snapshot that an old FSM gets, and does not understand.
+const ungated = "old FSM does not understand the new one"
+
+func (u *Upgrade) validate() error {
+	if u != nil && (u.OldFSM == nil || u.OldCommand == nil || u.OldVersion > u.NewVersion) {
+		return errors.New("rafttest: an Upgrade needs OldFSM, OldCommand, and a NewVersion of at least OldVersion")
+	}
+	return nil
+}
+
+// setVersion gives a configuration the version of the binary that starts next.
+func (s *simulation) setVersion(c *raft.Config) {
+	switch u := s.opts.Upgrade; {
+	case u == nil:
+	case s.startsOld:
+		c.Version = u.OldVersion
+	default:
+		c.Version = u.NewVersion
+	}
+}
+
+// exchange upgrades a server or, a little less often, rolls one back, and schedules the next exchange. At its pace all servers
+// are upgraded after about half of the simulation.
+func (s *simulation) exchange() {
+	if s.healed.Load() {
+		return
+	}
+	s.in(around(s.rng, s.opts.Duration/time.Duration(8*s.opts.Nodes)), s.exchange)
+	toOld := s.rng.IntN(5) < 2
+	others := slices.DeleteFunc(slices.Clone(s.servers()), func(sv *simServer) bool { return sv.lost || sv.isOld == toOld })
+	if len(others) == 0 {
+		return
+	}
+	sv := pick(s.rng, others...)
+	s.install(sv, toOld)
+	if sv.life.Load() != nil {
+		pick(s.rng, s.stop, s.crash)(sv)
+		s.startIn(sv, around(s.rng, s.plan.heartbeat))
+	}
+}
+
+// install sets the binary for a server's next start.
+func (s *simulation) install(sv *simServer, isOld bool) {
+	if sv.isOld = isOld; isOld {
+		s.tracef("%s gets the old binary", sv.ID())
+	} else {
+		s.tracef("%s gets the new binary", sv.ID())
+	}
+}
+
+// upgradeAll installs the new binary everywhere, and stops the servers that run the old one.
+func (s *simulation) upgradeAll() {
+	for _, sv := range s.servers() {
+		if sv.isOld {
+			s.install(sv, false)
+			s.stop(sv)
+		}
+	}
+}
+
+// countExchange counts a start whose binary differs from that of the start before, which is nil for a new server.
+func (s *simulation) countExchange(before, now *simFSM) {
+	switch {
+	case before == nil || before.isOld == now.isOld:
+	case now.isOld:
+		s.counts.add(&s.counts.n.Rollbacks)
+	default:
+		s.counts.add(&s.counts.n.Upgrades)
+	}
+}
+
+// passesGate reports whether the server's binary proposes a write.
+func (s *simulation) passesGate(w simWrite) bool {
+	u := s.opts.Upgrade
+	if u == nil || u.Gate == nil || w.fsm.isOld {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, proposeTimeout)
+	defer cancel()
+	return u.Gate(ctx, w.raft, w.command) == nil
+}
+
+// reach notes that the FSM is given the log up to an index, as an entry or in a snapshot.
+func (f *simFSM) reach(index uint64) {
+	if f.isOld {
+		f.journal.mu.Lock()
+		defer f.journal.mu.Unlock()
+		f.journal.lastOld = max(f.journal.lastOld, index)
+	}
+}
+
+// containPanic turns the panic of an old FSM into a violation, and passes that to fail. It must be deferred.
+func (f *simFSM) containPanic(call string, fail func(error)) {
+	if !f.isOld {
+		return
+	}
+	if p := recover(); p != nil {
+		v := violation(ungated, "%s of %s panics: %v", call, f.name(), p)
+		f.journal.violate(v)
+		fail(v)
+	}
+}
+
+// checkUpgrade replays the part of the log that old FSMs have got on one FSM of each binary. Its violation comes first,
+// because it explains the others.
+func (s *simulation) checkUpgrade() {
+	log := slices.DeleteFunc(s.journal.entries(), func(e raft.Log) bool { return e.Index > s.journal.lastOld })
+	if s.binariesApart(log, 1+len(log)/100) == nil {
+		return
+	}
+	if err := s.binariesApart(log, 1); err != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.broken = slices.Insert(s.broken, 0, error(violation(ungated, "%v", err)))
+	}
+}
+
+// binariesApart returns the first difference between an old and a new FSM that apply a log. It compares all responses, and
+// the states after every stride entries and at the end.
+func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
+	older, newer, model := s.opts.Upgrade.OldFSM(), s.opts.NewFSM(), s.model()
+	defer func() { s.check(errors.Join(closeFSM(older), closeFSM(newer))) }()
+	if model.Equal == nil {
+		model.Equal = sameResult
+	}
+	if err := caught(func() error { return s.exchangeStates(older, newer) }); err != nil {
+		return fmt.Errorf("before any command %w\nKeep the old format of snapshots until a gated command has been applied.", err)
+	}
+	for i, e := range log {
+		err := caught(func() error {
+			if a, b := model.apply(older, e), model.apply(newer, e); e.Type == raft.LogCommand && !model.Equal(a, b) {
+				x, y := apart(a, b)
+				return fmt.Errorf("the old FSM responds %s, and the new one %s", x, y)
+			}
+			if (i+1)%stride != 0 && i+1 < len(log) {
+				return nil
+			}
+			return s.exchangeStates(older, newer)
+		})
+		if err != nil {
+			return fmt.Errorf("at %s %w\nCall RequireVersion before proposing such a command.", entryString(&e), err)
+		}
+	}
+	return nil
+}
+
+// exchangeStates checks that an upgrade of older gives the state of newer, and that a rollback of newer loses nothing.
+func (s *simulation) exchangeStates(older, newer raft.FSM) error {
+	upgraded, rolledBack, upgradedAgain := s.opts.NewFSM(), s.opts.Upgrade.OldFSM(), s.opts.NewFSM()
+	defer func() { s.check(errors.Join(closeFSM(upgraded), closeFSM(rolledBack), closeFSM(upgradedAgain))) }()
+	if err := copyState(upgraded, older); err != nil {
+		return fmt.Errorf("the new FSM cannot restore the old one's snapshot: %w", err)
+	}
+	if !s.opts.SameState(upgraded, newer) {
+		return fmt.Errorf("the states differ: the old FSM has %s", statesApart(upgraded, newer))
+	}
+	if err := errors.Join(copyState(rolledBack, newer), copyState(upgradedAgain, rolledBack)); err != nil {
+		return fmt.Errorf("the old FSM cannot restore the new one's snapshot: %w", err)
+	}
+	if !s.opts.SameState(upgradedAgain, newer) {
+		return fmt.Errorf("the old FSM loses a part of the new one's snapshot: it keeps %s", statesApart(upgradedAgain, newer))
+	}
+	return nil
+}
+
+// copyState restores a snapshot of one FSM into another.
+func copyState(to, from raft.FSM) error {
+	state, err := stateOf(from)
+	if err != nil {
+		return err
+	}
+	return restoreAny(to, io.NopCloser(bytes.NewReader(state)))
+}
+
+// caught returns the error of call, or its panic as an error.
+func caught(call func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("an FSM panics: %v", p)
+		}
+	}()
+	return call()
+}
