@@ -20,6 +20,7 @@ var (
 	minutes  = flag.Float64("minutes", 5, "virtual minutes of troubles in each seed")
 	nodes    = flag.Int("nodes", 0, "voters at the start; 0 for five, now and then three or seven")
 	groups   = flag.Bool("groups", false, "batch heartbeats in every seed, as hosts of many groups do")
+	light    = flag.Bool("light", false, "few calls and faults, and long timeouts: more virtual hours for the same CPU time")
 	workers  = flag.Int("workers", 2, "processes that play at the same time")
 	failures = flag.String("failures", "failures", "the directory for what is known of failures")
 	seed     = flag.Uint64("seed", 0, "play this seed alone, and show what happens")
@@ -38,7 +39,7 @@ func TestSeed(t *testing.T) {
 		logger = hclog.New(&hclog.LoggerOptions{Output: os.Stdout, Level: hclog.Debug, TimeFormat: "04:05.000"})
 	}
 	begin := time.Now()
-	o := run(t, *seed, settings{span(), *nodes, os.Stdout, logger, *groups})
+	o := run(t, *seed, settings{span(), *nodes, os.Stdout, logger, *groups, *light})
 	fmt.Printf("%v virtual, %v real\n%v\n%+v\n", o.Virtual, time.Since(begin), &o.Counts, o.Searches)
 	for _, f := range o.Failures {
 		t.Errorf("%s: %s", f.Property, f.Detail)
@@ -115,7 +116,7 @@ func playAll(t *testing.T, kind, dir string, isEnough func(*total) bool, tell fu
 func work(kind string, take func() (uint64, bool), done func(outcome)) {
 	p := &player{command: func() *exec.Cmd {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestPlayer$", "-test.timeout=0", "-player", "-kind="+kind,
-			fmt.Sprintf("-groups=%v", *groups), fmt.Sprintf("-minutes=%v", *minutes), fmt.Sprintf("-nodes=%v", *nodes))
+			fmt.Sprintf("-groups=%v", *groups), fmt.Sprintf("-light=%v", *light), fmt.Sprintf("-minutes=%v", *minutes), fmt.Sprintf("-nodes=%v", *nodes))
 		// A simulated cluster does one thing after the other, so more than one
 		// processor mostly makes goroutines wait for locks.
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
@@ -140,7 +141,7 @@ func TestPlayer(t *testing.T) {
 			if *kind != "" {
 				o = playHistory(t, *kind, seed, historySettings{})
 			} else {
-				o = run(t, seed, settings{virtual: span(), nodes: *nodes, groups: *groups})
+				o = run(t, seed, settings{virtual: span(), nodes: *nodes, groups: *groups, light: *light})
 			}
 		})
 		return o

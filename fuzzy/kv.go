@@ -1,8 +1,11 @@
 package fuzzy
 
 import (
+	"context"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"maps"
 	"math/rand/v2"
@@ -50,6 +53,22 @@ func (f *kv) Snapshot() (raft.FSMSnapshot, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return kvSnapshot(maps.Clone(f.values)), nil
+}
+
+var digestSeed = maphash.MakeSeed() // the servers of a cluster share a process
+
+// Digest implements [raft.ComparableFSM].
+func (f *kv) Digest() (string, func(context.Context) ([]byte, error)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	values := maps.Clone(f.values)
+	return "kv/1", func(context.Context) ([]byte, error) {
+		var sum uint64
+		for key, value := range values {
+			sum += maphash.Comparable(digestSeed, [2]string{key, value})
+		}
+		return binary.BigEndian.AppendUint64(nil, sum), nil
+	}
 }
 
 // Restore implements [raft.FSM].

@@ -2,6 +2,7 @@ package fuzzy
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -111,6 +112,19 @@ func (l *ledger) Apply(e *raft.Log) any {
 }
 
 func (l *ledger) Snapshot() (raft.FSMSnapshot, error) { return writing(l.state()), nil }
+
+// Digest returns the state itself as the sum, after long enough for a restore to arrive meanwhile.
+func (l *ledger) Digest() (string, func(context.Context) ([]byte, error)) {
+	state := l.state()
+	return "ledger/1", func(ctx context.Context) ([]byte, error) {
+		select {
+		case <-time.After(20 * restoreTime):
+			return []byte(state), nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
 
 // Restore destroys the state if it fails.
 func (l *ledger) Restore(r io.ReadCloser) error {

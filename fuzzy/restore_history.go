@@ -1,6 +1,7 @@
 package fuzzy
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -22,6 +23,7 @@ const (
 	disputed        = "a server disputes its leader's log"
 	stoppedItself   = "a server has stopped by itself"
 	lostIncrement   = "the result of an FSM.Snapshot has not reached the service's store"
+	falseAlarm      = "a comparison finds that states differ"
 )
 
 const (
@@ -53,6 +55,7 @@ const (
 	diskFilled       event = "full disk"
 	stoppedByRefusal event = "stop after the FSM has refused a snapshot"
 	majorityServed   event = "write with a bare majority"
+	statesAgreed     event = "verdict that states are equal"
 )
 
 var (
@@ -62,7 +65,7 @@ var (
 
 	restoreEvents = slices.Concat(services, restoreSteps, observers, []event{
 		restoreDone, restoreWithoutEffect, restoreRolledBack, openRestoreSeen, openRestoreUnseen, incrementStored, diskFilled,
-		stoppedByRefusal, majorityServed, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent,
+		stoppedByRefusal, majorityServed, statesAgreed, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent,
 	})
 )
 
@@ -148,6 +151,7 @@ func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, record
 	l, err := openLedger(srv.disk.StableStore(), r.reached)
 	r.succeeds(err, "openLedger", srv)
 	_, conf.RestoreCommittedLogs = srv.disk.LogStore().(raft.CommitTrackingLogStore)
+	conf.CompareInterval = electionTimeout / 2
 	snaps := srv.disk.SnapshotStore()
 	if r.service == plainFiles || r.service == durableFiles {
 		// Not through the disk, whose wrapper would hide that this store can remove a refused snapshot.
@@ -169,7 +173,19 @@ func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, record
 	}
 }
 
-func (r *restores) admits(*call) bool { return true }
+// admits lets every request pass, and checks the results of comparisons.
+func (r *restores) admits(c *call) bool {
+	if req, ok := c.request.(*raft.ForwardRequest); ok && req.Kind == raft.ForwardVerdict {
+		var verdict raft.Comparison
+		r.succeeds(json.Unmarshal(req.Commands[0], &verdict), "Unmarshal", "a verdict")
+		if len(verdict.Equal) > 1 {
+			r.fail(falseAlarm, "%+v", verdict)
+		} else if len(verdict.Equal) == 1 && len(verdict.Equal[0]) > 1 {
+			r.count(statesAgreed)
+		}
+	}
+	return true
+}
 
 func (r *restores) answered(c *call) {
 	if _, isSnapshot := c.request.(*raft.InstallSnapshotRequest); isSnapshot && c.isAccepted() {

@@ -32,6 +32,7 @@ type settings struct {
 	trace   io.Writer
 	logger  hclog.Logger
 	groups  bool // every seed has batched heartbeats, and not only each fourth
+	light   bool // clients are ten times slower, faults rarer and timeouts longer
 }
 
 // run plays one seed.
@@ -42,6 +43,10 @@ func run(t *testing.T, seed uint64, set settings) outcome {
 	if set.groups || seed%4 == 0 {
 		group, slowdown = "g", time.Duration(1+rng.IntN(40)) // only idle groups are batched
 	}
+	var faults rafttest.Faults
+	if set.light {
+		slowdown, faults.Every = max(slowdown, 10), 10*time.Second
+	}
 	report, err := rafttest.SimulateWithErr(t, rafttest.SimulateOptions{
 		Seed:     seed,
 		Nodes:    cmp.Or(set.nodes, []int{5, 5, 5, 5, 5, 5, 3, 7}[rng.IntN(8)]),
@@ -49,6 +54,7 @@ func run(t *testing.T, seed uint64, set settings) outcome {
 		Clients:  clients,
 		Pace:     time.Duration(100+rng.IntN(400)) * time.Millisecond * slowdown,
 		NewFSM:   func() raft.FSM { return newKV(w) },
+		Faults:   faults,
 		Command:  drawCommand,
 		Query:    func(rng *rand.Rand, _ int) any { return drawKey(rng) },
 		Read:     func(fsm raft.FSM, query any) any { return fsm.(*kv).get(query.(string)) },
@@ -61,6 +67,10 @@ func run(t *testing.T, seed uint64, set settings) outcome {
 		Configure: func(c *raft.Config) {
 			c.RestoreCommittedLogs, c.Group = restores, group
 			c.LeaseReads = c.LeaseReads && slowdown < 5 // a leader with leases is never idle
+			if set.light {
+				c.HeartbeatTimeout, c.ElectionTimeout, c.CommitTimeout = 2*time.Second, 2*time.Second, time.Second
+				c.CompareInterval = 10 * time.Second
+			}
 		},
 		Trace:  set.trace,
 		Logger: set.logger,

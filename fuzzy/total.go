@@ -48,8 +48,8 @@ func (t *total) add(o outcome) {
 
 // progress is one line.
 func (t *total) progress(real time.Duration) string {
-	return fmt.Sprintf("%6.0f s: %d seeds, %.2f virtual hours, %d elections, %d installs, %d truncations, %d changes, %d writes, %d reads, %d failed seeds",
-		real.Seconds(), t.seeds, t.virtual.Hours(), t.counts.Elections, t.counts.Installs, t.counts.Truncations, t.counts.Changes,
+	return fmt.Sprintf("%6.0f s: %d seeds, %.2f virtual hours, %d elections, %d installs, %d comparisons, %d truncations, %d changes, %d writes, %d reads, %d failed seeds",
+		real.Seconds(), t.seeds, t.virtual.Hours(), t.counts.Elections, t.counts.Installs, t.counts.Comparisons, t.counts.Truncations, t.counts.Changes,
 		t.counts.Writes.Done, t.counts.Reads.Done, len(t.failed))
 }
 
@@ -84,6 +84,7 @@ func (t *total) missing() (names []string) {
 		{"elections", c.Elections},
 		{"snapshots", c.Snapshots},
 		{"snapshot installs", c.Installs},
+		{"comparisons of states", c.Comparisons},
 		{"truncations", c.Truncations},
 		{"configuration changes", c.Changes},
 		{"torn writes", c.Disk.Torn},
