@@ -32,6 +32,19 @@ func TestClusterID(t *testing.T) {
 	})
 }
 
+// TestGuards compares states and requires a version beside the newest release of hashicorp/raft, and of this library.
+func TestGuards(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
+	m := matrix{unguarded: []string{releases[0], ownReleases[0]}}
+	if err := checkRelease(t.Context(), defaultPeers(), ownReleases[0]); err != nil {
+		t.Log(err)
+		m.unguarded = releases[:1]
+	}
+	runShort(t, m)
+}
+
 func runShort(t *testing.T, m matrix) {
 	m.short, m.parallel = true, 3
 	m.options = options{peers: defaultPeers(), clients: 4, pace: 5 * time.Millisecond, seed: uint64(time.Now().UnixNano()), out: t.Output()}

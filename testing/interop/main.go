@@ -28,6 +28,7 @@ func main() {
 		against   = flag.String("releases", strings.Join(releases, ","), "with -all, the releases")
 		idsOnly   = flag.Bool("ids", false, "run only the part of the matrix in which upgrades must lead to one cluster ID")
 		restoring = flag.Bool("restores", false, "run only the part of the matrix in which restores succeed or lose their leader")
+		guarding  = flag.Bool("guards", false, "run only the part of the matrix in which states are compared and a version is required")
 		parallel  = flag.Int("parallel", 2, "with -all, clusters at a time")
 		mix       = flag.String("mix", "ours,upstream-1.8.0,upstream-1.8.0", "library of each server")
 		upgradeTo = flag.String("upgrade", "", "change all servers to this library and back, instead of the tour")
@@ -45,7 +46,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var err error
-	if *all || *idsOnly || *restoring {
+	if *all || *idsOnly || *restoring || *guarding {
 		o.dir = ""
 		m := matrix{releases: split(*against), earlier: split(*against), parallel: *parallel, options: o}
 		for _, name := range ownReleases {
@@ -56,11 +57,14 @@ func main() {
 			m.earlier = append(m.earlier, name)
 		}
 		m.restorers = slices.DeleteFunc(slices.Clone(m.earlier), func(name string) bool { return name != releases[0] && name != ownReleases[0] })
+		m.unguarded = m.restorers
 		switch {
 		case *idsOnly:
-			m.releases, m.restorers, m.short = nil, nil, true
+			m.releases, m.restorers, m.unguarded, m.short = nil, nil, nil, true
 		case *restoring:
-			m.releases, m.earlier, m.short, m.everyHeir = nil, nil, true, true
+			m.releases, m.earlier, m.unguarded, m.short, m.everyHeir = nil, nil, nil, true, true
+		case *guarding:
+			m.releases, m.earlier, m.restorers, m.short = nil, nil, nil, true
 		}
 		err = m.run(ctx)
 	} else {

@@ -117,6 +117,7 @@ type matrix struct {
 	releases  []string // the releases of hashicorp/raft that go through all other scenarios
 	earlier   []string // the libraries from which an upgrade must lead to one cluster ID
 	restorers []string // the libraries with which restores are mixed
+	unguarded []string // the libraries beside which states are compared, and a version is required
 	short     bool     // without protocol versions and three libraries at once
 	parallel  int      // clusters at a time
 	options            // for all clusters; out takes the lines of all of them
@@ -135,7 +136,7 @@ func (m matrix) run(ctx context.Context) error {
 	)
 	out := &sharedWriter{w: m.out}
 	free := make(chan struct{}, m.parallel)
-	for _, j := range slices.Concat(jobs(m.releases, m.short), idJobs(m.earlier), restoreJobs(m.restorers)) {
+	for _, j := range slices.Concat(jobs(m.releases, m.short), idJobs(m.earlier), restoreJobs(m.restorers), guardJobs(m.unguarded)) {
 		free <- struct{}{}
 		group.Go(func() {
 			defer func() { <-free }()
@@ -149,7 +150,7 @@ func (m matrix) run(ctx context.Context) error {
 		})
 	}
 	group.Wait()
-	want := slices.Concat(required(m.releases, m.short), idCells(m.earlier), restoreCells(m.restorers))
+	want := slices.Concat(required(m.releases, m.short), idCells(m.earlier), restoreCells(m.restorers), guardCells(m.unguarded))
 	fmt.Fprintf(m.out, "\n%v in all\n", time.Since(start).Round(time.Second))
 	sum.print(m.out, false)
 	fmt.Fprintln(m.out)

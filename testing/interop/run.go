@@ -27,6 +27,7 @@ type options struct {
 	cuttable  bool          // servers can be cut off from each other
 	everyHeir bool          // a lost restore is played with a next leader of each library
 	noPreVote []string      // libraries whose servers don't ask for pre-votes
+	ourFlags  []string      // further flags for the servers of this repository's library
 	seed      uint64
 	clients   int
 	pace      time.Duration // between two commands of a client, on average
@@ -48,6 +49,9 @@ func (o options) flags(lib string) []string {
 	}
 	if slices.Contains(o.noPreVote, lib) {
 		flags = append(flags, directly...)
+	}
+	if lib == ours {
+		flags = append(flags, o.ourFlags...)
 	}
 	return flags
 }

@@ -32,6 +32,10 @@ func (n *node) handler() http.Handler {
 	post(control.Transfer, n.transfer)
 	post(control.Snapshot, func(*http.Request) control.Result { return n.result(n.raft.Snapshot()) })
 	post(control.Restore, n.restore)
+	if n.lib.Guards != nil {
+		post(control.Require, n.require)
+		post(control.Compare, n.compare)
+	}
 	post(control.Cut, func(r *http.Request) control.Result {
 		n.network.cutOff(r.URL.Query()["cut"])
 		return control.Result{Outcome: control.Acked}
@@ -216,6 +220,9 @@ func (n *node) status() control.Status {
 	st.Last = n.raft.LastIndex()
 	st.Snapshot = number(n.raft.Stats()["last_snapshot_index"])
 	n.machine.describe(&st)
+	if n.lib.Guards != nil {
+		st.Required, st.Compared = n.lib.Guards.Describe(n.raft)
+	}
 	if n.lib.ClusterID != nil {
 		if id := n.lib.ClusterID(n.raft); id != 0 {
 			st.Cluster = fmt.Sprintf("%016x", id)

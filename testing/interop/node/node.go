@@ -51,12 +51,15 @@ type Library struct {
 	NoEffect error
 	// ClusterID returns the ID that binds a server; nil if the library has no cluster IDs.
 	ClusterID func(*raft.Raft) uint64
+	// Guards is nil if the library can neither compare states nor require a version.
+	Guards *Guards
 }
 
 // node is a running server.
 type node struct {
 	lib     Library
 	id      raft.ServerID
+	version uint64
 	raft    *raft.Raft
 	store   Store
 	machine *machine
@@ -75,11 +78,13 @@ func Main(lib Library) {
 
 // options are the flags.
 type options struct {
-	conf      *raft.Config
-	addr, dir string
-	bootstrap string
-	recovery  string
-	cuttable  bool
+	conf         *raft.Config
+	addr, dir    string
+	bootstrap    string
+	recovery     string
+	cuttable     bool
+	version      uint64
+	isComparable bool
 }
 
 func parseFlags(lib Library) options {
@@ -92,6 +97,8 @@ func parseFlags(lib Library) options {
 	flag.StringVar(&o.recovery, "recover", "", "peers.json: recover the cluster with this configuration and exit")
 	flag.IntVar((*int)(&conf.ProtocolVersion), "protocol", int(conf.ProtocolVersion), "ProtocolVersion")
 	flag.BoolVar(&o.cuttable, "cuttable", false, "use a TCP transport that can be cut off from other servers")
+	flag.Uint64Var(&o.version, "version", 0, "Version, if the library has that")
+	flag.BoolVar(&o.isComparable, "comparable", false, "give the state machine a digest")
 	preVote := flag.Bool("prevote", true, "ask for pre-votes, if the library can")
 	flag.DurationVar(&conf.HeartbeatTimeout, "heartbeat", 500*time.Millisecond, "HeartbeatTimeout")
 	flag.DurationVar(&conf.ElectionTimeout, "election", 500*time.Millisecond, "ElectionTimeout")
@@ -106,6 +113,9 @@ func parseFlags(lib Library) options {
 	}
 	if lib.Configure != nil {
 		lib.Configure(conf)
+	}
+	if lib.Guards != nil {
+		lib.Guards.SetVersion(conf, o.version)
 	}
 	conf.ShutdownOnRemove = false
 	conf.LogOutput = os.Stderr
@@ -155,9 +165,13 @@ func start(o options, d *disk, lib Library) (*node, error) {
 		return nil, fmt.Errorf("bootstrap: %w", err)
 	}
 	m := &machine{}
-	r, err := raft.NewRaft(o.conf, m, d.store, d.store, d.snaps, d.trans)
+	var fsm raft.FSM = m
+	if o.isComparable {
+		fsm = comparableMachine{m}
+	}
+	r, err := raft.NewRaft(o.conf, fsm, d.store, d.store, d.snaps, d.trans)
 	if err != nil {
 		return nil, fmt.Errorf("raft: %w", err)
 	}
-	return &node{lib: lib, id: o.conf.LocalID, raft: r, store: d.store, machine: m}, nil
+	return &node{lib: lib, id: o.conf.LocalID, version: o.version, raft: r, store: d.store, machine: m}, nil
 }

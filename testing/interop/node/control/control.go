@@ -15,6 +15,8 @@ const (
 	Snapshot = "/snapshot" // POST, Result
 	Restore  = "/restore"  // POST cut; Result; a new snapshot of the node's own as a user's, with the body as a further command
 	Cut      = "/cut"      // POST cut; Result; the addresses that a node with -cuttable can't reach from now on
+	Require  = "/require"  // POST, Result; RequireVersion with the node's own, if its library has that
+	Compare  = "/compare"  // POST, Result; CompareStates, likewise
 	GetState = "/status"   // GET, Status
 	GetLog   = "/log"      // GET, []Entry
 	Applied  = "/applied"  // GET, []Record
@@ -45,6 +47,10 @@ type Result struct {
 	Term    uint64 // of the entry (Apply, Propose), else the node's
 	Error   string
 	Passed  bool // to the leader, by another server (Propose)
+
+	IsTooOld, IsUnsupported bool              // the error matches ErrOldVersion, errors.ErrUnsupported (Require, Compare)
+	Equal                   [][]string        // the sets of servers with equal states (Compare)
+	Missing                 map[string]string // the servers that were not compared, and why (Compare)
 }
 
 // Record is a command as the state machine saw it.
@@ -86,4 +92,6 @@ type Status struct {
 	Installs    int    // snapshots restored since the node started
 	Servers     []Server
 	Cluster     string // the ID that binds the node; empty if none
+	Required    uint64 // the required version
+	Compared    uint64 // index of the last comparison of states; 0 if none
 }
