@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -281,19 +282,31 @@ var unannounced announcedVersion
 
 // checkJoinerVersion returns an error if the cluster has a required version, and the server that is to be added does not
 // show that it has it. Without forwarding the question cannot be asked, and an old server is added but gets no entries.
-func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address ServerAddress) error {
+// The result is the version that the server has shown, for [versions.checkStillJoins].
+func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address ServerAddress) (shown uint64, err error) {
 	floor, st := s.versions.floor.Load(), s.status()
-	if _, isMember := st.latest.config.find(id); floor == 0 || isMember || st.state != Leader || s.forwarder == nil {
-		return nil
+	if s.forwarder == nil {
+		return math.MaxUint64, nil
+	}
+	if _, isMember := st.latest.config.find(id); floor == 0 || isMember || st.state != Leader {
+		return 0, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*s.config.Load().answerTime())
 	defer cancel()
 	switch joiner, err := askStatus(ctx, s.trans, s.localID, id, address); {
 	case err != nil:
-		return notAdded(id, fmt.Errorf("%w, %d, or has not told its version: %v", ErrOldVersion, floor, err))
+		return 0, notAdded(id, fmt.Errorf("%w, %d, or has not told its version: %v", ErrOldVersion, floor, err))
 	case joiner.Version < floor:
-		return notAdded(id, errTooOld(id, joiner.Version, floor))
+		return 0, notAdded(id, errTooOld(id, joiner.Version, floor))
 	default:
+		return joiner.Version, nil
+	}
+}
+
+// checkStillJoins returns an error if a call that adds a server has waited while a higher version came to be required.
+func (v *versions) checkStillJoins(id ServerID, shown uint64, latest Configuration) error {
+	if _, isMember := latest.find(id); isMember || shown >= v.floor.Load() {
 		return nil
 	}
+	return notAdded(id, fmt.Errorf("%w, %d, or has not been asked since that was required: repeat the call", ErrOldVersion, v.floor.Load()))
 }

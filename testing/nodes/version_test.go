@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -223,5 +224,40 @@ func TestBackupCarriesTheRequiredVersion(t *testing.T) {
 			t.Fatalf("the restore returns %v, and a follower requires version %d", err, followers[0].Status().RequiredVersion)
 		}
 		c.expect("new")
+	})
+}
+
+// A call that began before the version was required, and has not asked the new server for its own, adds nobody.
+func TestOldServerDoesNotJoinByAnEarlierCall(t *testing.T) {
+	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
+		lead, old := c.leader(), c.add()
+		old.conf.Version = 1
+		old.start()
+		c.net.Stall(old.addr)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		added := make(chan error, 1)
+		go func() { added <- lead.AddServer(ctx, old.id, old.addr) }()
+		synctest.Wait()
+		if err := lead.require(2); err != nil {
+			t.Fatal(err)
+		}
+		c.net.Resume(old.addr)
+		wantOld(t, <-added, old.id)
+	})
+	bubble(t, options{config: version(2), latency: time.Millisecond, sync: 10 * time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, old := c.leader(), c.add()
+		old.conf.Version = 1
+		old.start()
+		lead.apply("a")
+		required := make(chan error, 1)
+		go func() { required <- lead.require(2) }()
+		synctest.Wait()
+		lead.AddVoter(lead.id, lead.addr, 0, 0) // the next change waits for this one, as RequireVersion does
+		added := lead.AddVoter(old.id, old.addr, 0, 0)
+		if err := <-required; err != nil {
+			t.Fatal(err)
+		}
+		wantOld(t, outcome(added), old.id)
 	})
 }
