@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft/internal/halt"
 )
 
-// CheckFSM tests an implementation of [raft.FSM], including the optional interfaces [raft.BatchingFSM],
-// [raft.ConfigurationStore], [raft.DurableFSM] and [raft.ComparableFSM]. Each check is a subtest of t. It gets
+// CheckFSM tests an implementation of [raft.FSM], and of those of [raft.BatchingFSM], [raft.ConfigurationStore],
+// [raft.DurableFSM] and [raft.ComparableFSM] that it has; it logs the others. Each check is a subtest of t. It gets
 // fresh FSMs from newFSM, and closes those that are an [io.Closer]. For a DurableFSM pass [FSMDirectory], which
 // adds checks of the state that a killed process leaves on disk.
 //
@@ -44,12 +44,46 @@ func FSMState(state func(raft.FSM) any) CheckOption {
 // failures.
 func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, o *checkOptions) suite {
 	beVictim(t, command, o)
-	return bindChecks(slices.Concat(fsmChecks, durableChecks, digestChecks), func(p *probe) *fsmProbe {
+	return bindChecks(checksFor(t, newFSM, o), func(p *probe) *fsmProbe {
 		m := &fsmProbe{probe: p, t: t, command: command, stateOf: o.fsmState, openFSM: o.openFSM}
 		m.newFSM = func() raft.FSM { return m.another(newFSM) }
 		p.cleanup(m.closeFSMs)
 		return m
 	})
+}
+
+// checksFor returns the checks of the interfaces that the FSMs of newFSM implement, and logs the other interfaces.
+func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*fsmProbe] {
+	var fsm raft.FSM
+	_ = caught(func() error { fsm = newFSM(); return closeFSM(fsm) }) // the checks report such a failure
+	_, isBatching := fsm.(raft.BatchingFSM)
+	_, isStore := fsm.(raft.ConfigurationStore)
+	_, isDurable := fsm.(raft.DurableFSM)
+	_, isComparable := asComparable(fsm)
+	all := slices.Clone(fsmChecks)
+	for _, extension := range []struct {
+		name    string
+		applies bool
+		checks  []check[*fsmProbe]
+	}{
+		{"BatchingFSM", isBatching, batchChecks},
+		{"ConfigurationStore", isStore, configurationChecks},
+		{"DurableFSM", isDurable, durableChecks},
+		{"DurableFSM with ApplyBatch", isDurable && isBatching, durableBatchChecks},
+		{"ComparableFSM", isComparable, digestChecks},
+	} {
+		if extension.applies {
+			all = append(all, extension.checks...)
+			continue
+		}
+		t.Logf("not checked: the FSM is no %s", extension.name)
+		for _, c := range extension.checks {
+			if o.deviations[c.name].rare { // such a deviation need not occur
+				delete(o.deviations, c.name)
+			}
+		}
+	}
+	return all
 }
 
 var fsmChecks = []check[*fsmProbe]{
@@ -140,22 +174,27 @@ var fsmChecks = []check[*fsmProbe]{
 		"a server goes on with half a state, or dies again and again when it could have taken an older snapshot",
 		(*fsmProbe).checkDamaged,
 	},
+}
+
+// batchChecks apply only to a BatchingFSM.
+var batchChecks = []check[*fsmProbe]{
 	{
 		"ApplyBatch",
 		"ApplyBatch returns one result for each entry, those of Apply, however the log is cut into batches and whatever configurations are among the commands",
 		"clients get other clients' results, and servers differ by how fast they were",
 		(*fsmProbe).checkBatches,
 	},
+}
+
+// configurationChecks apply only to a ConfigurationStore.
+var configurationChecks = []check[*fsmProbe]{
 	{
 		"StoreConfiguration",
 		"configurations do not change what commands lead to",
 		"a server with protocol version 3 differs from those with an older one",
 		func(m *fsmProbe) {
 			told, untold := m.newFSM(), m.newFSM()
-			store, ok := told.(raft.ConfigurationStore)
-			if !ok {
-				m.skipf("the FSM is no ConfigurationStore")
-			}
+			store := told.(raft.ConfigurationStore)
 			for i := range uint64(5) {
 				store.StoreConfiguration(10_000*(i+1), newSnapshotOf(i, 1, 0).config)
 				log := m.log(i+1, 40)
@@ -259,10 +298,7 @@ func (m *fsmProbe) checkDamaged() {
 }
 
 func (m *fsmProbe) checkBatches() {
-	single, ok := m.newFSM().(raft.BatchingFSM)
-	if !ok {
-		m.skipf("the FSM is no BatchingFSM")
-	}
+	single := m.newFSM().(raft.BatchingFSM)
 	log := m.log(1, 300)
 	for i := 10; i < len(log); i += 20 {
 		log[i].Type, log[i].Data = raft.LogConfiguration, raft.EncodeConfiguration(newSnapshotOf(uint64(i), 1, 0).config)

@@ -25,7 +25,7 @@ var digestChecks = []check[*fsmProbe]{
 		"an FSM that restores another one's snapshot has its digest, whatever it had before and at whatever position",
 		"a server that was restarted or got a snapshot is reported as diverged",
 		func(m *fsmProbe) {
-			used := m.comparable()
+			used := m.newFSM()
 			m.apply(used, m.log(3, 100))
 			for _, size := range []int{300, 1, 0} {
 				original, fresh := m.newFSM(), m.newFSM()
@@ -58,7 +58,7 @@ var digestChecks = []check[*fsmProbe]{
 		"Digest and sum leave the state as it was, and sum releases the captured state even if its context is cancelled",
 		"a comparison makes servers differ, or the next Restore hangs",
 		func(m *fsmProbe) {
-			with, without := m.comparable(), m.newFSM()
+			with, without := m.newFSM(), m.newFSM()
 			cancelled, cancel := context.WithCancel(context.Background())
 			cancel()
 			for i := range uint64(5) {
@@ -79,15 +79,6 @@ var digestChecks = []check[*fsmProbe]{
 type fsmDigest struct{ scheme, sum string }
 
 func (d fsmDigest) String() string { return fmt.Sprintf("%.32x of the scheme %q", d.sum, d.scheme) }
-
-// comparable returns a new FSM, or skips the check if that is no ComparableFSM.
-func (m *fsmProbe) comparable() raft.FSM {
-	fsm := m.newFSM()
-	if _, ok := asComparable(fsm); !ok {
-		m.skipf("the FSM is no ComparableFSM")
-	}
-	return fsm
-}
 
 func (m *fsmProbe) capture(fsm raft.FSM) (string, func(context.Context) ([]byte, error)) {
 	digesting, _ := asComparable(fsm)
@@ -113,7 +104,7 @@ func (m *fsmProbe) sameDigest(when string, got, want fsmDigest) {
 }
 
 func (m *fsmProbe) checkDigestOfCopies() {
-	original, log := m.comparable(), m.log(1, 300)
+	original, log := m.newFSM(), m.log(1, 300)
 	m.apply(original, log)
 	want := m.digest(original)
 	m.sameDigest("at a second call", m.digest(original), want)
@@ -131,7 +122,7 @@ func (m *fsmProbe) checkDigestOfCopies() {
 }
 
 func (m *fsmProbe) checkDigestMoment() {
-	fsm := m.comparable()
+	fsm := m.newFSM()
 	m.apply(fsm, m.log(1, 200))
 	want := m.digest(fsm)
 	scheme, sum := m.capture(fsm)
@@ -153,7 +144,7 @@ func (m *fsmProbe) checkDigestMoment() {
 // checkDigestFollows gives two copies different commands at one index, so that positions and counts in their snapshots
 // stay equal.
 func (m *fsmProbe) checkDigestFollows() {
-	a, b := m.comparable(), m.newFSM()
+	a, b := m.newFSM(), m.newFSM()
 	others := m.log(2, 100)
 	for i, e := range m.log(1, len(others)) {
 		snapshot, other := m.snapshot(a), ownEntry(e)

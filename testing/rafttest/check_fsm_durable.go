@@ -46,17 +46,6 @@ var durableChecks = []check[*fsmProbe]{
 		func(m *fsmProbe) { m.checkKilledApplying(callApply) },
 	},
 	{
-		"KilledInApplyBatch",
-		"when the process is killed within ApplyBatch, the state on disk is that after the entry which LastDurable names",
-		"a server that was killed differs from the others for ever",
-		func(m *fsmProbe) {
-			if _, ok := m.newFSM().(raft.BatchingFSM); !ok {
-				m.skipf("the FSM is no BatchingFSM")
-			}
-			m.checkKilledApplying(callApplyBatch)
-		},
-	},
-	{
 		"KilledInRestoreAt",
 		"when the process is killed within RestoreAt, the state on disk is the old one, the new one or empty, and LastDurable knows which",
 		"a server goes on with half a state",
@@ -64,13 +53,14 @@ var durableChecks = []check[*fsmProbe]{
 	},
 }
 
-// durable returns a new FSM as a DurableFSM, or skips the check if the FSM is not one.
-func (m *fsmProbe) durable() raft.DurableFSM {
-	fsm, ok := m.newFSM().(raft.DurableFSM)
-	if !ok {
-		m.skipf("the FSM is no DurableFSM")
-	}
-	return fsm
+// durableBatchChecks apply only to a DurableFSM that is a BatchingFSM.
+var durableBatchChecks = []check[*fsmProbe]{
+	{
+		"KilledInApplyBatch",
+		"when the process is killed within ApplyBatch, the state on disk is that after the entry which LastDurable names",
+		"a server that was killed differs from the others for ever",
+		func(m *fsmProbe) { m.checkKilledApplying(callApplyBatch) },
+	},
 }
 
 // entryPosition is the index and the term of an entry.
@@ -83,7 +73,7 @@ func (m *fsmProbe) lastDurable(fsm raft.DurableFSM) entryPosition {
 }
 
 func (m *fsmProbe) checkLastDurable() {
-	fsm := m.durable()
+	fsm := m.newFSM().(raft.DurableFSM)
 	if last := m.lastDurable(fsm); last != (entryPosition{}) {
 		m.fatalf("LastDurable of a new FSM returns %+v", last)
 	}
@@ -168,7 +158,6 @@ func (m *fsmProbe) checkKilledRestoring() {
 
 // directory makes an empty directory for a DurableFSM, or skips the check if it cannot open one.
 func (m *fsmProbe) directory() string {
-	m.durable()
 	if m.openFSM == nil {
 		m.skipf("the option FSMDirectory is missing")
 	}

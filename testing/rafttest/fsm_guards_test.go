@@ -215,3 +215,15 @@ func TestSimulateRestartsAfterAHalt(t *testing.T) {
 		}
 	}
 }
+
+// An FSM gets the checks of the interfaces that it has.
+func TestCheckFSMSelectsChecks(t *testing.T) {
+	o := newCheckOptions([]CheckOption{RareDeviation("ApplyBatch", "another FSM's")})
+	if got := checksFor(t, newSumFSM, o); len(got) != len(fsmChecks) || len(o.deviations) > 0 {
+		t.Errorf("a plain FSM gets %d checks, want %d; the deviations are %v", len(got), len(fsmChecks), o.deviations)
+	}
+	all := slices.Concat(fsmChecks, batchChecks, configurationChecks, durableChecks, durableBatchChecks, digestChecks)
+	if got := checksFor(t, func() raft.FSM { return digestingFile{newFile("").(*fileFSM), false} }, o); len(got) != len(all) {
+		t.Errorf("an FSM with all interfaces gets %d checks, want %d", len(got), len(all))
+	}
+}
