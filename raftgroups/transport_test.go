@@ -1,4 +1,4 @@
-package raftgroups
+package raftgroups_test
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package raftwal
+package raftwal_test
 
 import (
 	"fmt"
@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 func TestConformance(t *testing.T) {
 	for name, size := range map[string]int64{"one segment": 0, "many segments": 4 << 10} {
-		open := func(dir string) (*Store, error) {
-			return New(Options{Dir: filepath.Join(dir, "log"), SegmentSize: size})
+		open := func(dir string) (*raftwal.Store, error) {
+			return raftwal.New(raftwal.Options{Dir: filepath.Join(dir, "log"), SegmentSize: size})
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Run("LogStore", func(t *testing.T) {
@@ -36,7 +37,7 @@ func TestSimulate(t *testing.T) {
 		NewFSM:   func() raft.FSM { return &rafttest.MockFSM{} },
 		Command:  func(rng *rand.Rand, client int) []byte { return fmt.Appendf(nil, "%d %d", client, rng.Uint64()) },
 		MakeStores: func(raft.ServerID) (rafttest.Stores, error) {
-			s, err := New(Options{Dir: filepath.Join(t.TempDir(), "log"), SegmentSize: 64 << 10, NoSync: true})
+			s, err := raftwal.New(raftwal.Options{Dir: filepath.Join(t.TempDir(), "log"), SegmentSize: 64 << 10, NoSync: true})
 			return rafttest.Stores{Logs: s, Stable: s, Snapshots: raft.NewInmemSnapshotStore()}, err
 		},
 	})

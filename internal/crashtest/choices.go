@@ -6,20 +6,19 @@
 package crashtest
 
 import (
-	"flag"
 	"math/rand/v2"
+	"os"
+	"strconv"
 )
 
 // Sector is the number of bytes that a disk writes atomically.
 const Sector = 512
 
-var limit = flag.Int("crash.states", 0, "how many states to try of each crash; 0 for a few")
-
-// Limit is how many states of one crash a test should try: few, unless the flag
-// -crash.states says otherwise.
+// Limit is how many states of one crash a test should try: few, unless the environment variable CRASH_STATES says
+// otherwise. A flag would appear in the tests of everybody who imports package rafttest.
 func Limit(few int) int {
-	if *limit > 0 {
-		return *limit
+	if limit, _ := strconv.Atoi(os.Getenv("CRASH_STATES")); limit > 0 {
+		return limit
 	}
 	return few
 }

@@ -1,4 +1,4 @@
-package sharedlog
+package sharedlog_test
 
 import (
 	"errors"
@@ -6,12 +6,16 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // owner is a store that closes its log.
-type owner struct{ *Store }
+type owner struct {
+	*sharedlog.Store
+	log *sharedlog.Log
+}
 
 func (o owner) Close() error                { return errors.Join(o.Store.Close(), o.log.Close()) }
 func (o owner) ReadsLogsOf() raft.LogStore  { return o }
@@ -20,12 +24,12 @@ func (o owner) SetsAllOf() raft.StableStore { return o }
 func TestConformance(t *testing.T) {
 	for name, size := range map[string]int64{"one segment": 0, "many segments": 16 << 10} {
 		open := func(dir string) (owner, error) {
-			l, err := Open(filepath.Join(dir, "log"), Options{SegmentSize: size, FS: &quickFS{FS: wal.OS}})
+			l, err := sharedlog.Open(filepath.Join(dir, "log"), sharedlog.Options{SegmentSize: size, FS: &sharedlog.QuickFS{FS: wal.OS}})
 			if err != nil {
 				return owner{}, err
 			}
 			s, err := l.Store("group")
-			return owner{s}, err
+			return owner{s, l}, err
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Run("LogStore", func(t *testing.T) {
