@@ -254,6 +254,24 @@ func TestStoreThatComesAndGoes(t *testing.T) {
 	}
 }
 
+// The pause between snapshots that make room ends once the store has worked for a while.
+func TestNewOutageMakesRoomAtOnce(t *testing.T) {
+	n, full := staged(t, "cluster 1").node("n1").raft, &batch{err: &StoreError{"store", 1, syscall.ENOSPC}}
+	for range 100 {
+		n.now = n.now.Add(lastProbe)
+		n.beginOutage(full)
+		n.taking.triesForRoom(n.now)
+	}
+	n.recovered()
+	n.now = n.now.Add(3 * lastProbe)
+	if n.taking.triesForRoom(n.now) {
+		t.Fatal("the pause is over already")
+	}
+	if n.beginOutage(full); !n.taking.triesForRoom(n.now) {
+		t.Error("the new outage waits for the pause of the old one")
+	}
+}
+
 // A log of large entries has filled the disk long before a snapshot was due. The server makes room by itself: of what
 // followers might need as well. Where that does not help it tries less and less often, as a snapshot may take long.
 func TestFullDiskIsMadeRoomOn(t *testing.T) {
