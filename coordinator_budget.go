@@ -1,6 +1,10 @@
 package raft
 
-import "github.com/hashicorp/raft/internal/budget"
+import (
+	"time"
+
+	"github.com/hashicorp/raft/internal/budget"
+)
 
 // R40: The entries that the groups of a process hold in memory come out of one budget, and only new proposals and
 // catching up wait for it. Package budget has the rules for sharing.
@@ -9,6 +13,8 @@ import "github.com/hashicorp/raft/internal/budget"
 //   - Its other cached entries are a share of a second pool, and are evicted to fit.
 //   - Requests in flight count towards their destination. While too much is in flight to it, a peer gets only durable
 //     entries, which its replicator reads from the disk when their turn has come.
+
+func init() { budget.Of = func(c any) *budget.Host { return c.(*Coordinator).budget } }
 
 // SetMemoryBudget sets how many bytes of entries the nodes hold together; the default is 64 MiB. A group may exceed its
 // share by one entry, so none starves. Call it before the first node starts.
@@ -75,4 +81,13 @@ func (in *outgoingSnapshot) awaitTurn() (release func(), ok bool) {
 		}
 	}()
 	return func() { close(done) }, turn.Await(1, in.over)
+}
+
+// paceOfSnapshots returns the limiter of a server's snapshots, and the wait before it sends so many bytes. The nodes of a
+// Coordinator share one. Each of their transfers keeps minSendRate, or its receiver would take it for dead.
+func (s *shared) paceOfSnapshots(rate int64, bytes int) (*budget.Rate, time.Duration) {
+	if c := s.config.Load().Coordinator; c != nil {
+		return &c.budget.SendRate, min(c.budget.SendRate.Pause(rate), time.Duration(bytes)*time.Second/minSendRate)
+	}
+	return &s.sendRate, s.sendRate.Pause(rate)
 }

@@ -23,12 +23,14 @@ func (w *spaceWatch) hostDisk() vfs.SharedDisk {
 
 // followHost takes over the stage of a shared disk, and reports whether the disk is shared.
 func (w *spaceWatch) followHost() bool {
-	disk := w.hostDisk()
-	if disk != nil {
-		s := disk.Stage()
+	if w.hostStage == nil && w.hostDisk() != nil {
+		w.hostStage = w.hostDisk().Stage()
+	}
+	if w.hostStage != nil {
+		s := w.hostStage.Load()
 		w.last.Space, w.tight, w.low, w.full = s.Space, s.Tight, s.Low, s.Full || w.refused
 	}
-	return disk != nil
+	return w.hostStage != nil
 }
 
 // flushShared tells the host what the node has appended, and on which snapshot its log stands.

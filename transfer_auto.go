@@ -129,9 +129,10 @@ func (o *autoTransfer) advance() {
 		if !o.now.Before(o.drainAt) {
 			o.yield()
 		}
-	case o.now.Before(o.election.yieldAt):
 	case o.wantsToYield():
-		o.yield()
+		if !o.now.Before(o.election.yieldAt) {
+			o.yield()
+		}
 	case o.wantsToBalance():
 		o.balance()
 	}
@@ -206,21 +207,25 @@ func (o *autoTransfer) yield() {
 	default:
 		o.note.yields(best.server)
 	}
-	o.yieldTo(best)
-}
-
-// yieldTo starts an automatic leadership transfer, and sets the earliest time for the next.
-func (o *autoTransfer) yieldTo(p *peer) {
 	if e := &o.election; o.conf().Coordinator.drains() {
 		o.drainAt = o.now.Add(2 * o.conf().ElectionTimeout)
 	} else {
-		if o.now.Sub(e.yieldAt) >= e.yields.Needs(firstYieldPause, maxYieldPause) {
-			e.yields.Helped() // the previous successor stayed leader long enough
-		} else {
-			e.yields.InVain()
-		}
-		e.yieldAt = o.now.Add(e.yields.Needs(firstYieldPause, maxYieldPause))
+		e.yieldAt = nextYield(&e.yields, e.yieldAt, o.now)
 	}
+	o.yieldTo(best)
+}
+
+// nextYield counts an automatic transfer whose pause has ended at allowedAt, and returns the earliest time for the next.
+func nextYield(yields *again.Caution, allowedAt, now time.Time) time.Time {
+	if now.Sub(allowedAt) >= yields.Needs(firstYieldPause, maxYieldPause) {
+		yields.Helped() // the previous successor stayed leader long enough
+	} else {
+		yields.InVain()
+	}
+	return now.Add(yields.Needs(firstYieldPause, maxYieldPause))
+}
+
+func (o *autoTransfer) yieldTo(p *peer) {
 	o.beginTransfer(&transfer{target: p.server, future: newFuture(), own: true}, o.conf().ElectionTimeout)
 }
 

@@ -76,8 +76,8 @@ const settleTimeouts = 10
 
 // wantsToBalance reports whether a peer outranks this leader, and neither its election nor an earlier transfer is too recent.
 func (o *autoTransfer) wantsToBalance() bool {
-	isSettled := o.now.Sub(o.electedAt)/settleTimeouts >= o.conf().HeartbeatTimeout
-	return isSettled && !o.now.Before(o.election.yieldAt) && slices.ContainsFunc(o.peers, o.outranks)
+	return slices.ContainsFunc(o.peers, o.outranks) &&
+		o.now.Sub(o.electedAt)/settleTimeouts >= o.conf().HeartbeatTimeout && !o.now.Before(o.election.balanceAt)
 }
 
 // balance starts a leadership transfer to the peer with the highest priority, once that has kept up for a while.
@@ -90,6 +90,7 @@ func (o *autoTransfer) balance() {
 	}
 	if best != nil && o.conf().Coordinator.permitsBalancing() {
 		o.logger.Info("another server has a higher priority, transferring leadership", "to", best.server.ID)
+		o.election.balanceAt = nextYield(&o.election.balances, o.election.balanceAt, o.now)
 		o.yieldTo(best)
 	}
 }

@@ -1,7 +1,9 @@
 package raftgroups
 
 import (
+	"flag"
 	"maps"
+	"slices"
 	"testing"
 	"time"
 )
@@ -50,6 +52,79 @@ func TestDrainingOverridesAChosenLeader(t *testing.T) {
 			if leader == "a" || leader == "" {
 				t.Errorf("%q leads %s", leader, group)
 			}
+		}
+	})
+}
+
+// Balancing takes the leadership back to a host whose disk has recovered, and that disk hangs again and again.
+func TestLeaderThatWasHandedBackLeavesAHungDisk(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		group := c.found(1, abc...)[0]
+		preferred, others := c.roles(group)
+		for range 4 {
+			c.await("return of the leader", time.Hour, func() bool { return c.leader(others[0], group) == preferred })
+			c.expectFlight(preferred, others[0], group)
+		}
+	})
+}
+
+// A host that has given way to a preferred one leads again when that dies.
+func TestLeaderThatHasGivenWayLeavesAHungDisk(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		all := []string{"a", "b", "c", "d", "e"}
+		group := c.found(1, all...)[0]
+		preferred := c.leader("a", group)
+		others := slices.DeleteFunc(all, func(id string) bool { return id == preferred })
+		c.kill(preferred)
+		c.awaitSuccessors(others[0], preferred, time.Minute, group)
+		time.Sleep(2 * time.Minute)
+		second := c.leader(others[0], group)
+		c.start(preferred)
+		c.await("return of the leader", time.Minute, func() bool { return c.leader(second, group) == preferred })
+		c.kill(preferred)
+		c.awaitSuccessors(second, preferred, time.Minute, group)
+		c.lead(second, group)
+		c.expectFlight(second, slices.DeleteFunc(others, func(id string) bool { return id == second })[0], group)
+	})
+}
+
+// expectFlight lets a write hang on the leader's disk, and waits for a transfer.
+func (c *cluster) expectFlight(leader, witness, group string) {
+	c.Helper()
+	time.Sleep(time.Second)
+	release := make(chan struct{})
+	defer close(release)
+	c.hosts[leader].beforeSync(func() error { <-release; return nil })
+	c.hosts[leader].Node(group).Apply(nil, 0)
+	c.awaitSuccessors(witness, leader, 2*silence, group)
+}
+
+var (
+	rollingGroups = flag.Int("rolling.groups", 30, "the number of groups in TestLeadersStayAfterARollingRestart")
+	rollingRest   = flag.Duration("rolling.rest", 5*time.Minute, "the virtual time for which that test watches the leaders")
+)
+
+func TestLeadersStayAfterARollingRestart(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		groups := c.found(*rollingGroups, abc...)
+		preferred := c.leaders("a", groups)
+		for _, id := range abc {
+			must(t, c.hosts[id].Close(c.Context()))
+			c.start(id)
+			c.write(id, time.Minute, groups...)
+		}
+		terms := func() (all []uint64) {
+			for _, group := range groups {
+				all = append(all, c.hosts["a"].Node(group).Status().Term)
+			}
+			return all
+		}
+		if time.Sleep(time.Minute); !maps.Equal(c.leaders("a", groups), preferred) {
+			t.Errorf("the leaders were %v, and are %v", preferred, c.leaders("a", groups))
+		}
+		before := terms()
+		if time.Sleep(*rollingRest); !slices.Equal(terms(), before) {
+			t.Errorf("the terms were %v, and are %v", before, terms())
 		}
 	})
 }

@@ -3,12 +3,14 @@ package raftgroups
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/budget"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -88,5 +90,75 @@ func TestSaturatedHostsGoOn(t *testing.T) {
 			}
 		}
 		clients.Wait()
+	})
+}
+
+// peakUse samples a host's budget until the returned function is called, which returns the highest value of each part.
+func (c *cluster) peakUse(id string) func() budget.Use {
+	of, stop, result := budget.Of(c.hosts[id].coordinator), make(chan struct{}), make(chan budget.Use)
+	go func() {
+		var peak budget.Use
+		for ticks := time.Tick(10 * time.Millisecond); ; {
+			select {
+			case <-ticks:
+				u := of.InUse()
+				peak.Cache, peak.Current, peak.CatchUp = max(peak.Cache, u.Cache), max(peak.Current, u.Current), max(peak.CatchUp, u.CatchUp)
+			case <-stop:
+				result <- peak
+				return
+			}
+		}
+	}()
+	return func() budget.Use { close(stop); return <-result }
+}
+
+func TestEntriesForASlowHostStayWithinTheBudget(t *testing.T) {
+	const size, entry, slack = 1 << 20, 16 << 10, 512 << 10
+	virtual(t, func(c *cluster) {
+		c.config.MemoryBudget = size
+		c.start(abc...)
+		groups := c.found(12, abc...)
+		for _, group := range groups {
+			c.lead("a", group)
+		}
+		c.hosts["c"].beforeSync(func() error { time.Sleep(time.Second); return nil })
+		peak := c.peakUse("a")
+		for range 16 {
+			for _, group := range groups {
+				must(c, c.propose("a", group, entry))
+			}
+		}
+		c.await("the slow host", time.Minute, func() bool {
+			return !slices.ContainsFunc(groups, func(g string) bool { return c.hosts["c"].fsms[g].Load() < 17 })
+		})
+		if u := peak(); u.Cache > size/8+slack || u.Current > size/4+3*entry || u.CatchUp > size/8+slack || u.CatchUp == 0 {
+			t.Errorf("the leader has held %+v", u)
+		}
+		c.await("the whole budget", time.Minute, func() bool { return budget.Of(c.hosts["a"].coordinator).InUse() == budget.Use{} })
+	})
+}
+
+func TestGroupsShareTheSnapshotSendRate(t *testing.T) {
+	const rate, groups = 1 << 20, 4
+	virtual(t, func(c *cluster) {
+		c.config.Tune = func(_ string, conf *raft.Config) { conf.SnapshotSendRate, conf.TrailingLogs = rate, 0 }
+		c.start("a", "b")
+		names := c.found(groups, "a")
+		for _, group := range names {
+			c.hosts["a"].fsms[group].Store(rate) // the size of its snapshot
+			must(c, c.hosts["a"].Node(group).Snapshot().Error())
+		}
+		for _, group := range names {
+			c.open("b", group, "a", "b")
+		}
+		var peak int64
+		for range 5 * groups {
+			before := c.sent.Load()
+			time.Sleep(time.Second)
+			peak = max(peak, c.sent.Load()-before)
+		}
+		if peak > rate*3/2 || c.sent.Load() < groups*rate {
+			t.Errorf("%d bytes were sent, and %d of them in one second", c.sent.Load(), peak)
+		}
 	})
 }

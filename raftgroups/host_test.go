@@ -338,3 +338,18 @@ func TestTLS(t *testing.T) {
 		}
 	}
 }
+
+func TestOpenAfterAShutdownThatHung(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.start("a")
+		release := make(chan struct{})
+		node := c.foundHooked("a", "g", func() { <-release })
+		node.Apply(nil, 0)
+		time.Sleep(time.Second)
+		if node.Shutdown(c.Context()) == nil {
+			t.Error("Shutdown does not report the FSM")
+		}
+		close(release)
+		c.open("a", "g")
+	})
+}

@@ -54,7 +54,7 @@ func (k *spaceKeeper) newTenant(store *sharedlog.Store, snapshots any) *tenant {
 	return t
 }
 
-func (t *tenant) Stage() *vfs.DiskStage { return t.keeper.stage.Load() }
+func (t *tenant) Stage() *atomic.Pointer[vfs.DiskStage] { return &t.keeper.stage }
 
 func (t *tenant) Fits(bytes int64) bool { return t.keeper.spent.Load()+bytes <= t.keeper.limit.Load() }
 

@@ -29,13 +29,13 @@ const (
 )
 
 // watch is the host's background loop. Until the host closes, it checks the disk for stalls and failure, frees
-// stopped nodes, calls its peers, and reports metrics and suppressed log messages.
+// stopped nodes and garbage, calls its peers, and reports metrics and suppressed log messages.
 func (h *Host) watch() {
 	looks, housekeeping := time.Tick(h.config.Silence/looksPerSilence), time.Tick(housekeepingInterval)
 	calls := time.Tick(h.config.Silence)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	for {
+	for seen := (activity{}); ; {
 		select {
 		case <-calls:
 			h.callPeers(ctx)
@@ -49,13 +49,30 @@ func (h *Host) watch() {
 		case <-housekeeping:
 			h.repeats.report(h.config.Logger)
 			h.releaseStopped()
-			if s := h.Status(); metrics.Installed() { // Status also updates the list of peers to call
-				s.emit()
+			h.log.Tidy()
+			if now := h.activity(); metrics.Installed() {
+				h.Status().emit()
+			} else if now != seen {
+				seen = now
+				h.Status() // updates the list of peers to call
 			}
 		case <-h.closing:
 			return
 		}
 	}
+}
+
+// activity changes whenever the peers of a host may have: a group's members change by a write to the log.
+type activity struct {
+	flushes uint64
+	nodes   int
+}
+
+func (h *Host) activity() activity {
+	flushes := h.log.Stats().Flushes
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	return activity{flushes, len(h.nodes)}
 }
 
 // abandon closes a host whose disk has failed (R16). The port goes first: the other hosts then elect new leaders as

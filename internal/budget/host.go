@@ -13,6 +13,7 @@ const SnapshotsAtOnce = 4
 type Host struct {
 	Proposals Pool // entries that are queued, or appended and not applied
 	Cache     Pool // other entries in memory, which can be read from the disk again
+	SendRate  Rate // of snapshots to all destinations
 
 	mu           sync.Mutex
 	size         int
@@ -60,4 +61,23 @@ func (h *Host) To(id string) *Destination {
 		h.destinations[id] = d
 	}
 	return d
+}
+
+// Of returns the budget of a *raft.Coordinator. Package raft sets it, for tests of other packages.
+var Of func(coordinator any) *Host
+
+// Use is how much of each part of a budget is taken, for all destinations together.
+type Use struct{ Proposals, Cache, Current, CatchUp, Snapshots int }
+
+// InUse returns what the groups hold now.
+func (h *Host) InUse() Use {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	u := Use{Proposals: h.Proposals.Used(), Cache: h.Cache.Used()}
+	for _, d := range h.destinations {
+		u.Current += d.Current.inFlight()
+		u.CatchUp += d.CatchUp.inFlight()
+		u.Snapshots += d.Snapshots.inFlight()
+	}
+	return u
 }

@@ -1,0 +1,36 @@
+package budget
+
+import (
+	"sync"
+	"time"
+)
+
+// Rate limits the combined rate of snapshot transfers. Rates are in bytes per second; 0 is unlimited.
+type Rate struct {
+	mu  sync.Mutex
+	due time.Time // when more may be sent
+}
+
+// Pause returns how long the caller must wait before it sends more snapshot data, to stay within the rate
+// limit.
+func (r *Rate) Pause(rate int64) time.Duration {
+	if rate == 0 {
+		return 0
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Until(r.due)
+}
+
+// Sent records that so many bytes were sent.
+func (r *Rate) Sent(bytes int, rate int64) {
+	if rate == 0 {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now := time.Now(); r.due.Before(now) {
+		r.due = now
+	}
+	r.due = r.due.Add(time.Duration(bytes) * time.Second / time.Duration(rate))
+}
