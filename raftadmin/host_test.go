@@ -3,6 +3,7 @@ package raftadmin
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"log/slog"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -120,10 +122,23 @@ func TestJudgeHost(t *testing.T) {
 		{raftgroups.Status{Disk: raftgroups.Disk{Space: &raft.Space{Low: true, Full: true}}}, Bad, "is full"},
 		{raftgroups.Status{Running: 2, Stopped: []string{"a"}}, Warning, "only 2 of its 3"},
 		{raftgroups.Status{Running: 1, Joining: []raftgroups.Joining{{Group: "a", Foreign: true}}}, Warning, `can't join the group "a"`},
+		{raftgroups.Status{Stopped: []string{"a"}, Damaged: []string{"a"}}, Bad, "damaged in 1 group"},
 		{raftgroups.Status{Disk: raftgroups.Disk{Error: "I/O error"}}, Bad, "I/O error"},
 	} {
 		if level, text := judgeHost(&tt.status); level != tt.level || !strings.Contains(text, tt.text) {
 			t.Errorf("%+v: %s, %q; want %s, %q", tt.status, level, text, tt.level, tt.text)
+		}
+	}
+}
+
+// A cut between two followers' hosts shows in no group. A host that is down is not the fault of those that miss it.
+func TestHostThatGetsNoAnswer(t *testing.T) {
+	for silent, want := range map[raft.ServerID]Level{"runs": Warning, "down": Good} {
+		status, err := json.Marshal(raftgroups.Status{Silent: []raft.ServerID{silent}})
+		must(t, err)
+		all := []hostcall.Answer{{Page: hostcall.Page{ID: "a", Status: status}}, {Page: hostcall.Page{ID: "runs"}}}
+		if h := answeringHost(&all[0], all); h.Level != want {
+			t.Errorf("%s is silent: %s, %q", silent, h.Level, h.State)
 		}
 	}
 }

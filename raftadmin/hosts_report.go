@@ -44,8 +44,9 @@ type hostVerdict struct {
 
 	Certificate *raft.Certificate `json:"certificate,omitempty"` // nil without TLS, or if the host has not answered
 
-	troubled    int  // the number of groups in which the host is not well
-	hasBadDates bool // the handshake with the host fails because of a certificate's dates
+	troubled    int      // the number of groups in which the host is not well
+	hasBadDates bool     // the handshake with the host fails because of a certificate's dates
+	damaged     []string // the groups whose data on the host is damaged
 }
 
 // groupVerdict is the part of a group's Report that the commands for hosts need.
@@ -180,7 +181,7 @@ func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 func (r *hostsReport) addHosts(answers []hostcall.Answer) {
 	for _, a := range answers {
 		if a.Err == nil && r.host(a.ID) == nil {
-			r.Hosts = append(r.Hosts, answeringHost(&a))
+			r.Hosts = append(r.Hosts, answeringHost(&a, answers))
 		}
 	}
 	for _, g := range r.Groups {
@@ -213,14 +214,17 @@ func (h *hostVerdict) count(s *Server, leader raft.ServerID) {
 	}
 }
 
-func answeringHost(a *hostcall.Answer) hostVerdict {
+func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 	h := hostVerdict{ID: a.ID, Address: a.Asked, Draining: a.IsDraining}
 	var status raftgroups.Status
 	if err := json.Unmarshal(a.Status, &status); err != nil {
 		h.Level, h.State, h.Error = Unknown, "not known: its status can't be read", err.Error()
 		return h
 	}
-	h.Disk, h.Certificate = &status.Disk, status.Certificate
+	h.Disk, h.Certificate, h.damaged = &status.Disk, status.Certificate, status.Damaged
+	status.Silent = slices.DeleteFunc(status.Silent, func(id raft.ServerID) bool { // a host that is down has its own row
+		return !slices.ContainsFunc(all, func(other hostcall.Answer) bool { return other.Err == nil && other.ID == id })
+	})
 	if h.Level, h.State = judgeHost(&status); h.Level == Good && h.Draining {
 		h.State = "is drained"
 	}
@@ -247,12 +251,16 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 		return Bad, "has stopped: " + s.Disk.Error
 	case space != nil && space.Full:
 		return Bad, "its disk is full"
+	case len(s.Damaged) > 0:
+		return Bad, "its data is damaged in " + countGroups(len(s.Damaged))
 	case orNone(s.Certificate).Error != "":
 		return Warning, s.Certificate.Error
 	case s.Disk.Stalled:
 		return Warning, "its disk hangs, or did so within the last minute"
 	case foreign >= 0:
 		return Warning, fmt.Sprintf("can't join the group %q: %s", s.Joining[foreign].Group, s.Joining[foreign].Reason)
+	case len(s.Silent) > 0:
+		return Warning, fmt.Sprintf("gets no answer from %s, which runs: check the network between them", s.Silent[0])
 	case space != nil && space.Low:
 		return Warning, "its disk is filling up: the next snapshot may not fit"
 	case s.Disk.WriteTime.Duration > slowWrite:

@@ -79,6 +79,8 @@ func (r *hostsReport) advise() (advice []string) {
 			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good, replace it, or take it out: `raftctl remove %s %s`", h.ID, operands(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
 			advice = append(advice, spaceAdvice(h.ID, h.Disk.Space))
+		case len(h.damaged) > 0:
+			advice = append(advice, fmt.Sprintf("Have the service on %s call Host.Remove and then Host.Join for each damaged group, such as %s, or replace the disk.", h.ID, quote(h.damaged[0])))
 		case h.Draining:
 			advice = append(advice, fmt.Sprintf("To let %s lead again: `raftctl drain -undo %s %s`", h.ID, operands(h.ID), address))
 		}
