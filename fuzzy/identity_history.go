@@ -40,16 +40,17 @@ type event string
 
 // historyKind is a family of histories, one for each seed.
 type historyKind struct {
-	play   func(*history)
+	play   func(t *testing.T, seed uint64, set historySettings) outcome
 	events []event
 	cost   int // relative to the cheapest kind; a run divides its number of histories by it
 }
 
 var historyKinds = map[string]historyKind{
-	"strangers": {playStrangers, strangerEvents, 1},
-	"groups":    {playGroups, groupEvents, 5},
-	"members":   {playMembers, memberEvents, 1},
-	"restores":  {playRestores, restoreEvents, 1},
+	"strangers": {inBubble(playStrangers), strangerEvents, 1},
+	"groups":    {inBubble(playGroups), groupEvents, 5},
+	"members":   {inBubble(playMembers), memberEvents, 1},
+	"restores":  {inBubble(playRestores), restoreEvents, 1},
+	"hosts":     {playHosts, hostEvents(), 1},
 }
 
 // sabotage is a fault that is planted in a history, to show that the checks find it.
@@ -83,13 +84,22 @@ type history struct {
 
 // playHistory plays one seed in virtual time.
 func playHistory(t *testing.T, kind string, seed uint64, set historySettings) outcome {
+	return historyKinds[kind].play(t, seed, set)
+}
+
+// inBubble makes a kind of history out of its steps.
+func inBubble(play func(*history)) func(*testing.T, uint64, historySettings) outcome {
+	return func(t *testing.T, seed uint64, set historySettings) outcome { return playSteps(t, play, seed, set) }
+}
+
+func playSteps(t *testing.T, play func(*history), seed uint64, set historySettings) outcome {
 	o := outcome{Seed: seed}
 	if set.logger == nil {
 		set.logger = hclog.NewNullLogger()
 	}
 	race.Synctest(t, func(*testing.T) {
 		h := &history{historySettings: set, rng: rand.New(rand.NewPCG(seed, 38)), began: time.Now(), events: map[event]int{}}
-		historyKinds[kind].play(h)
+		play(h)
 		h.calls.Wait()
 		o.Virtual = time.Since(h.began)
 		time.Sleep(time.Hour) // messages and connections of stopped servers time out

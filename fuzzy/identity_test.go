@@ -15,7 +15,7 @@ import (
 
 var (
 	histories = flag.Int("histories", 60, "how many histories of each kind TestIdentity plays; of groups it plays a fifth")
-	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members or restores")
+	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members, restores or hosts")
 )
 
 // TestIdentity plays short histories that test the cluster ID.

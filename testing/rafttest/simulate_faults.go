@@ -71,9 +71,11 @@ type Faults struct {
 
 // kinds returns the enabled kinds of faults, in the order of faultKinds.
 func (f *Faults) kinds() []faultKind {
-	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool {
-		return f.Only != nil && !slices.Contains(f.Only, k.fault) || slices.Contains(f.Without, k.fault)
-	})
+	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool { return !f.has(k.fault) })
+}
+
+func (f *Faults) has(fault Fault) bool {
+	return (f.Only == nil || slices.Contains(f.Only, fault)) && !slices.Contains(f.Without, fault)
 }
 
 // AllFaults returns all kinds of faults.

@@ -1,0 +1,146 @@
+package simnet
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"os"
+	"time"
+)
+
+// conn is one end of a connection. The network's lock guards it. One goroutine at a time may read.
+type conn struct {
+	port     *Port
+	peer     *conn
+	in       *path // the path on which its bytes arrive
+	incoming []packet
+	deadline time.Time // for reads
+	isClosed bool
+	alarm    *time.Timer   // wakes the reader
+	woken    chan struct{} // capacity 1
+}
+
+// packet is data on its way. A packet without data ends the connection.
+type packet struct {
+	data []byte
+	due  time.Time
+}
+
+// packetBytes is the largest packet, so that a long write arrives bit by bit on a slow path.
+const packetBytes = 16 << 10
+
+func (n *Network) newConn(port *Port, in *path) *conn {
+	c := &conn{port: port, in: in, woken: make(chan struct{}, 1)}
+	c.alarm = time.AfterFunc(0, c.wake)
+	n.conns[c] = struct{}{}
+	return c
+}
+
+func (c *conn) wake() {
+	select {
+	case c.woken <- struct{}{}:
+	default:
+	}
+}
+
+func (c *conn) Read(b []byte) (int, error) {
+	for {
+		if n, err := c.take(b); n > 0 || err != nil || len(b) == 0 {
+			return n, err
+		}
+		<-c.woken
+	}
+}
+
+// take returns bytes that have arrived. If there are none, it sets the alarm.
+func (c *conn) take(b []byte) (int, error) {
+	c.port.network.mu.Lock()
+	defer c.port.network.mu.Unlock()
+	switch now := time.Now(); {
+	case c.isClosed:
+		return 0, net.ErrClosed
+	case !c.deadline.IsZero() && !now.Before(c.deadline):
+		return 0, os.ErrDeadlineExceeded
+	case len(c.incoming) == 0 || c.in.cuts > 0 || now.Before(c.incoming[0].due):
+		c.setAlarm()
+		return 0, nil
+	case c.incoming[0].data == nil:
+		return 0, io.EOF
+	}
+	p := &c.incoming[0]
+	n := copy(b, p.data)
+	if p.data = p.data[n:]; len(p.data) == 0 {
+		c.incoming = c.incoming[1:]
+	}
+	return n, nil
+}
+
+// setAlarm has the reader woken at its deadline, or earlier when the next packet arrives.
+func (c *conn) setAlarm() {
+	at := c.deadline
+	if len(c.incoming) > 0 && c.in.cuts == 0 && (at.IsZero() || c.incoming[0].due.Before(at)) {
+		at = c.incoming[0].due
+	}
+	if !at.IsZero() {
+		c.alarm.Reset(time.Until(at))
+	}
+}
+
+func (c *conn) Write(b []byte) (int, error) {
+	c.port.network.mu.Lock()
+	defer c.port.network.mu.Unlock()
+	if c.isClosed {
+		return 0, net.ErrClosed
+	}
+	for rest := bytes.Clone(b); len(rest) > 0; {
+		n := min(len(rest), packetBytes)
+		c.peer.expect(rest[:n])
+		rest = rest[n:]
+	}
+	return len(b), nil
+}
+
+// expect puts a packet on its way to c.
+func (c *conn) expect(data []byte) {
+	if c.isClosed {
+		return
+	}
+	leaves := time.Now()
+	if p := c.in; p.rate > 0 {
+		leaves = leaves.Add(max(time.Until(p.freeAt), 0) + time.Duration(len(data))*time.Second/time.Duration(p.rate))
+		p.freeAt = leaves
+	}
+	if c.incoming = append(c.incoming, packet{data, leaves.Add(Latency)}); len(c.incoming) == 1 {
+		c.setAlarm()
+	}
+}
+
+func (c *conn) Close() error {
+	c.port.network.mu.Lock()
+	defer c.port.network.mu.Unlock()
+	c.close()
+	return nil
+}
+
+func (c *conn) close() {
+	if !c.isClosed {
+		c.isClosed, c.incoming = true, nil
+		delete(c.port.network.conns, c)
+		c.alarm.Stop()
+		c.wake()
+		c.peer.expect(nil)
+	}
+}
+
+func (c *conn) SetReadDeadline(t time.Time) error {
+	c.port.network.mu.Lock()
+	defer c.port.network.mu.Unlock()
+	c.deadline = t
+	c.setAlarm()
+	return nil
+}
+
+func (c *conn) SetDeadline(t time.Time) error    { return c.SetReadDeadline(t) }
+func (c *conn) SetWriteDeadline(time.Time) error { return nil }
+func (c *conn) LocalAddr() net.Addr              { return c.port.address }
+func (c *conn) RemoteAddr() net.Addr             { return c.peer.port.address }

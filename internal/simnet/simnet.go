@@ -1,0 +1,167 @@
+// Package simnet is a network between processes in virtual time. Like TCP it keeps the bytes of a connection in order,
+// and delivers them late if their path was cut for a while. Writes never block.
+package simnet
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// Latency is how long bytes take from one address to another.
+const Latency = 2 * time.Millisecond
+
+// Network connects ports. Its faults may overlap.
+type Network struct {
+	mu    sync.Mutex
+	ports map[string]*Port
+	paths map[[2]string]*path
+	conns map[*conn]struct{}
+}
+
+// path is one direction between two addresses.
+type path struct {
+	cuts   int       // the number of cuts in force
+	rate   int       // bytes a second; 0 is unlimited
+	freeAt time.Time // when the bytes that were written so far have left
+}
+
+// New returns a network without faults.
+func New() *Network {
+	return &Network{ports: map[string]*Port{}, paths: map[[2]string]*path{}, conns: map[*conn]struct{}{}}
+}
+
+func (n *Network) path(from, to string) *path {
+	key := [2]string{from, to}
+	if n.paths[key] == nil {
+		n.paths[key] = new(path)
+	}
+	return n.paths[key]
+}
+
+// Cut holds back all bytes from one address to another, until the returned function is called.
+func (n *Network) Cut(from, to string) (mend func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	p := n.path(from, to)
+	p.cuts++
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		p.cuts--
+		for c := range n.conns {
+			if c.in == p {
+				c.wake()
+			}
+		}
+	}
+}
+
+// SetRate limits all connections from one address to another to so many bytes a second together. 0 ends the limit for
+// further writes.
+func (n *Network) SetRate(from, to string, rate int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	p := n.path(from, to)
+	p.rate, p.freeAt = rate, time.Time{}
+}
+
+// Port is the raft.StreamLayer of one process.
+type Port struct {
+	network  *Network
+	address  address
+	dialed   chan net.Conn
+	closed   chan struct{}
+	isClosed bool
+}
+
+// backlog is the number of connections that may wait for Accept.
+const backlog = 128
+
+// Listen opens the port at an address, in place of an earlier one.
+func (n *Network) Listen(addr string) *Port {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.ports[addr] = &Port{network: n, address: address(addr), dialed: make(chan net.Conn, backlog), closed: make(chan struct{})}
+	return n.ports[addr]
+}
+
+// Addr returns the port's address.
+func (p *Port) Addr() net.Addr { return p.address }
+
+// Accept waits for the next connection.
+func (p *Port) Accept() (net.Conn, error) {
+	select {
+	case c := <-p.dialed:
+		return c, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Dial takes a round trip. While either direction is cut it tries again every second.
+func (p *Port) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	deadline := time.Now().Add(timeout)
+	for wait := 2 * Latency; wait > 0; wait = min(time.Second, time.Until(deadline)) {
+		select {
+		case <-time.After(wait):
+		case <-p.closed:
+		}
+		if c, err := p.connect(string(to)); err != os.ErrDeadlineExceeded {
+			return c, err
+		}
+	}
+	return nil, os.ErrDeadlineExceeded
+}
+
+func (p *Port) connect(to string) (net.Conn, error) {
+	n := p.network
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	peer, out, in := n.ports[to], n.path(string(p.address), to), n.path(to, string(p.address))
+	switch {
+	case p.isClosed:
+		return nil, net.ErrClosed
+	case out.cuts+in.cuts > 0 || peer != nil && !peer.isClosed && len(peer.dialed) == backlog:
+		return nil, os.ErrDeadlineExceeded
+	case peer == nil || peer.isClosed:
+		return nil, fmt.Errorf("dial %s: %w", to, syscall.ECONNREFUSED)
+	}
+	ours, theirs := n.newConn(p, in), n.newConn(peer, out)
+	ours.peer, theirs.peer = theirs, ours
+	peer.dialed <- theirs
+	return ours, nil
+}
+
+// Disconnect closes the port's connections.
+func (p *Port) Disconnect() {
+	p.network.mu.Lock()
+	defer p.network.mu.Unlock()
+	for c := range p.network.conns {
+		if c.port == p {
+			c.close()
+		}
+	}
+}
+
+// Close closes the port and its connections, as the end of a process does.
+func (p *Port) Close() error {
+	p.network.mu.Lock()
+	if !p.isClosed {
+		p.isClosed = true
+		close(p.closed)
+	}
+	p.network.mu.Unlock()
+	p.Disconnect()
+	return nil
+}
+
+type address string
+
+func (address) Network() string  { return "simnet" }
+func (a address) String() string { return string(a) }

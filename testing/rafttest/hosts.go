@@ -1,0 +1,146 @@
+package rafttest
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+// HostsOptions configures [SimulateHosts]. NewFSM and Command are required. The callbacks get the name of a group: "g1",
+// "g2" and so on, or "g1.2" for a successor of the deleted "g1". They are called from many goroutines.
+type HostsOptions struct {
+	// Seed determines the hosts' settings, the faults and the commands, but not the order of simultaneous events.
+	Seed uint64
+
+	Hosts    int           // at least 3; 5 if 0
+	Groups   int           // each has three hosts, and four during a move; 3 if 0
+	Duration time.Duration // how long faults are injected, in virtual time; a minute if 0
+	Pace     time.Duration // the average time between the calls of each of a group's two clients; a second if 0
+	DiskSize int           // of each host, in bytes; 32 MiB if 0
+
+	// NewFSM makes an empty FSM at every start of a replica. The FSM gets commands one at a time and no other entries, and
+	// is closed after its last use if it is an [io.Closer]. SameState compares two FSMs; if it is nil, equal states must
+	// produce identical snapshots.
+	NewFSM    func(group string) raft.FSM
+	SameState func(a, b raft.FSM) bool
+
+	// Command returns a random command.
+	Command func(rng *rand.Rand, group string) []byte
+
+	// Query returns a random query, and Read answers it from an FSM. If both are nil, a read checks only which commands
+	// the FSM has applied.
+	Query func(rng *rand.Rand, group string) any
+	Read  func(fsm raft.FSM, query any) any
+
+	// Equal compares the responses of writes and the results of reads, see [Model].
+	Equal func(a, b any) bool
+
+	// Faults selects among [AllHostFaults].
+	Faults Faults
+
+	// SettleWithin is how long the hosts may take, once all faults have ended, until every replica votes and serves reads;
+	// two minutes if 0.
+	SettleWithin time.Duration
+
+	// Configure adjusts a host's configuration at each start. It must not change ID, Dir or Stream. The Tune that it finds
+	// draws the settings of the nodes.
+	Configure func(*raftgroups.Config)
+
+	// Logger receives the hosts' logs; nil discards them.
+	Logger *slog.Logger
+
+	// Trace, if not nil, receives the lines of the report's Schedule as they happen.
+	Trace io.Writer
+}
+
+// HostsReport describes a finished simulation of hosts.
+type HostsReport struct {
+	Seed     uint64
+	Virtual  time.Duration // the simulation's duration in virtual time
+	Schedule []string      // the faults and other actions on the hosts
+	Faults   map[Fault]int // how often each kind was injected
+
+	// Writes, Reads and Restores count the calls that have succeeded.
+	Writes, Reads, Restores int
+}
+
+// SimulateHosts runs the caller's FSMs on hosts of package raftgroups in virtual time, with their real shared log and
+// transport on simulated disks and lines. It injects faults drawn from the seed, and repairs the hosts as a service should.
+// When all faults have ended it checks that
+//
+//   - each group's writes, reads and restores are linearizable, see [Model.Check], and its replicas have the same state;
+//   - each replica votes and serves reads within SettleWithin, and none has stopped without a cause;
+//   - the leaders return to their preferred hosts, and stay;
+//   - each host reports no trouble, knows its memberships, has its whole memory budget back, and has cleaned its log.
+//
+// If a check fails, SimulateHosts fails t with the seed and the faults. It always returns the report. With the defaults it
+// takes less than a second. It may be called from parallel tests, but not inside a synctest bubble. The FSMs and callbacks
+// must not wait for anything outside the bubble, or sleep.
+func SimulateHosts(t *testing.T, opts HostsOptions) *HostsReport {
+	t.Helper()
+	report, err := SimulateHostsWithErr(t, opts)
+	if err != nil {
+		t.Errorf("seed %d: %v\n\n%s", opts.Seed, err, strings.Join(report.Schedule, "\n"))
+	}
+	return report
+}
+
+// SimulateHostsWithErr is [SimulateHosts], but returns an error as [SimulateWithErr] does.
+func SimulateHostsWithErr(t *testing.T, opts HostsOptions) (*HostsReport, error) {
+	t.Helper()
+	report := &HostsReport{Seed: opts.Seed, Faults: map[Fault]int{}}
+	if err := opts.check(); err != nil {
+		return report, fmt.Errorf("rafttest: %w", err)
+	}
+	var f *fleet
+	err := runBubble(t, opts.Seed, func(*testing.T) {
+		f = newFleet(opts, report)
+		f.play()
+	})
+	if f == nil {
+		return report, err
+	}
+	return report, errors.Join(append(f.violations, err)...)
+}
+
+// check validates the options and fills in the defaults.
+func (o *HostsOptions) check() error {
+	orElse(&o.Hosts, 5)
+	orElse(&o.Groups, 3)
+	orElse(&o.Duration, time.Minute)
+	orElse(&o.Pace, time.Second)
+	orElse(&o.DiskSize, 32<<20)
+	orElse(&o.SettleWithin, 2*time.Minute)
+	orElse(&o.Logger, slog.New(slog.DiscardHandler))
+	if o.SameState == nil {
+		o.SameState = sameSnapshots
+	}
+	if o.Equal == nil {
+		o.Equal = sameResult
+	}
+	for _, fault := range o.Faults.Only {
+		if !slices.Contains(AllHostFaults(), fault) {
+			return fmt.Errorf("hosts have no fault %q: choose among AllHostFaults", fault)
+		}
+	}
+	switch {
+	case o.NewFSM == nil || o.Command == nil || (o.Query == nil) != (o.Read == nil):
+		return errors.New("NewFSM and Command are required, and Query and Read go together")
+	case o.Hosts < replicasPerGroup || o.Groups < 0:
+		return fmt.Errorf("%d groups on %d hosts: set at least one group and %d hosts", o.Groups, o.Hosts, replicasPerGroup)
+	case o.DiskSize < minHostDisk:
+		return fmt.Errorf("a DiskSize of %d bytes is too small: set at least %d", o.DiskSize, minHostDisk)
+	case o.Duration < 0 || o.Pace < 0 || o.SettleWithin < 0:
+		return errors.New("the options Duration, Pace and SettleWithin must not be negative")
+	}
+	return nil
+}

@@ -1,0 +1,215 @@
+package rafttest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/budget"
+	"github.com/hashicorp/raft/internal/hosthook"
+)
+
+// This file has the checks at the end of a simulation of hosts.
+
+const (
+	// balanceWithin allows for the pauses of a leader that has given way several times.
+	balanceWithin = 20 * time.Minute
+
+	// restFor is how long hosts without clients and faults are watched.
+	restFor = 5 * time.Second
+)
+
+// checkEnd checks hosts that have settled.
+func (f *fleet) checkEnd() {
+	for _, g := range f.groups {
+		g.endClients()
+	}
+	f.calls.Wait()
+	for _, g := range f.groups {
+		g.checkStates()
+	}
+	if !f.await(f.opts.SettleWithin, 3*time.Second, wrongHostStatus, func() error { return firstError(f.hosts, (*machine).checkStatus) }) ||
+		!f.await(balanceWithin, 3*time.Second, unbalanced, func() error { return firstError(f.groups, (*simGroup).checkLeader) }) ||
+		!f.await(f.opts.SettleWithin, 3*time.Second, leakedResource, func() error { return firstError(f.hosts, (*machine).checkResources) }) {
+		return
+	}
+	before := f.terms()
+	time.Sleep(restFor)
+	after := f.terms()
+	for name, term := range before {
+		if after[name] != term {
+			f.fail(unbalanced, "without faults %s has lost its leader of term %d", name, term)
+		}
+	}
+	if err := pick(f.rng, f.hosts...).checkMemberships(); err != nil {
+		f.fail(wrongHostStatus, "%v", err)
+	}
+}
+
+func firstError[T any](all []T, check func(T) error) error {
+	for _, one := range all {
+		if err := check(one); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// terms returns the term of each group's leader, except of those that may have been chosen by a caller.
+func (f *fleet) terms() map[string]uint64 {
+	terms := map[string]uint64{}
+	for _, g := range f.groups {
+		if m, r := g.leader(); r != nil && !g.chosen[m] {
+			terms[g.name] = r.Status().Term
+		}
+	}
+	return terms
+}
+
+// checkStates writes once more, and compares every replica with a replay of the history.
+func (g *simGroup) checkStates() {
+	f := g.fleet
+	call := func(m *machine, do func(context.Context, *simReplica) error) error {
+		f.tend()
+		if r := m.replica(g); r != nil {
+			return within(f.opts.SettleWithin, func(ctx context.Context) error { return do(ctx, r) })
+		}
+		return fmt.Errorf("%s does not run on %s", g, m)
+	}
+	write := func(ctx context.Context, r *simReplica) error { return g.write(ctx, r, f.rng, 0, 0) }
+	if !f.await(f.opts.SettleWithin, time.Second, unsettledHosts, func() error { return call(pick(f.rng, g.members...), write) }) {
+		return
+	}
+	log, err := g.ledger.log(g.history.Operations())
+	if err != nil {
+		return // checkHistory reports it
+	}
+	replay := &markedState{FSM: f.opts.NewFSM(g.name)}
+	defer closeFSM(replay.FSM)
+	for i := range log {
+		replay.Apply(&log[i])
+	}
+	compare := func(ctx context.Context, r *simReplica) error {
+		if err := g.read(ctx, r, f.rng, 0); err != nil {
+			return err
+		}
+		r.fsm.mu.Lock()
+		defer r.fsm.mu.Unlock()
+		if own := r.fsm.state; own.last == replay.last && !f.opts.SameState(own.FSM, replay.FSM) {
+			f.fail(divergedReplica, "%s on %s has the state %s", g, r.fsm.server, statesApart(own.FSM, replay.FSM))
+		}
+		return nil
+	}
+	for _, m := range g.members {
+		f.await(f.opts.SettleWithin, time.Second, unsettledHosts, func() error { return call(m, compare) })
+	}
+}
+
+// checkLeader returns nil if the group has a leader that no member outranks, or that a caller may have chosen.
+func (g *simGroup) checkLeader() error {
+	leader, own := g.leader()
+	if leader == nil {
+		return fmt.Errorf("%s has no leader%s", g, g.describe())
+	}
+	for _, m := range g.members {
+		if r := m.replica(g); r != nil && r.conf.LeaderPriority > own.conf.LeaderPriority && !r.conf.AvoidLeadership && !own.conf.AvoidLeadership && !g.chosen[leader] {
+			return fmt.Errorf("%s leads %s, and %s has a higher priority%s", leader, g, m, g.describe())
+		}
+	}
+	return nil
+}
+
+func (m *machine) checkStatus() error {
+	p := m.running()
+	if p == nil {
+		return fmt.Errorf("%s is down", m)
+	}
+	s := p.Status()
+	if len(s.Leaderless)+len(s.Stopped)+len(s.Removed)+len(s.Joining)+len(s.Silent) > 0 || s.Running != len(m.groups()) || s.Disk.Stalled || s.Disk.Space.Low {
+		return fmt.Errorf("%s should run %v, and reports %+v with %+v", m, m.groups(), s, s.Disk.Space)
+	}
+	return nil
+}
+
+// checkResources returns nil if a host at rest holds nothing of its budget, and little garbage in its log.
+func (m *machine) checkResources() error {
+	const garbage = 16 * hostSegment // the log keeps four segments, and a segment may exceed its size by a batch
+	p := m.running()
+	if held := hosthook.Budget(p.Host).InUse(); held != (budget.Use{}) {
+		return fmt.Errorf("%s holds %+v of its budget", m, held)
+	}
+	if d := p.Status().Disk; d.LogBytes > 2*d.LiveBytes+garbage {
+		return fmt.Errorf("the log of %s has %d bytes, of which %d are live", m, d.LogBytes, d.LiveBytes)
+	}
+	return nil
+}
+
+func (m *machine) checkMemberships() error {
+	var all []string
+	for _, other := range m.fleet.hosts {
+		all = append(all, other.id)
+	}
+	found, err := m.running().Memberships(context.Background(), all...)
+	if names := slices.Sorted(maps.Keys(found)); err != nil || !slices.Equal(names, m.groups()) {
+		return fmt.Errorf("%s is a member of %v, but Memberships returns %v, %v", m, m.groups(), names, err)
+	}
+	return nil
+}
+
+// groups returns the sorted names of the groups of which the host is a member.
+func (m *machine) groups() (names []string) {
+	for _, g := range m.fleet.groups {
+		if slices.Contains(g.members, m) {
+			names = append(names, g.name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// checkHistory checks that the group's calls are linearizable, and counts them.
+func (g *simGroup) checkHistory() {
+	f, ops := g.fleet, g.history.Operations()
+	log, err := g.ledger.log(ops)
+	if err != nil {
+		f.fail(divergedReplica, "%s: %v", g, err)
+		return
+	}
+	var replays []raft.FSM
+	model := Model{
+		NewFSM: func() raft.FSM {
+			fsm := f.opts.NewFSM(g.name)
+			replays = append(replays, fsm)
+			return &markedState{FSM: fsm}
+		},
+		Read: func(fsm raft.FSM, query any) any { return fsm.(*markedState).read(f.opts.Read, query) },
+		Equal: func(a, b any) bool {
+			if x, isRead := a.(markedRead); isRead {
+				y := b.(markedRead)
+				return x.After == y.After && (f.opts.Read == nil || f.opts.Equal(x.Result, y.Result))
+			}
+			return a == nil && b == nil || f.opts.Equal(a, b)
+		},
+	}
+	if v := new(Violation); errors.As(model.Check(ops, log), &v) {
+		f.fail(v.Property, "%s: %s", g, v.Detail)
+	}
+	for _, fsm := range replays {
+		_ = closeFSM(fsm) // the replicas have shown whether that works
+	}
+	for _, op := range ops {
+		switch {
+		case op.Outcome != Done:
+		case op.Via == viaRestore:
+			f.report.Restores++
+		case op.Kind == Read:
+			f.report.Reads++
+		default:
+			f.report.Writes++
+		}
+	}
+}

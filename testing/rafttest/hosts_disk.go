@@ -1,0 +1,142 @@
+package rafttest
+
+import (
+	"io/fs"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/internal/wal"
+)
+
+// This file is the disk of a simulated host, as one process sees it.
+
+const (
+	hostDir     = "/data"
+	minHostDisk = 8 << 20
+
+	// hostSegment is so small that a short history fills and cleans many files of the shared log.
+	hostSegment = 32 << 10
+
+	syncTime = time.Millisecond
+)
+
+// hostDisk is a file system that can hang, fill up, break and lose power.
+type hostDisk struct {
+	*crashtest.Disk
+	size     int
+	survives crashtest.Choose // what a power cut leaves of the writes without a sync
+	onCut    func()           // called when the power is cut
+
+	fuse       atomic.Int64 // if positive, the power is cut at the operation that counts it down to 0
+	hangsUntil atomic.Int64 // in nanoseconds since 1970
+	isBroken   atomic.Bool  // syncs fail
+	isDetached atomic.Bool  // the process has ended, so nothing reaches the disk
+	image      atomic.Pointer[crashtest.Disk]
+}
+
+func newHostDisk(files *crashtest.Disk, size int, rng *rand.Rand, onCut func()) *hostDisk {
+	d := &hostDisk{Disk: files, size: size, survives: crashtest.Some(rng.Uint64(), rng.Uint64()), onCut: onCut}
+	files.Before = d.before
+	return d
+}
+
+func (d *hostDisk) before(op, _ string) error {
+	if d.fuse.Load() > 0 && d.fuse.Add(-1) == 0 {
+		d.cutPower()
+	}
+	switch {
+	case d.isDetached.Load():
+		return crashtest.ErrCrashed
+	case op == "sync" && d.isBroken.Load():
+		return syscall.EIO
+	}
+	return nil
+}
+
+func (d *hostDisk) cutPower() {
+	if !d.isDetached.Swap(true) {
+		d.onCut()
+		d.image.Store(d.Crash(d.survives))
+	}
+}
+
+// remains returns the files that the next process finds.
+func (d *hostDisk) remains() *crashtest.Disk {
+	if image := d.image.Load(); image != nil {
+		return image
+	}
+	return d.Restart()
+}
+
+// setTaken lets another program take so many bytes, or all that are free.
+func (d *hostDisk) setTaken(bytes int) { d.SetRoom(max(d.size-d.Used()-bytes, 1)) }
+
+func (d *hostDisk) hangs() bool {
+	return !d.isDetached.Load() && time.Now().UnixNano() < d.hangsUntil.Load()
+}
+
+// Space and SegmentSize are the methods that a host looks for.
+func (d *hostDisk) Space() vfs.Space   { return vfs.Space{Total: int64(d.size), Free: int64(d.Free())} }
+func (d *hostDisk) SegmentSize() int64 { return hostSegment }
+
+func (d *hostDisk) Create(name string) (vfs.File, error) { return d.timed(name, d.Disk.Create) }
+
+func (d *hostDisk) OpenReadWrite(name string) (vfs.File, error) {
+	return d.timed(name, d.Disk.OpenReadWrite)
+}
+
+// timed opens a file. Only the syncs of the shared log take time: the snapshot store syncs under a lock, and virtual time
+// stands still while a goroutine waits for one.
+func (d *hostDisk) timed(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
+	f, err := open(name)
+	if err != nil || filepath.Dir(name) != hostdir.Log(hostDir) {
+		return f, err
+	}
+	return timedFile{f, d}, nil
+}
+
+type timedFile struct {
+	vfs.File
+	disk *hostDisk
+}
+
+func (f timedFile) Sync() error {
+	for time.Sleep(syncTime); f.disk.hangs(); {
+		time.Sleep(100 * time.Millisecond)
+	}
+	return f.File.Sync()
+}
+
+// flipBit changes a random bit in a random file of the shared log, which must not be open.
+func flipBit(files *crashtest.Disk, rng *rand.Rand) error {
+	entries, err := files.ReadDir(hostdir.Log(hostDir))
+	if err != nil {
+		return err
+	}
+	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) != wal.Suffix })
+	f, err := files.OpenReadWrite(filepath.Join(hostdir.Log(hostDir), pick(rng, entries...).Name()))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil || info.Size() == 0 {
+		return err
+	}
+	at, b := rng.Int64N(info.Size()), []byte{0}
+	if _, err := f.ReadAt(b, at); err != nil {
+		return err
+	}
+	b[0] ^= 1 << rng.IntN(8)
+	if _, err := f.WriteAt(b, at); err != nil {
+		return err
+	}
+	return f.Sync()
+}

@@ -1,0 +1,333 @@
+package rafttest
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/archive"
+	"github.com/hashicorp/raft/internal/hostcall"
+)
+
+// These faults exist only in [SimulateHosts].
+const (
+	FaultLostDisk      Fault = "lost disk"      // a host starts on an empty disk, and joins its groups again
+	FaultFlippedBit    Fault = "flipped bit"    // a bit of the shared log flips while the host is down
+	FaultFlood         Fault = "flood"          // all groups of a host get large commands at once
+	FaultReopen        Fault = "reopen"         // one replica shuts down, and is opened again
+	FaultDrain         Fault = "drain"          // as by raftctl drain
+	FaultMove          Fault = "move"           // a host joins a group, and another is taken out
+	FaultDeletion      Fault = "deletion"       // a group is deleted, and another is founded, often with the same name
+	FaultBackup        Fault = "restore"        // a backup is taken, and restored a little later
+	FaultRefusedBackup Fault = "refused backup" // the FSM refuses a backup, and loses its state in the attempt
+)
+
+// AllHostFaults returns the kinds of faults that [SimulateHosts] injects. The faults of a server hit a whole host, except
+// FaultSlowFSM. FaultCrash kills a process, and FaultWriteCrash and FaultPowerFailure cut the power.
+func AllHostFaults() (all []Fault) {
+	for _, k := range hostFaults {
+		all = append(all, k.fault)
+	}
+	return all
+}
+
+// hostFault defines how, and how often, one kind of fault is injected. begin calls note if the fault is possible now.
+type hostFault struct {
+	fault  Fault
+	weight int
+	begin  func(*fleet, injection)
+}
+
+// injection is a fault with its target: a group, and a running host that is a member.
+type injection struct {
+	fault   Fault
+	machine *machine
+	group   *simGroup
+}
+
+var hostFaults = []hostFault{
+	{FaultCut, 2, (*fleet).cut},
+	{FaultOneWayCut, 2, (*fleet).cut},
+	{FaultIsolation, 3, (*fleet).cut},
+	{FaultSlowNetwork, 2, (*fleet).slowLines},
+	{FaultLostConnections, 1, (*fleet).disconnect},
+	{FaultHungDisk, 2, (*fleet).hangDisk},
+	{FaultFullDisk, 3, (*fleet).fillDisk},
+	{FaultBrokenDisk, 1, (*fleet).breakDisk},
+	{FaultLostDisk, 1, (*fleet).loseData},
+	{FaultFlippedBit, 1, (*fleet).loseData},
+	{FaultCrash, 2, (*fleet).crash},
+	{FaultWriteCrash, 4, (*fleet).lightFuse},
+	{FaultPowerFailure, 1, (*fleet).failPower},
+	{FaultRestart, 2, (*fleet).restart},
+	{FaultSlowFSM, 1, (*fleet).hangFSM},
+	{FaultFlood, 1, (*fleet).flood},
+	{FaultReopen, 1, (*fleet).reopen},
+	{FaultTransferTo, 1, (*fleet).transfer},
+	{FaultDrain, 1, (*fleet).drain},
+	{FaultMove, 3, (*fleet).move},
+	{FaultDeletion, 1, (*fleet).delete},
+	{FaultBackup, 3, (*fleet).restore},
+	{FaultRefusedBackup, 1, (*fleet).restore},
+}
+
+// mayCutPower reports whether other faults may end in a power cut.
+func (f *fleet) mayCutPower() bool { return !f.isHealing && f.opts.Faults.has(FaultWriteCrash) }
+
+func (f *fleet) others(m *machine) []*machine {
+	return slices.DeleteFunc(slices.Clone(f.hosts), func(other *machine) bool { return other == m })
+}
+
+func (f *fleet) cut(in injection) {
+	others := f.others(in.machine)
+	if in.fault != FaultIsolation {
+		others = []*machine{pick(f.rng, others...)}
+	}
+	f.note(in, others)
+	var mends []func()
+	for _, other := range others {
+		mends = append(mends, f.network.Cut(in.machine.id, other.id))
+		if in.fault != FaultOneWayCut {
+			mends = append(mends, f.network.Cut(other.id, in.machine.id))
+		}
+	}
+	f.later(in, func() {
+		for _, mend := range mends {
+			mend()
+		}
+	})
+}
+
+func (f *fleet) slowLines(in injection) {
+	setRate := func(rate int) {
+		for _, other := range f.others(in.machine) {
+			f.network.SetRate(other.id, in.machine.id, rate)
+		}
+	}
+	rate := pick(f.rng, 16<<10, 256<<10)
+	f.note(in, rate, "bytes a second")
+	setRate(rate)
+	f.later(in, func() { setRate(0) })
+}
+
+func (f *fleet) disconnect(in injection) {
+	f.note(in)
+	in.machine.process.Load().port.Disconnect()
+}
+
+// longestHang ends a hang even while the driver waits for the disk or the FSM.
+const longestHang = 20 * time.Second
+
+func (f *fleet) hangDisk(in injection) {
+	f.note(in)
+	p := in.machine.process.Load()
+	p.hasHung = true
+	p.disk.hangsUntil.Store(time.Now().Add(longestHang).UnixNano())
+	f.later(in, func() { p.disk.hangsUntil.Store(0) })
+}
+
+func (f *fleet) hangFSM(in injection) {
+	if r := in.machine.replica(in.group); r != nil {
+		d := around(f.rng, longestHang/4)
+		f.note(in, in.group, d)
+		r.process.hasHung = true
+		r.fsm.hangsUntil.Store(time.Now().Add(d).UnixNano())
+	}
+}
+
+// fillDisk leaves nothing free, or so little that the host finds its disk full, low or tight.
+func (f *fleet) fillDisk(in injection) {
+	m, p := in.machine, in.machine.process.Load()
+	if m.taken > 0 {
+		return
+	}
+	left := pick(f.rng, 0, 0, 20<<10, 500<<10, 1100<<10, 2100<<10)
+	f.note(in, left, "bytes are left")
+	m.taken, p.wasFull = max(p.disk.Free()-left, 1), true
+	p.disk.setTaken(m.taken)
+	f.later(in, func() {
+		if m.taken = 0; m.process.Load() != nil {
+			m.process.Load().disk.setTaken(0)
+		}
+	})
+}
+
+func (f *fleet) breakDisk(in injection) {
+	f.note(in)
+	in.machine.process.Load().disk.isBroken.Store(true)
+}
+
+// loseData erases or damages a disk. Each group of that host must first have recovered from the last loss.
+func (f *fleet) loseData(in injection) {
+	m := in.machine
+	isAtRisk := func(g *simGroup) bool { return slices.Contains(g.members, m) && (!g.isWhole || g.leaving != nil) }
+	if slices.ContainsFunc(f.groups, isAtRisk) && !f.settle() {
+		return
+	}
+	f.note(in)
+	for _, g := range f.groups {
+		g.isWhole = g.isWhole && !slices.Contains(g.members, m)
+	}
+	if in.fault == FaultLostDisk {
+		m.kill()
+		m.replaceDisk()
+		return
+	}
+	m.shutDown()
+	m.isFlipped, m.wasFlipped = true, true
+	if err := flipBit(m.files, f.rng); err != nil {
+		f.fail(failedCall, "flipping a bit on %s: %v", m, err)
+	}
+}
+
+func (f *fleet) crash(in injection) {
+	f.note(in)
+	in.machine.kill()
+}
+
+func (f *fleet) restart(in injection) {
+	f.note(in)
+	in.machine.shutDown()
+}
+
+func (f *fleet) lightFuse(in injection) {
+	operations := 1 + f.rng.Int64N(60)
+	f.note(in, "after", operations, "operations")
+	in.machine.process.Load().disk.fuse.Store(operations)
+}
+
+func (f *fleet) failPower(in injection) {
+	f.note(in, in.group.members)
+	for _, m := range in.group.members {
+		if p := m.running(); p != nil {
+			p.disk.fuse.Store(1)
+			_, _ = p.disk.ReadDir(hostDir) // burns the fuse between two operations of the host
+		}
+	}
+}
+
+// flood writes more than a small budget holds.
+func (f *fleet) flood(in injection) {
+	const commands, padding = 6, 48 << 10
+	f.note(in)
+	for _, g := range f.groups {
+		r := in.machine.replica(g)
+		for i := 0; r != nil && i < commands; i++ {
+			rng := f.fork()
+			f.calls.Go(func() {
+				_ = within(longestHang, func(ctx context.Context) error { return g.write(ctx, r, rng, clientsPerGroup+i, padding) })
+			})
+		}
+	}
+}
+
+func (f *fleet) reopen(in injection) {
+	if in.machine.replica(in.group) != nil {
+		f.note(in, in.group)
+		in.machine.close(in.group)
+	}
+}
+
+func (f *fleet) transfer(in injection) {
+	if r := in.machine.replica(in.group); r != nil {
+		f.note(in, in.group)
+		in.group.chosen[in.machine] = true
+		f.calls.Go(func() {
+			_ = within(5*time.Second, func(ctx context.Context) error { return r.HaveLeadershipTransferred(ctx, r.fsm.server) })
+		})
+	}
+}
+
+func (f *fleet) drain(in injection) {
+	f.note(in)
+	p := in.machine.process.Load()
+	ask := func(req hostcall.Request) {
+		_, err := hostcall.CallerOf(p.Host)(context.Background(), raft.ServerAddress(in.machine.id), req)
+		in.machine.expect(p, err, "drain")
+	}
+	ask(hostcall.Request{Kind: hostcall.Drain})
+	f.later(in, func() { ask(hostcall.Request{Kind: hostcall.Undrain}) })
+}
+
+func (f *fleet) move(in injection) {
+	g := in.group
+	free := slices.DeleteFunc(slices.Clone(f.hosts), func(m *machine) bool { return slices.Contains(g.members, m) })
+	if len(free) == 0 || g.leaving != nil || !g.isWhole && g.checkWhole() != nil {
+		return
+	}
+	to := pick(f.rng, free...)
+	f.note(in, g, "to", to)
+	g.members, g.joining, g.leaving = append(g.members, to), to, in.machine
+}
+
+// delete stops all replicas of a group at once, so that a successor may have its name.
+func (f *fleet) delete(in injection) {
+	g, name := in.group, in.group.name
+	f.note(in, g)
+	g.endClients()
+	for _, m := range g.members {
+		m.drop(g)
+	}
+	if f.deleted = append(f.deleted, g); f.rng.IntN(2) == 0 {
+		name, _, _ = strings.Cut(name, ".")
+		name = fmt.Sprint(name, ".", len(f.deleted)+1)
+	}
+	f.groups[slices.Index(f.groups, g)] = f.found(name)
+}
+
+// restore takes a backup on one host, and restores it on the leader. That often loses its power meanwhile.
+func (f *fleet) restore(in injection) {
+	g, source := in.group, in.machine.replica(in.group)
+	_, leader := g.leader()
+	if source == nil || leader == nil || g.isRestoring.Swap(true) {
+		return
+	}
+	f.note(in, g, "on", leader.fsm.server)
+	pause, fuse := around(f.rng, time.Second), 1+f.rng.Int64N(90)
+	if !f.mayCutPower() || f.rng.IntN(3) > 0 {
+		fuse = 0
+	}
+	if fuse > 0 {
+		f.agenda.in(pause, func() { leader.process.disk.fuse.Store(fuse) })
+	}
+	f.calls.Go(func() {
+		defer g.isRestoring.Store(false)
+		var backup bytes.Buffer
+		due := time.After(pause + time.Nanosecond)
+		if within(5*time.Second, func(ctx context.Context) error { return source.Backup(ctx, &backup) }) == nil {
+			<-due
+			g.restore(leader, &backup, in.fault == FaultRefusedBackup)
+		}
+	})
+}
+
+// restore gives the state in a backup the name of a new operation, and restores it.
+func (g *simGroup) restore(leader *simReplica, backup *bytes.Buffer, isRefused bool) {
+	var state []byte
+	old, err := archive.NewReader(backup)
+	if err == nil {
+		state, err = io.ReadAll(old)
+	}
+	if err != nil {
+		g.fleet.fail(failedCall, "a backup of %s is unreadable: %v", g, err)
+		return
+	}
+	op := g.history.Begin(Operation{Server: leader.fsm.server, Via: viaRestore, Command: state[markBytes:]})
+	if binary.BigEndian.PutUint64(state, op.ID); isRefused {
+		binary.BigEndian.PutUint64(state, refusedMark)
+	}
+	backup.Reset()
+	if err = archive.Write(backup, old.Meta, bytes.NewReader(state), old.Size); err == nil {
+		err = leader.RestoreBackup(context.Background(), backup)
+	}
+	g.fleet.tell("the restore #%d of %s returns %v", op.ID, g, err)
+	if g.end(op, leader, nil, 0, err); err == nil && isRefused {
+		g.fleet.fail(failedCall, "%s has restored a backup that its FSM refuses", g)
+	}
+}

@@ -1,0 +1,159 @@
+package rafttest
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file wraps the caller's FSM on simulated hosts. Each command carries the ID of its operation, and each snapshot
+// that of the last operation in it, so every state has a name. The caller's FSM sees neither.
+
+// wrapCommand returns the data of a write's entry: the ID, the length of the command, the command, and padding.
+func wrapCommand(op *Operation, padding int) []byte {
+	data := binary.BigEndian.AppendUint32(op.Extensions(), uint32(len(op.Command)))
+	return append(append(data, op.Command...), make([]byte, padding)...)
+}
+
+// unwrapCommand returns an entry with the caller's command as its Data, and the ID as its Extensions.
+func unwrapCommand(e raft.Log) raft.Log {
+	size := binary.BigEndian.Uint32(e.Data[markBytes:])
+	e.Extensions, e.Data = bytes.Clone(e.Data[:markBytes]), bytes.Clone(e.Data[markBytes+4:][:size])
+	return e
+}
+
+const (
+	markBytes = 8
+
+	// refusedMark begins a snapshot that every FSM refuses, and names the state that this leaves.
+	refusedMark = math.MaxUint64
+
+	// restoreTime passes before a Restore changes the state, so that faults can hit it.
+	restoreTime = 50 * time.Millisecond
+)
+
+var errRefusedBackup = errors.New("the simulation has made this backup unusable")
+
+// markedState is a caller's FSM with the name of its state. As a raft.FSM it replays a history, see [ledger.log].
+type markedState struct {
+	raft.FSM
+	last uint64 // the ID of the last write or restore; 0 at first
+}
+
+// markedRead is the result of a read.
+type markedRead struct {
+	After  uint64 // the name of the state
+	Result any
+}
+
+// restoreEntry is the type of an entry that stands for a restore. Its Data is the snapshot.
+const restoreEntry = raft.LogBarrier
+
+// Apply applies an unwrapped command, or a restoreEntry.
+func (s *markedState) Apply(e *raft.Log) any {
+	if s.last = operationID(e.Extensions); e.Type == restoreEntry {
+		return s.FSM.Restore(io.NopCloser(bytes.NewReader(e.Data)))
+	}
+	return Model{unmarked: true}.apply(s.FSM, *e)
+}
+
+func (s *markedState) read(answer func(raft.FSM, any) any, query any) markedRead {
+	if answer == nil {
+		return markedRead{After: s.last}
+	}
+	return markedRead{s.last, answer(s.FSM, query)}
+}
+
+// markedFSM is the FSM of a simulated replica.
+type markedFSM struct {
+	group      *simGroup
+	server     raft.ServerID
+	hangsUntil atomic.Int64 // in nanoseconds since 1970
+
+	mu       sync.Mutex
+	state    markedState
+	isClosed bool
+}
+
+func (g *simGroup) newFSM(server string) *markedFSM {
+	return &markedFSM{group: g, server: raft.ServerID(server), state: markedState{FSM: g.fleet.opts.NewFSM(g.name)}}
+}
+
+func (f *markedFSM) Apply(wrapped *raft.Log) any {
+	time.Sleep(time.Until(time.Unix(0, f.hangsUntil.Load())))
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.isClosed { // Shutdown has given up waiting
+		return nil
+	}
+	line := ledgerLine{unwrapCommand(*wrapped), f.state.last, f.server}
+	if err := f.group.ledger.add(line); err != nil {
+		f.group.fleet.fail(divergedReplica, "%s: %v", f.group, err)
+	}
+	return f.state.Apply(&line.entry)
+}
+
+func (f *markedFSM) Snapshot() (raft.FSMSnapshot, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	snapshot, err := f.state.Snapshot()
+	return markedSnapshot{snapshot, f.state.last}, err
+}
+
+type markedSnapshot struct {
+	raft.FSMSnapshot
+	last uint64
+}
+
+func (s markedSnapshot) Persist(sink raft.SnapshotSink) error {
+	if err := binary.Write(sink, binary.BigEndian, s.last); err != nil {
+		return err
+	}
+	return s.FSMSnapshot.Persist(sink)
+}
+
+func (f *markedFSM) Restore(r io.ReadCloser) error {
+	data, err := io.ReadAll(r)
+	time.Sleep(restoreTime)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.state.last = refusedMark; err != nil {
+		return err
+	}
+	mark := binary.BigEndian.Uint64(data)
+	if mark == refusedMark {
+		return errRefusedBackup
+	}
+	if err := f.state.Restore(io.NopCloser(bytes.NewReader(data[markBytes:]))); err != nil {
+		f.group.fleet.fail(failedCall, "the FSM of %s on %s refuses a snapshot of its own group: %v", f.group, f.server, err)
+		return err
+	}
+	f.state.last = mark
+	return nil
+}
+
+func (f *markedFSM) read(query any) (any, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.isClosed {
+		return nil, fmt.Errorf("the FSM is closed: %w", raft.ErrRaftShutdown)
+	}
+	return f.state.read(f.group.fleet.opts.Read, query), nil
+}
+
+func (f *markedFSM) close() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.isClosed = true
+	if err := closeFSM(f.state.FSM); err != nil {
+		f.group.fleet.fail(failedCall, "Close of the FSM of %s on %s: %v", f.group, f.server, err)
+	}
+}

@@ -1,0 +1,85 @@
+package rafttest
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file puts what the replicas of a group have applied into one order, against which its history is checked.
+
+// ledger has every command that any replica of a group has applied.
+type ledger struct {
+	mu sync.Mutex
+	at map[uint64]ledgerLine // by index
+}
+
+// ledgerLine is the first application of an entry.
+type ledgerLine struct {
+	entry  raft.Log // unwrapped
+	after  uint64   // the name of the state before it
+	server raft.ServerID
+}
+
+func (l ledgerLine) String() string {
+	return fmt.Sprintf("%s has applied #%d at %d after #%d", l.server, operationID(l.entry.Extensions), l.entry.Index, l.after)
+}
+
+// add returns an error if another replica has applied another command at that index, or to another state.
+func (l *ledger) add(line ledgerLine) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	first, isKnown := l.at[line.entry.Index]
+	if !isKnown {
+		l.at[line.entry.Index] = line
+	} else if first.after != line.after || !bytes.Equal(first.entry.Extensions, line.entry.Extensions) {
+		return fmt.Errorf("%v, and %v", first, line)
+	}
+	return nil
+}
+
+// viaRestore marks an Operation as a restore. Its Command is the snapshot.
+const viaRestore = "RestoreBackup"
+
+// log returns the commands and the restores that have taken effect, in order, and sets the Index of those restores. A
+// restore has taken effect if it has succeeded, or if a command or a read has found its state. Restores do not overlap, so
+// their order is that of their calls. Each leaves a gap in the indexes, in which its entry finds a place.
+func (l *ledger) log(ops []Operation) (log []raft.Log, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	seen := map[uint64]bool{}
+	for _, line := range l.at {
+		seen[line.after] = true
+	}
+	for _, op := range ops {
+		if read, ok := op.Result.(markedRead); ok && op.Outcome == Done {
+			seen[read.After] = true
+		}
+	}
+	var state, index uint64
+	next := 0 // the first operation that was not examined
+	restoreThrough := func(id uint64) {
+		for ; next < len(ops) && ops[next].ID <= id; next++ {
+			if op := &ops[next]; op.Via == viaRestore && (op.Outcome == Done || seen[op.ID]) {
+				state, index = op.ID, index+1
+				op.Index, log = index, append(log, raft.Log{Index: index, Type: restoreEntry, Data: op.Command, Extensions: op.Extensions()})
+			}
+		}
+	}
+	for _, i := range slices.Sorted(maps.Keys(l.at)) {
+		line := l.at[i]
+		if line.after != state {
+			restoreThrough(line.after)
+		}
+		if line.after != state || i <= index {
+			return nil, fmt.Errorf("%v, but the state before that index is the one after #%d", line, state)
+		}
+		state, index, log = operationID(line.entry.Extensions), i, append(log, line.entry)
+	}
+	restoreThrough(refusedMark)
+	return log, nil
+}

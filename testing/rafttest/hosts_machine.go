@@ -1,0 +1,278 @@
+package rafttest
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/hosthook"
+	"github.com/hashicorp/raft/internal/simnet"
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/raftnode"
+)
+
+// This file is the service on a simulated host. It follows docs/groups.md, so a failure is the library's or the FSM's.
+
+// machine is a host with the parts that outlast its processes. Its ID is also its address.
+type machine struct {
+	fleet   *fleet
+	id      string
+	process atomic.Pointer[process] // nil while the host is down
+
+	// Owned by the driver.
+	files      *crashtest.Disk // the disk, while the host is down
+	startAt    time.Time       // when the next process starts
+	taken      int             // the bytes of the disk that another program has taken
+	isFlipped  bool            // a bit has flipped since the last start
+	wasFlipped bool            // a bit has flipped on this disk
+	unwanted   map[string]bool // the groups whose replicas the service has yet to remove
+}
+
+// process is one run of a host.
+type process struct {
+	*raftgroups.Host
+	port     *simnet.Port
+	disk     *hostDisk
+	replicas sync.Map // from *simGroup to *simReplica
+
+	// Owned by the driver.
+	hasHung bool        // its disk or an FSM has hung
+	wasFull bool        // its disk has been filled
+	tuned   raft.Config // the settings of the last node that was opened
+}
+
+// simReplica is one run of a group on a host.
+type simReplica struct {
+	*raftnode.Node
+	process *process
+	fsm     *markedFSM
+	conf    raft.Config
+}
+
+func newMachine(f *fleet, id string) *machine {
+	return &machine{fleet: f, id: id, files: crashtest.NewDisk(), unwanted: map[string]bool{}}
+}
+
+func (m *machine) String() string { return m.id }
+
+func (p *process) hasEnded() bool { return p.disk.isDetached.Load() }
+
+// running returns the machine's process, or nil if that has ended.
+func (m *machine) running() *process {
+	if p := m.process.Load(); p != nil && !p.hasEnded() {
+		return p
+	}
+	return nil
+}
+
+// replica returns the machine's replica of a group, or nil if that does not run.
+func (m *machine) replica(g *simGroup) *simReplica {
+	if p := m.running(); p != nil {
+		if r, ok := p.replicas.Load(g); ok && r.(*simReplica).State() != raft.Shutdown {
+			return r.(*simReplica)
+		}
+	}
+	return nil
+}
+
+// start starts a process, unless the disk is too full for that.
+func (m *machine) start() {
+	f, port := m.fleet, m.fleet.network.Listen(m.id)
+	p := &process{port: port, wasFull: m.taken > 0}
+	p.disk = newHostDisk(m.files, f.opts.DiskSize, f.rng, func() { port.Close() })
+	p.disk.setTaken(m.taken)
+	host, err := hosthook.Open(m.config(p), p.disk)
+	switch {
+	case err == nil:
+		p.Host, m.files, m.isFlipped = host.(*raftgroups.Host), nil, false
+		m.process.Store(p)
+		m.tendReplicas(p)
+	case m.taken > 0:
+		f.tell("%s does not start on its full disk: %v", m, err)
+		m.files = p.disk.remains()
+	case m.isFlipped:
+		f.tell("%s refuses its damaged log, and gets a new disk: %v", m, err)
+		m.replaceDisk()
+	default:
+		f.fail(failedCall, "%s does not start: %v", m, err)
+	}
+}
+
+func (m *machine) config(p *process) raftgroups.Config {
+	f, plan := m.fleet, m.fleet.plan
+	config := raftgroups.Config{
+		ID: m.id, Dir: filepath.FromSlash(hostDir), Stream: p.port, Logger: f.opts.Logger.With("host", m.id), MemoryBudget: plan.budget,
+		Tune: func(group string, c *raft.Config) {
+			c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = plan.trailing, plan.threshold, 10*time.Second
+			c.LeaseReads, c.RestoreCommittedLogs = group == plan.leaseReads, group == plan.restoresCommitted
+		},
+	}
+	if f.opts.Configure != nil {
+		f.opts.Configure(&config)
+	}
+	tune := config.Tune
+	config.Tune = func(group string, c *raft.Config) {
+		if tune != nil {
+			tune(group, c)
+		}
+		p.tuned = *c
+	}
+	return config
+}
+
+func (m *machine) replaceDisk() {
+	m.files, m.isFlipped, m.wasFlipped = crashtest.NewDisk(), false, false
+}
+
+// kill ends the process at once, and has the next one start after a random time.
+func (m *machine) kill() {
+	p, f := m.process.Swap(nil), m.fleet
+	p.disk.isDetached.Store(true)
+	p.port.Close()
+	_ = within(0, p.Close) // fails as the disk does
+	for _, r := range p.replicas.Range {
+		r.(*simReplica).fsm.close()
+	}
+	m.files, m.startAt = p.disk.remains(), time.Now().Add(around(f.rng, pick(f.rng, 0, 2*time.Second, 10*time.Second)))
+}
+
+// shutDown ends the process, if any, in good order.
+func (m *machine) shutDown() {
+	if p := m.running(); p != nil {
+		m.checkReplicas(p)
+		err := p.Close(context.Background())
+		if n := p.disk.OpenFiles(); n > 0 {
+			m.fleet.fail(leakedResource, "%s has %d open files after Close", m, n)
+		}
+		m.expect(p, err, "Close")
+	}
+	if m.process.Load() != nil {
+		m.kill()
+	}
+}
+
+// expect reports whether a call has succeeded. An error that no fault of the disk explains fails the simulation.
+func (m *machine) expect(p *process, err error, call string) bool {
+	if err != nil && !p.hasCause() && !(p.hasHung && isHang(err)) {
+		m.fleet.fail(failedCall, "%s on %s: %v", call, m, err)
+	} else if err != nil {
+		m.fleet.tell("%s on %s fails: %v", call, m, err)
+	}
+	return err == nil
+}
+
+// isHang reports whether an error is that of a Shutdown that has given up waiting.
+func isHang(err error) bool { return strings.Contains(err.Error(), " hang") }
+
+// hasCause reports whether a fault of the disk explains a failure.
+func (p *process) hasCause() bool { return p.hasEnded() || p.wasFull || p.disk.isBroken.Load() }
+
+// heal ends the faults that wait for their moment, and the pause before the next start.
+func (m *machine) heal() {
+	if p := m.process.Load(); p != nil {
+		p.disk.fuse.Store(0)
+		if p.hasEnded() || p.disk.isBroken.Load() {
+			m.kill()
+		}
+	}
+	m.startAt = time.Time{}
+}
+
+// tend restarts the process when that is due, and gives it the replicas that it should have.
+func (m *machine) tend() {
+	switch p := m.process.Load(); {
+	case p == nil && !time.Now().Before(m.startAt):
+		m.fleet.tell("%s starts", m)
+		m.start()
+	case p == nil:
+	case p.hasEnded():
+		m.fleet.tell("%s has lost power", m)
+		m.kill()
+	case p.Err() != nil:
+		m.expect(p, p.Err(), "the host")
+		m.kill()
+	case !p.disk.hangs():
+		m.tendReplicas(p)
+	}
+}
+
+func (m *machine) tendReplicas(p *process) {
+	m.checkReplicas(p)
+	for _, name := range slices.Sorted(maps.Keys(m.unwanted)) {
+		if m.expect(p, p.Remove(name), "Remove of "+name) {
+			delete(m.unwanted, name)
+		}
+	}
+	for _, g := range m.fleet.groups {
+		if slices.Contains(g.members, m) && !m.unwanted[g.name] && m.replica(g) == nil && !p.hasEnded() {
+			m.open(p, g)
+		}
+	}
+}
+
+// checkReplicas forgets the replicas that have stopped by themselves. Only a fault of the disk may cause that, a
+// snapshot that the FSM has refused, or the end of a move.
+func (m *machine) checkReplicas(p *process) {
+	for key, value := range p.replicas.Range {
+		g, r := key.(*simGroup), value.(*simReplica)
+		if r.State() != raft.Shutdown {
+			continue
+		}
+		if !p.hasCause() && !errors.Is(r.Err(), errRefusedBackup) && (g.leaving != m || !errors.Is(r.Err(), raft.ErrRemoved)) {
+			m.fleet.fail(stoppedReplica, "%s on %s: %v", g, m, r.Err())
+		}
+		m.fleet.tell("%s has stopped on %s: %v", g, m, r.Err())
+		m.close(g)
+	}
+}
+
+// open starts a replica. Only a founder passes a list to Open, and only until the group is known to exist.
+func (m *machine) open(p *process, g *simGroup) {
+	start, list := p.Open, g.addresses()
+	switch isStored := slices.Contains(p.Groups(), g.name); {
+	case g.joining == m || !isStored && g.isFounded:
+		start = p.Join
+	case isStored:
+		list = nil
+	}
+	fsm := g.newFSM(m.id)
+	node, err := start(g.name, fsm, list...)
+	if err == nil {
+		p.replicas.Store(g, &simReplica{node, p, fsm, p.tuned})
+		return
+	}
+	fsm.close()
+	if errors.As(err, new(*raftgroups.DamagedReplicaError)) && m.wasFlipped && !g.isWhole {
+		m.fleet.tell("%s is damaged on %s", g, m)
+		m.unwanted[g.name] = true
+	} else {
+		m.expect(p, err, "Open of "+g.name)
+	}
+}
+
+// close stops the machine's replica of a group, if it has one, without a transfer of leadership.
+func (m *machine) close(g *simGroup) {
+	if p := m.process.Load(); p != nil {
+		if r, ok := p.replicas.LoadAndDelete(g); ok {
+			_ = within(0, r.(*simReplica).Shutdown) // checkReplicas judges why a replica has stopped
+			r.(*simReplica).fsm.close()
+		}
+	}
+}
+
+// drop stops a replica, and has the service remove it. Now and then the power fails during that.
+func (m *machine) drop(g *simGroup) {
+	m.close(g)
+	m.unwanted[g.name] = true
+	if p := m.running(); p != nil && m.fleet.mayCutPower() && m.fleet.rng.IntN(4) == 0 {
+		p.disk.fuse.Store(1 + m.fleet.rng.Int64N(20))
+	}
+}

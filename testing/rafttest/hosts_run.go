@@ -1,0 +1,243 @@
+package rafttest
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft/internal/simnet"
+)
+
+// This file is the course of a simulation of hosts: its start, the drawing of faults, the healing, and its record.
+
+// fleet is one simulation of hosts. One goroutine, the driver, injects the faults and acts as the service on every host.
+type fleet struct {
+	opts    HostsOptions
+	began   time.Time
+	network *simnet.Network
+	hosts   []*machine
+	calls   sync.WaitGroup // the clients, and the calls that run beside the driver
+
+	// Owned by the driver.
+	rng       *rand.Rand
+	plan      hostsPlan
+	agenda    agenda
+	endings   []func()    // end the faults so far; each works once
+	groups    []*simGroup // those in use
+	deleted   []*simGroup
+	isHealing bool // settle runs
+
+	mu         sync.Mutex
+	report     *HostsReport
+	violations []error
+}
+
+// hostsPlan has the settings that a seed draws for all hosts.
+type hostsPlan struct {
+	trailing, threshold uint64
+	budget              int
+	leaseReads          string // the group that has LeaseReads, if any
+	restoresCommitted   string // the group that has RestoreCommittedLogs
+}
+
+const replicasPerGroup = 3
+
+// The values of Violation.Property that only SimulateHosts reports.
+const (
+	failedCall      = "a call has failed without a cause"
+	stoppedReplica  = "a replica has stopped without a cause"
+	divergedReplica = "replicas have diverged"
+	unsettledHosts  = "the hosts do not settle"
+	unbalanced      = "a leader is not on its preferred host"
+	wrongHostStatus = "a healthy host reports trouble"
+	leakedResource  = "a host does not give back a resource"
+)
+
+func newFleet(opts HostsOptions, report *HostsReport) *fleet {
+	rng := rand.New(rand.NewPCG(opts.Seed, 0))
+	f := &fleet{opts: opts, began: time.Now(), network: simnet.New(), rng: rng, report: report}
+	f.plan = hostsPlan{
+		trailing: pick[uint64](rng, 0, 4, 64), threshold: pick[uint64](rng, 8, 8, 1024), budget: pick(rng, 1<<20, 1<<20, 0),
+		leaseReads: pick(rng, "", "", "", "g1"), restoresCommitted: pick(rng, "g1", "g2"),
+	}
+	for i := range opts.Hosts {
+		f.hosts = append(f.hosts, newMachine(f, fmt.Sprint("h", i+1)))
+	}
+	return f
+}
+
+func (f *fleet) play() {
+	f.tell("%+v", f.plan)
+	defer f.stop()
+	for i := range f.opts.Groups {
+		f.groups = append(f.groups, f.found(fmt.Sprint("g", i+1)))
+	}
+	for _, m := range f.hosts {
+		m.start()
+	}
+	if f.rng.IntN(2) == 0 && !f.settle() { // otherwise the faults hit the founding
+		return
+	}
+	f.scheduleFaults()
+	f.every(time.Second, f.tend)
+	f.agenda.until(time.Now().Add(f.opts.Duration), f.hasFailed)
+	f.tell("the faults end")
+	if f.settle() {
+		f.checkEnd()
+	}
+}
+
+// every has the driver call do again and again, with pauses of d on average.
+func (f *fleet) every(d time.Duration, do func()) {
+	f.agenda.in(around(f.rng, d), func() {
+		do()
+		f.every(d, do)
+	})
+}
+
+func (f *fleet) scheduleFaults() {
+	var urn []hostFault
+	for _, k := range hostFaults {
+		if f.opts.Faults.has(k.fault) {
+			urn = append(urn, slices.Repeat([]hostFault{k}, k.weight)...)
+		}
+	}
+	every := f.opts.Faults.Every
+	orElse(&every, pick(f.rng, time.Second, 1500*time.Millisecond, 3*time.Second))
+	if len(urn) == 0 || every < 0 {
+		return
+	}
+	f.every(every, func() {
+		k, g := pick(f.rng, urn...), pick(f.rng, f.groups...)
+		if m := pick(f.rng, g.members...); m.running() != nil {
+			k.begin(f, injection{k.fault, m, g})
+		}
+	})
+}
+
+// later calls end after a random time, or when all faults end.
+func (f *fleet) later(in injection, end func()) {
+	once := sync.OnceFunc(func() {
+		f.tell("end of %s at %s", in.fault, in.machine.id)
+		end()
+	})
+	f.endings = append(f.endings, once)
+	f.agenda.in(around(f.rng, pick(f.rng, 300*time.Millisecond, 3*time.Second, 10*time.Second)), once)
+}
+
+// tend does the work of the services: it restarts processes, opens and removes replicas, and carries on with moves.
+func (f *fleet) tend() {
+	for _, m := range f.hosts {
+		m.tend()
+	}
+	for _, g := range f.groups {
+		g.advanceMove()
+	}
+}
+
+func (f *fleet) heal() {
+	for _, end := range f.endings {
+		end()
+	}
+	f.endings = nil
+	for _, m := range f.hosts {
+		m.heal()
+	}
+}
+
+// settle ends all faults, and reports whether every replica then votes and serves reads in time.
+func (f *fleet) settle() bool {
+	f.tell("waiting for all replicas")
+	f.isHealing = true
+	defer func() { f.isHealing = false }()
+	f.heal()
+	return f.await(f.opts.SettleWithin, time.Second, unsettledHosts, func() error {
+		f.tend()
+		for _, g := range f.groups {
+			if err := g.checkWhole(); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// await polls until obstacle returns nil. If that takes too long, the property is violated.
+func (f *fleet) await(limit, pause time.Duration, property string, obstacle func() error) bool {
+	for deadline := time.Now().Add(limit); !f.hasFailed(); time.Sleep(pause) {
+		err := obstacle()
+		if err == nil {
+			return !f.hasFailed()
+		}
+		if time.Now().After(deadline) {
+			f.fail(property, "after %v: %v", limit, err)
+		}
+	}
+	return false
+}
+
+// stop ends the clients and the hosts, and checks the histories.
+func (f *fleet) stop() {
+	f.heal()
+	for _, g := range f.groups {
+		g.endClients()
+	}
+	for _, m := range f.hosts {
+		m.shutDown()
+	}
+	f.calls.Wait()
+	f.report.Virtual = time.Since(f.began)
+	for _, g := range slices.Concat(f.deleted, f.groups) {
+		g.checkHistory()
+	}
+	time.Sleep(time.Hour) // the timers of closed connections expire
+}
+
+// tell adds a line to the schedule.
+func (f *fleet) tell(format string, args ...any) {
+	line := fmt.Sprintf("%8.3f %s", time.Since(f.began).Seconds(), fmt.Sprintf(format, args...))
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.report.Schedule = append(f.report.Schedule, line)
+	if f.opts.Trace != nil {
+		fmt.Fprintln(f.opts.Trace, line)
+	}
+}
+
+// note counts and tells a fault that begins.
+func (f *fleet) note(in injection, details ...any) {
+	f.report.Faults[in.fault]++
+	f.tell("%s at %s %v", in.fault, in.machine.id, details)
+}
+
+func (f *fleet) fail(property, format string, args ...any) {
+	v := violation(property, format, args...)
+	f.mu.Lock()
+	isKept := len(f.violations) < maxViolations
+	if isKept {
+		f.violations = append(f.violations, v)
+	}
+	f.mu.Unlock()
+	if isKept {
+		f.tell("FAILED: %s", property)
+	}
+}
+
+func (f *fleet) hasFailed() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.violations) > 0
+}
+
+// fork returns a random source for another goroutine than the driver.
+func (f *fleet) fork() *rand.Rand { return rand.New(rand.NewPCG(f.rng.Uint64(), 0)) }
+
+// within calls do with a context that ends after d.
+func within(d time.Duration, do func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	defer cancel()
+	return do(ctx)
+}

@@ -1,0 +1,125 @@
+package rafttest
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+// tally is an FSM that adds up the first bytes of its commands.
+type tally struct {
+	sum  uint64
+	bias uint64 // a fault: added to each command
+	open *atomic.Int64
+}
+
+func (f *tally) Apply(e *raft.Log) any {
+	f.sum += uint64(e.Data[0]) + f.bias
+	return f.sum
+}
+
+func (f *tally) Snapshot() (raft.FSMSnapshot, error) {
+	sum := f.sum
+	return raft.SnapshotFunc(func(w io.Writer) error { return binary.Write(w, binary.BigEndian, sum) }), nil
+}
+
+func (f *tally) Restore(r io.ReadCloser) error { return binary.Read(r, binary.BigEndian, &f.sum) }
+
+func (f *tally) Close() error {
+	f.open.Add(-1)
+	return nil
+}
+
+// tallyOptions returns options for a short simulation, and the number of FSMs that are open.
+func tallyOptions(faults ...Fault) (HostsOptions, *atomic.Int64) {
+	open := new(atomic.Int64)
+	return HostsOptions{
+		Hosts: 4, Groups: 2, Duration: 20 * time.Second, Faults: Faults{Only: faults, Every: 2 * time.Second},
+		NewFSM:  func(string) raft.FSM { open.Add(1); return &tally{open: open} },
+		Command: func(rng *rand.Rand, _ string) []byte { return []byte{byte(1 + rng.IntN(9))} },
+		Query:   func(*rand.Rand, string) any { return nil },
+		Read:    func(fsm raft.FSM, _ any) any { return fsm.(*tally).sum },
+	}, open
+}
+
+func TestSimulateHosts(t *testing.T) {
+	opts, open := tallyOptions(FaultWriteCrash, FaultFullDisk, FaultHungDisk, FaultLostDisk, FaultMove, FaultDeletion, FaultBackup)
+	var writes, faults int
+	for opts.Seed = range 3 {
+		report := SimulateHosts(t, opts)
+		writes, faults = writes+report.Writes, faults+len(report.Faults)
+	}
+	if writes == 0 || faults == 0 || open.Load() != 0 {
+		t.Errorf("%d writes and %d faults; %d FSMs were not closed", writes, faults, open.Load())
+	}
+}
+
+func TestSimulateHostsFindsAnFSMThatDiffers(t *testing.T) {
+	opts, open := tallyOptions(FaultRestart)
+	opts.NewFSM = func(string) raft.FSM { return &tally{bias: uint64(open.Add(1000)), open: open} }
+	opts.Configure = func(c *raftgroups.Config) { c.BalanceDisabled = true }
+	_, err := SimulateHostsWithErr(t, opts)
+	if v := new(Violation); !errors.As(err, &v) || v.Property != divergedReplica {
+		t.Errorf("the error is %v", err)
+	}
+}
+
+func TestSimulateHostsRefusesOptions(t *testing.T) {
+	for want, change := range map[string]func(*HostsOptions){
+		"are required":  func(o *HostsOptions) { o.Read = nil },
+		"3 hosts":       func(o *HostsOptions) { o.Hosts = 2 },
+		"too small":     func(o *HostsOptions) { o.DiskSize = 1 },
+		"negative":      func(o *HostsOptions) { o.Pace = -1 },
+		"AllHostFaults": func(o *HostsOptions) { o.Faults.Only = []Fault{FaultDuplication} },
+	} {
+		opts, _ := tallyOptions()
+		change(&opts)
+		if _, err := SimulateHostsWithErr(t, opts); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("the error %v lacks %q", err, want)
+		}
+	}
+}
+
+// Operation 1 is a write at index 5, 2 a restore, and 3 a write at index 9.
+func TestLedgerOrdersRestores(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		restore Outcome
+		after   uint64 // the state to which the second write was applied
+		finding string
+	}{
+		{"a restore that succeeds", Done, 2, ""},
+		{"an open restore that takes effect", Unknown, 2, ""},
+		{"an open restore that does not", Unknown, 1, ""},
+		{"a refused restore that takes effect", Refused, 2, refusedWrite},
+		{"a restore that is lost", Done, 1, reorderedWrites},
+		{"a write that is lost", Unknown, 0, "the state before that index"},
+	} {
+		ops := []Operation{
+			{ID: 1, Call: 1, Return: 2, Outcome: Done, Index: 5},
+			{ID: 2, Call: 3, Return: 4, Outcome: tt.restore, Via: viaRestore},
+			{ID: 3, Call: 5, Return: 6, Outcome: Done, Index: 9},
+		}
+		l := ledger{at: map[uint64]ledgerLine{}}
+		must(t, l.add(ledgerLine{entry: raft.Log{Index: 5, Extensions: ops[0].Extensions()}}))
+		must(t, l.add(ledgerLine{entry: raft.Log{Index: 9, Extensions: ops[2].Extensions()}, after: tt.after}))
+		if l.add(ledgerLine{entry: raft.Log{Index: 5, Extensions: ops[2].Extensions()}}) == nil {
+			t.Error("two commands may have one index")
+		}
+		log, err := l.log(ops)
+		if err == nil {
+			err = Model{NewFSM: func() raft.FSM { return new(MockFSM) }, Equal: func(_, _ any) bool { return true }}.Check(ops, log)
+		}
+		if (err == nil) != (tt.finding == "") || err != nil && !strings.Contains(err.Error(), tt.finding) {
+			t.Errorf("%s: %v", tt.name, err)
+		}
+	}
+}
