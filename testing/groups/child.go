@@ -24,6 +24,9 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/blackhole"
+	"github.com/hashicorp/raft/internal/hosthook"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -42,13 +45,19 @@ type childConfig struct {
 // Child holds the methods that the parent calls.
 type Child struct {
 	childConfig
+	host     *raftgroups.Host // nil with options.Separate
 	network  *blackhole.Stream
+	line     line
+	isFull   atomic.Bool
 	nodes    []*raftnode.Node
 	counters []counter
 }
 
-// serveIfChild runs a host until the parent ends, and exits. In the parent it does nothing.
+// serveIfChild runs a host until the parent ends, or raftctl, and exits. In the parent it does nothing.
 func serveIfChild() {
+	if os.Getenv(raftctlVariable) != "" {
+		os.Exit(raftadmin.Main(os.Args[1:]))
+	}
 	c := new(Child)
 	if json.Unmarshal([]byte(os.Getenv(childVariable)), &c.childConfig) != nil {
 		return
@@ -65,7 +74,15 @@ type pipes struct {
 	io.WriteCloser
 }
 
-type tcp struct{ net.Listener }
+type tcp struct {
+	net.Listener
+	line *line
+}
+
+func (t tcp) Accept() (net.Conn, error) {
+	conn, err := t.Listener.Accept()
+	return slowConn{conn, t.line}, err
+}
 
 func (tcp) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", string(to), timeout)
@@ -79,7 +96,7 @@ func (c *Child) start() error {
 	if err != nil {
 		return err
 	}
-	c.network = blackhole.Wrap(tcp{listener})
+	c.network = blackhole.Wrap(tcp{listener, &c.line})
 	newOpener := c.sharedLog
 	if c.Separate {
 		newOpener = c.separateLogs
@@ -97,11 +114,16 @@ func (c *Child) start() error {
 
 // sharedLog opens a host whose groups take snapshots often enough for a run of minutes to send some.
 func (c *Child) sharedLog() (opener, error) {
-	host, err := raftgroups.Open(raftgroups.Config{
-		ID: c.ID, Dir: c.Dir, Stream: c.network, Silence: c.Silence,
+	var disk vfs.FS // nil: that of raftgroups.Open
+	if c.MayFill {
+		disk = fillableDisk{vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, c.Dir, &c.isFull}
+	}
+	host, err := hosthook.Open(raftgroups.Config{
+		ID: c.ID, Dir: c.Dir, Stream: c.network, Silence: c.Silence, MemoryBudget: c.Budget,
 		Tune: func(_ string, conf *raft.Config) { conf.SnapshotThreshold, conf.TrailingLogs = 64, 0 },
-	})
-	return host.Open, err
+	}, disk)
+	c.host = host.(*raftgroups.Host)
+	return c.host.Open, err
 }
 
 // separateLogs shares transport and heartbeats as a host does, so that only the logs differ.
@@ -166,6 +188,7 @@ type Operation struct {
 	Group   int
 	Writes  bool
 	Timeout time.Duration
+	Bytes   int // of the command
 }
 
 // noEffect is the result of an increment that has certainly not happened.
@@ -180,7 +203,7 @@ func (c *Child) Do(op Operation, value *int64) error {
 		*value = c.counters[op.Group].Load()
 		return err
 	}
-	result, _, err := c.nodes[op.Group].Propose(ctx, nil)
+	result, _, err := c.nodes[op.Group].Propose(ctx, make([]byte, op.Bytes))
 	if errors.Is(err, raft.ErrNoEffect) {
 		result, err = int64(noEffect), nil
 	}
@@ -193,12 +216,6 @@ func (c *Child) Leaders(_ bool, leaders *[]raft.LeaderInfo) error {
 	for _, node := range c.nodes {
 		*leaders = append(*leaders, node.Status().Leader)
 	}
-	return nil
-}
-
-// Cut cuts the host off from the network, or connects it again.
-func (c *Child) Cut(isCut bool, _ *bool) error {
-	c.network.SetCut(isCut)
 	return nil
 }
 

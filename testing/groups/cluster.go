@@ -72,7 +72,7 @@ func (c *cluster) heal() error {
 				return err
 			}
 		}
-		return errors.Join(p.resume(), p.call("Cut", false, nil))
+		return errors.Join(p.resume(), p.call("Trouble", Trouble{}, nil))
 	})
 }
 
@@ -85,15 +85,20 @@ func (c *cluster) awaitGroups() error {
 		deadline := time.Now().Add(stuckAfter)
 		for step := 0; step <= len(c.processes); {
 			p := &c.processes[(g+step)%len(c.processes)]
-			switch err := c.operate(p, Operation{g, step == 0, stuckAfter}); {
+			switch err := c.operate(p, Operation{Group: g, Writes: step == 0, Timeout: stuckAfter}); {
 			case err == nil:
 				step++
-			case errors.Is(err, errNotLinearizable), errors.Is(err, errHangs), errors.Is(err, rpc.ErrShutdown), time.Now().After(deadline):
+			case isFatal(err), time.Now().After(deadline):
 				return fmt.Errorf("group %d does not work on %s: %w", g, p.config.ID, err)
 			}
 		}
 		return nil
 	})
+}
+
+// isFatal reports whether an operation on a running host must not be repeated after an error.
+func isFatal(err error) bool {
+	return errors.Is(err, errNotLinearizable) || errors.Is(err, errHangs) || errors.Is(err, rpc.ErrShutdown)
 }
 
 // operate carries out an operation on a host, and checks its result against the group's history.
@@ -162,6 +167,6 @@ func (p *process) kill() error {
 	return nil
 }
 
-func (p *process) cut() error    { return p.call("Cut", true, nil) }
+func (p *process) cut() error    { return p.call("Trouble", Trouble{IsCut: true}, nil) }
 func (p *process) pause() error  { return p.cmd.Process.Signal(syscall.SIGSTOP) }
 func (p *process) resume() error { return p.cmd.Process.Signal(syscall.SIGCONT) }

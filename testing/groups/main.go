@@ -6,6 +6,7 @@
 //	go run ./testing/groups -groups 1000 write kill cut starve
 //	go run ./testing/groups -groups 1000 -separate write
 //	go run ./testing/groups -groups 1000 -time 10m faults
+//	go run ./testing/groups -groups 1000 heap rolling
 //
 // The scenarios run in the order given, on the same cluster:
 //
@@ -15,15 +16,21 @@
 //	cut     the same for a process whose network is cut
 //	starve  how many groups change their term while the processes hardly run; fails at one in a hundred
 //	faults  kills, stops and cuts under load; fails if a group is not linearizable, a call hangs, or a group is stuck afterwards
+//	heap    what a host that returns, has a full disk or a slow line adds to the heap of the others; fails at twice the budget
+//	rolling restarts each host under load when raftctl status -restart allows it; fails if a write fails or the leaders do not spread
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"log"
 	"os"
+	"slices"
 	"time"
+
+	"github.com/hashicorp/raft/internal/budget"
 )
 
 // options are the settings of a run.
@@ -31,17 +38,21 @@ type options struct {
 	Groups   int
 	Time     time.Duration
 	Silence  time.Duration
+	Budget   int
 	Separate bool
+	MayFill  bool // the disks can pretend to be full
 	Profile  string
 }
 
 var scenarios = map[string]func(*cluster) error{
-	"idle":   (*cluster).idle,
-	"write":  (*cluster).write,
-	"kill":   func(c *cluster) error { return c.failover("kill", (*process).kill) },
-	"cut":    func(c *cluster) error { return c.failover("cut", (*process).cut) },
-	"starve": (*cluster).starve,
-	"faults": (*cluster).faults,
+	"idle":    (*cluster).idle,
+	"write":   (*cluster).write,
+	"kill":    func(c *cluster) error { return c.failover("kill", (*process).kill) },
+	"cut":     func(c *cluster) error { return c.failover("cut", (*process).cut) },
+	"starve":  (*cluster).starve,
+	"faults":  (*cluster).faults,
+	"heap":    (*cluster).heap,
+	"rolling": (*cluster).rolling,
 }
 
 func main() {
@@ -50,6 +61,7 @@ func main() {
 	flag.IntVar(&o.Groups, "groups", 1000, "number of groups")
 	flag.DurationVar(&o.Time, "time", 15*time.Second, "duration of idle, write, starve and faults")
 	flag.DurationVar(&o.Silence, "silence", 3*time.Second, "raftgroups.Config.Silence")
+	flag.IntVar(&o.Budget, "budget", budget.DefaultBytes, "raftgroups.Config.MemoryBudget")
 	flag.BoolVar(&o.Separate, "separate", false, "give each group a raftwal of its own instead of the shared log")
 	flag.StringVar(&o.Profile, "profile", "", "`prefix` of the files for CPU and heap profiles of the first process in idle and write")
 	flag.Parse()
@@ -68,6 +80,9 @@ func run(o options, dir string, names []string, out io.Writer) error {
 		if scenarios[name] == nil {
 			return fmt.Errorf("no scenario %q: see go doc ./testing/groups", name)
 		}
+	}
+	if o.MayFill = slices.Contains(names, "heap"); o.Separate && (o.MayFill || slices.Contains(names, "rolling")) {
+		return errors.New("heap and rolling need hosts: leave out -separate")
 	}
 	began := time.Now()
 	c, err := startCluster(o, dir, out)

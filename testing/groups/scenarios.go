@@ -152,7 +152,7 @@ func (c *cluster) underLoad(do func(context.Context) error) (int64, error) {
 		running.Go(func() {
 			for pace := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-pace {
 				g := rand.IntN(1 + rand.IntN(1+rand.IntN(c.Groups))) // some groups are busy, and many idle
-				if err := c.operate(&c.processes[i%len(c.processes)], Operation{g, rand.IntN(3) > 0, c.Silence / 3}); err == nil {
+				if err := c.operate(&c.processes[i%len(c.processes)], Operation{Group: g, Writes: rand.IntN(3) > 0, Timeout: c.Silence / 3}); err == nil {
 					operations.Add(1)
 				} else if errors.Is(err, errNotLinearizable) || errors.Is(err, errHangs) {
 					failures[i] = fmt.Errorf("group %d: %w", g, err)
