@@ -197,6 +197,12 @@ func TestLostLogBesideSnapshots(t *testing.T) {
 	}
 }
 
+func TestNewDirectoryWithOwnSnapshots(t *testing.T) {
+	config := raftnode.Config{Dir: filepath.Join(t.TempDir(), "new", "raft")}
+	config.Store.Snapshots = raft.NewInmemSnapshotStore()
+	propose(t, open(t, config), "a")
+}
+
 // A server whose log goes to a writer, as with hashicorp/raft, says there that it has moved.
 func TestLogOutput(t *testing.T) {
 	dir, addrs := t.TempDir(), freeAddrs(t, 2)
