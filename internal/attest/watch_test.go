@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/race"
 )
 
 const day = 24 * time.Hour
@@ -76,7 +77,7 @@ func (s *server) expect(want State) {
 }
 
 func TestLifeOfCertificate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		s := newServer(t)
 		s.start(s.issue(s.authority, "n1", 30*day))
 		time.Sleep(16 * day)
@@ -102,7 +103,7 @@ func TestLifeOfCertificate(t *testing.T) {
 }
 
 func TestBadRenewals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		s := newServer(t)
 		good := s.issue(s.authority, "n1", 30*day)
 		otherClients := good.Clone()
@@ -127,7 +128,7 @@ func TestBadRenewals(t *testing.T) {
 
 // Servers may trust only each other's self-signed certificates.
 func TestServerNeedNotTrustItself(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		s := newServer(t)
 		s.start(s.issue(newAuthority(t), "n1", 30*day))
 		s.expect(State{})
@@ -135,7 +136,7 @@ func TestServerNeedNotTrustItself(t *testing.T) {
 }
 
 func TestCertificateFromCallback(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		s := newServer(t)
 		config := s.issue(s.authority, "n1", day)
 		s.start(&tls.Config{RootCAs: config.RootCAs, GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -152,7 +153,7 @@ func TestCertificateFromCallback(t *testing.T) {
 }
 
 func TestStateDoesNotWaitForHungRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		s := newServer(t)
 		s.start(s.issue(s.authority, "n1", day))
 		read, release := s.Config, make(chan struct{})

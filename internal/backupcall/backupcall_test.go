@@ -10,6 +10,8 @@ import (
 	"testing/iotest"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft/internal/race"
 )
 
 // node has state as its archive, and restores as many bytes as that has. Both then end with err.
@@ -33,7 +35,7 @@ func (n *node) RestoreBackup(_ context.Context, r io.Reader) error {
 
 // serve runs test in a bubble, which fails if a transfer leaves a goroutine behind.
 func serve(t *testing.T, size int, test func(t *testing.T, n *node, call Caller, stop func())) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		var s Server
 		n, stopping := &node{state: bytes.Repeat([]byte("s"), size), ended: make(chan error, 100)}, make(chan struct{})
 		test(t, n, func(_ context.Context, req Request) ([]byte, error) { return s.Serve(n, stopping, req) }, func() { close(stopping) })
