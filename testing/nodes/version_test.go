@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -142,6 +143,29 @@ func TestOldMemberGetsNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// An earlier release starts on any files and knows of no requirement, so only the leader can say why it gets nothing.
+func TestLeaderNamesMemberThatWentBack(t *testing.T) {
+	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		if err := lead.require(2); err != nil {
+			t.Fatal(err)
+		}
+		old := followers[0]
+		time.Sleep(time.Second) // the pipeline becomes idle
+		old.stop()
+		if err := old.disk.Set([]byte("RequiredVersion"), []byte{}); err != nil {
+			t.Fatal(err)
+		}
+		old.conf.Version = 0
+		old.start()
+		c.wait("the leader to say why", func() bool {
+			return slices.ContainsFunc(lead.Status().Members, func(m raft.Member) bool {
+				return m.ID == old.id && strings.Contains(m.Replication.LastError, raft.ErrOldVersion.Error())
+			})
+		})
+	})
 }
 
 // A leader that has stored a version as its floor and then dies does not strand members that go back.
