@@ -40,6 +40,7 @@ func (h *Host) Remove(group string) error {
 
 // erase deletes a group's snapshots, and then its log with the mark.
 func (h *Host) erase(group string) error {
+	h.forgetFaults(group)
 	dir := hostdir.Group(h.config.Dir, group)
 	if err := h.files.RemoveAll(dir); err != nil {
 		return err

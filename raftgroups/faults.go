@@ -1,0 +1,69 @@
+package raftgroups
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftnode"
+)
+
+// This file reports the replicas that have failed or diverged, also after the host has freed their nodes.
+
+// Fault describes the trouble of one group in a [Status].
+type Fault struct {
+	Group  string `json:"group"`
+	Reason string `json:"reason"`
+}
+
+// faults holds the reasons for which a replica is Failed and Diverged. An empty one does not apply.
+type faults struct{ failure, divergence string }
+
+func faultsOf(node raft.Status) (f faults) {
+	if node.Role == raft.RoleStopped && node.StoreError != raft.ErrRemoved.Error() {
+		f.failure = node.StoreError
+	}
+	if node.Diverged {
+		f.divergence = "its state differs from the majority's"
+		if c := node.Comparison; c != nil && slices.Contains(c.Diverged, node.ID) {
+			f.divergence += fmt.Sprintf(" at entry %d", c.Index)
+		}
+	}
+	return f
+}
+
+// keepFaults remembers the faults of a stopped node that is about to be freed, if there is one. The caller holds mu.
+func (h *Host) keepFaults(group string, stopped *raftnode.Node) {
+	if stopped == nil {
+		return
+	}
+	if f := faultsOf(stopped.Status()); f != (faults{}) {
+		h.faults[group] = f
+	}
+}
+
+// forgetFaults is called when a group is being removed.
+func (h *Host) forgetFaults(group string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.faults, group)
+}
+
+// lastFaults returns the faults of a group's latest node.
+func (h *Host) lastFaults(group string) faults {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	if node := h.nodes[group]; node != nil {
+		return faultsOf(node.Status())
+	}
+	return h.faults[group]
+}
+
+func (s *Status) addFaults(group string, f faults) {
+	if f.failure != "" {
+		s.Failed = append(s.Failed, Fault{group, f.failure})
+	}
+	if f.divergence != "" {
+		s.Diverged = append(s.Diverged, Fault{group, f.divergence})
+	}
+}
