@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// op says what a command does. The numbers are on disk: never reuse one. A new one needs two versions of this
-// program: the first applies it, and only when all nodes have that comes the one that proposes it.
+// op says what a command does. The numbers are on disk: never reuse one. A new one needs a higher
+// version, which its handler requires of all nodes before it proposes the command: see deletePrefix.
 type op byte
 
 const (
@@ -17,6 +17,16 @@ const (
 	// Those of the first version, see older.go.
 	opSetMember    op = 3 // key is the ID of a node, value its HTTP address
 	opForgetMember op = 4 // key is the ID of a node
+
+	opDeletePrefix op = 5 // forget all keys that begin with key; since prefixVersion
+
+	newestOp = opDeletePrefix
+)
+
+// The versions of the commands. Programs without opDeletePrefix have version 0.
+const (
+	prefixVersion = 1
+	ownVersion    = prefixVersion // this program's raft.Config.Version
 )
 
 // A command is one change of the replicated state. In the log it is
@@ -32,7 +42,10 @@ type command struct {
 // proxies limit those.
 const maxKey = 4096
 
-var errBadCommand = errors.New("undecodable command")
+var (
+	errBadCommand = errors.New("undecodable command") // for every version of this program
+	errNewCommand = errors.New("a newer version of this program has written the command: upgrade this node")
+)
 
 // appendCommand appends a command without its value to b. The caller appends
 // the value, straight from where it comes from.
@@ -52,8 +65,11 @@ func decodeCommand(b []byte) (command, error) {
 		return command{}, fmt.Errorf("%w: empty", errBadCommand)
 	}
 	o := op(b[0])
-	if o < opPut || o > opForgetMember {
-		return command{}, fmt.Errorf("%w: unknown operation %d", errBadCommand, o)
+	if o > newestOp {
+		return command{}, fmt.Errorf("unknown operation %d: %w", o, errNewCommand)
+	}
+	if o < opPut {
+		return command{}, fmt.Errorf("%w: operation %d", errBadCommand, o)
 	}
 	n, width := binary.Uvarint(b[1:])
 	rest := b[1+max(width, 0):]

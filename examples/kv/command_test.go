@@ -22,13 +22,12 @@ func TestCommandRoundTrip(t *testing.T) {
 
 func TestCommandRefusesNonsense(t *testing.T) {
 	for name, b := range map[string]string{
-		"nothing":              "",
-		"operation 0":          "\x00\x01a",
-		"an unknown operation": "\x05\x01a",
-		"no length":            "\x01",
-		"half a length":        "\x01\x80",
-		"too long a length":    "\x01\x02a",
-		"a length of 2^64":     "\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x7f",
+		"nothing":           "",
+		"operation 0":       "\x00\x01a",
+		"no length":         "\x01",
+		"half a length":     "\x01\x80",
+		"too long a length": "\x01\x02a",
+		"a length of 2^64":  "\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x7f",
 	} {
 		if c, err := decodeCommand([]byte(b)); !errors.Is(err, errBadCommand) {
 			t.Errorf("%s: decoded to %v, error %v", name, c, err)
@@ -44,7 +43,7 @@ func FuzzCommand(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := decodeCommand(b)
 		if err != nil {
-			if !errors.Is(err, errBadCommand) {
+			if !errors.Is(err, errBadCommand) && !errors.Is(err, errNewCommand) {
 				t.Errorf("%x: error %v", b, err)
 			}
 			return

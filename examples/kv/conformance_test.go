@@ -25,9 +25,11 @@ func randomCommand(rng *rand.Rand) []byte {
 	key := fmt.Sprint("dir/", rng.IntN(50))
 	switch rng.IntN(10) {
 	case 0:
-		return []byte("\xffnonsense")
+		return []byte("\x00nonsense")
 	case 1, 2:
 		return command{op: opDelete, key: key}.encode()
+	case 3:
+		return command{op: opDeletePrefix, key: key}.encode()
 	default:
 		return command{op: opPut, key: key, value: fmt.Append(nil, rng.Uint64())}.encode()
 	}

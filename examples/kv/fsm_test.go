@@ -21,7 +21,7 @@ func randomLog(seed uint64, n int) []*raft.Log {
 		case 0:
 			l.Type = raft.LogConfiguration
 		case 1:
-			l.Data = []byte("\xffnonsense")
+			l.Data = []byte("\x00nonsense")
 		case 2:
 			l.Data = command{op: opDelete, key: key}.encode()
 		default:
@@ -73,7 +73,7 @@ func TestFSMBadCommandChangesNothing(t *testing.T) {
 	f := newFSM()
 	f.Apply(&raft.Log{Index: 1, Data: command{op: opPut, key: "a", value: []byte("1")}.encode()})
 	before := f.summary()
-	result := f.Apply(&raft.Log{Index: 2, Data: []byte("\xff")})
+	result := f.Apply(&raft.Log{Index: 2, Data: []byte("\x01")})
 	if err, ok := result.(error); !ok || !errors.Is(err, errBadCommand) {
 		t.Errorf("result %v, want %v", result, errBadCommand)
 	}

@@ -68,6 +68,7 @@ func startService(ctx context.Context, conf config, log *slog.Logger) (*service,
 	s.addr = listener.Addr()
 	s.httpAddr = cmp.Or(conf.older.httpAdvertise, s.addr.String())
 	s.ownRestores = s.fsm.summary().restores
+	s.handle("DELETE /keys", s.deletePrefix)
 	s.handle("GET /status", s.getStatus)
 	s.handle("GET /hash", s.getHash)
 	s.handle("POST /cluster/join", s.admin(s.atLeader(s.join)))

@@ -51,6 +51,8 @@ func (s *state) apply(c change) {
 		s.data.put(c.key, entry{value: c.value, sum: c.sum})
 	case opDelete:
 		s.data.delete(c.key)
+	case opDeletePrefix:
+		s.data.deletePrefix(c.key)
 	}
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"hash/maphash"
 	"maps"
+	"strings"
 )
 
 // shardCount bounds what a write costs after a snapshot: the first write to
@@ -21,6 +22,10 @@ type table struct {
 	keys   int   // that clients have written: those of addressKey do not count
 	bytes  int64 // of keys and values
 	sum    digest
+
+	// clientSum leaves the keys of addressKey out. Versions of this program have kept
+	// different ones, so correct nodes may differ in them.
+	clientSum digest
 }
 
 type shard struct {
@@ -51,6 +56,9 @@ func (t *table) put(key string, e entry) {
 	t.writable(key)[key] = e
 	t.count(key, e, 1)
 	t.sum.add(e.sum)
+	if isClientKey(key) {
+		t.clientSum.add(e.sum)
+	}
 }
 
 func (t *table) delete(key string) {
@@ -61,10 +69,26 @@ func (t *table) delete(key string) {
 	delete(t.writable(key), key)
 	t.count(key, e, -1)
 	t.sum.remove(e.sum)
+	if isClientKey(key) {
+		t.clientSum.remove(e.sum)
+	}
 }
 
+// deletePrefix deletes the clients' keys that begin with prefix. It looks at every key.
+func (t *table) deletePrefix(prefix string) {
+	for i := range t.shards {
+		for key := range t.shards[i].m {
+			if isClientKey(key) && strings.HasPrefix(key, prefix) {
+				t.delete(key)
+			}
+		}
+	}
+}
+
+func isClientKey(key string) bool { return len(key) <= maxKey }
+
 func (t *table) count(key string, e entry, sign int) {
-	if len(key) <= maxKey {
+	if isClientKey(key) {
 		t.keys += sign
 		t.bytes += int64(sign * (len(key) + len(e.value)))
 	}

@@ -87,6 +87,22 @@ func (s *service) put(w http.ResponseWriter, r *http.Request, key string) error 
 	return s.orLeader(w, r, cmd[len(appendCommand(nil, opPut, key)):], s.write(w, r, cmd))
 }
 
+// deletePrefix serves DELETE /keys?prefix=P. Older nodes can't apply its command, so
+// it passes the version gate first. Until the first such request nodes may go back to
+// an older program.
+func (s *service) deletePrefix(w http.ResponseWriter, r *http.Request) error {
+	prefix := r.URL.Query().Get("prefix")
+	if prefix == "" || len(prefix) > maxKey {
+		return badRequest("?prefix= needs between 1 and %d bytes, and has %d", maxKey, len(prefix))
+	}
+	ctx, cancel := s.patience(r)
+	defer cancel()
+	if err := s.node.RequireVersion(ctx, prefixVersion); err != nil {
+		return unavailable("no key was deleted: %w", err)
+	}
+	return s.write(w, r, appendCommand(nil, opDeletePrefix, prefix))
+}
+
 // readPut reads a value into a command, which grows as the value comes: who announces a
 // lot may send nothing.
 func readPut(body io.Reader, key string) ([]byte, error) {
