@@ -40,6 +40,8 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		case s.defect == foreign:
 			advice = append(advice, v.adviseForeignMember(s))
 		case s.isDisputing(): // covered by adviseDisputes
+		case s.defect == tooOld: // covered by adviseVersions
+		case s.State == stateDiverged, s.State == stateUndecided: // covered by adviseStates
 		case s.defect == rejecting:
 			advice = append(advice, fmt.Sprintf("%s at %s rejects the leader's entries, and its log says why. If this lasts, it has another history: "+
 				"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latest, "there")))
@@ -127,7 +129,7 @@ func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 	hasStranger := false
 	for _, s := range servers {
 		switch {
-		case !s.Voter || s.active || s.Level == Unknown || s.isFull() || s.isDisputing():
+		case !s.Voter || s.active || s.Level == Unknown || s.isFull() || s.isDisputing() || s.defect == tooOld:
 		case s.defect == emptied:
 			advice = append(advice, fmt.Sprintf("%s runs without its data, and only a leader can take it in again. If its old directory exists, start it on that.", s.ID))
 		case s.defect == foreign:

@@ -33,6 +33,10 @@ func checkReady(ctx context.Context, r *raft.Raft) error {
 		return fmt.Errorf("this server is %s", own.Role)
 	case own.StoreError != "":
 		return errors.New(own.StoreError)
+	case own.Diverged:
+		return errors.New("this server's state differs from that of a majority of the voters")
+	case isTooOld(&own):
+		return fmt.Errorf("this server has version %d, and the cluster requires %d", own.Version, own.RequiredVersion)
 	case own.Leader.ID == "" && certificateOf(&own).Refused:
 		return fmt.Errorf("this server has no leader: %s", own.Certificate.Error)
 	case own.Leader.ID == "":

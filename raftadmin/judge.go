@@ -71,14 +71,17 @@ func judge(answers []answer, now time.Time) Report {
 	for _, m := range v.latest.Members {
 		r.Servers = append(r.Servers, v.server(m))
 	}
-	q := quorumOf(r.Servers)
+	q, states := quorumOf(r.Servers), v.compareStates(r.Servers)
+	states.rate(r.Servers)
 	for i := range r.Servers {
 		s := &r.Servers[i]
 		s.Restart = v.hasLeader() && r.Conflict == "" && q.mayStop(s) && checkReconnect(r.Servers, s.ID) == nil
 	}
 	r.Leader = v.describeLeader()
 	r.Health, r.Summary = v.summarize(r.Servers, q)
-	r.Advice = slices.Concat(v.adviseNonmembers(), adviseSpace(r.Servers), v.advise(r.Servers, q), adviseCertificates(r.Servers))
+	r.Summary += states.describe()
+	r.Advice = slices.Concat(v.adviseStates(states), v.adviseNonmembers(), adviseSpace(r.Servers), adviseVersions(r.Servers),
+		v.advise(r.Servers, q), adviseCertificates(r.Servers))
 	if q.active+q.unknown >= q.need && v.hasLeader() && r.Conflict == "" {
 		r.Advice = append(r.Advice, v.adviseRestart(r.Servers))
 	}
@@ -208,12 +211,15 @@ func (v *view) server(m raft.Member) Server {
 		s.Behind = &behind
 	}
 	s.Level, s.State = v.state(&s, m.Replication, a)
+	outdated := v.describeTooOld(m.Replication, a.status)
 	switch r := m.Replication; {
 	case a.status == nil && v.foreignAt(m.Address) != nil:
 		s.Level, s.State, s.defect = Bad, v.foreignAt(m.Address).state(), foreign
 	case isRefused(r):
 		s.Level, s.State, s.defect = Bad, otherCluster+", says the leader", foreign
 	case s.Level == Bad:
+	case outdated != "":
+		s.Level, s.State, s.defect = Bad, outdated, tooOld
 	case s.Voter && a.status != nil && a.status.LastIndex == 0 && v.last > 1 && !v.hasLeader(): // entry 1 alone is a founding
 		s.Level, s.State, s.defect = Bad, "has lost its data, and with it its vote", emptied
 	case isRejecting(r):

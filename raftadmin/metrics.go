@@ -62,7 +62,34 @@ func metrics() []metric {
 		{"raft_disputed_index", helpDisputed, func(s *raft.Status) (float64, bool) {
 			return float64(s.DisputedIndex), true
 		}},
-	}, certificateMetrics())
+		{"raft_version", "The service's version on this server, Config.Version.", func(s *raft.Status) (float64, bool) {
+			return float64(s.Version), s.Version+s.RequiredVersion > 0
+		}},
+		{"raft_required_version", "The least version that this server may have.", func(s *raft.Status) (float64, bool) {
+			return float64(s.RequiredVersion), s.Version+s.RequiredVersion > 0
+		}},
+	}, fsmMetrics(), certificateMetrics())
+}
+
+// fsmMetrics returns the metrics of the state machine, which a host has for its worst group.
+func fsmMetrics() []metric {
+	return []metric{
+		{"raft_fsm_too_old", "1 if this server gets no entries because it is below the required version.", func(s *raft.Status) (float64, bool) {
+			return number(isTooOld(s)), s.Version+s.RequiredVersion > 0
+		}},
+		{"raft_fsm_diverged", "1 if this server's state differs from that of a majority of the voters.", func(s *raft.Status) (float64, bool) {
+			return number(s.Diverged), s.Comparison != nil
+		}},
+		{"raft_fsm_states_differ", "1 if the latest comparison has found different states among the members.", func(s *raft.Status) (float64, bool) {
+			return number(differingSets(s.Comparison, s.Members) != nil), s.Comparison != nil
+		}},
+		{"raft_fsm_not_compared", "The number of members that the latest comparison has missed.", func(s *raft.Status) (float64, bool) {
+			if s.Comparison == nil {
+				return 0, false
+			}
+			return float64(len(s.Comparison.Missing)), true
+		}},
+	}
 }
 
 // certificateMetrics returns the metrics of a TLS certificate, which a host has too.
@@ -173,14 +200,22 @@ const (
 // groupFaults sums up the faults of a host's groups that the host's status lacks.
 type groupFaults struct {
 	hasStoreError bool
-	disputedIndex uint64 // the highest of any group
+	disputedIndex uint64             // the highest of any group
+	fsm           map[string]float64 // the highest value of each of fsmMetrics that any group knows
 }
 
 func faultsOf(host *raftgroups.Host) (f groupFaults) {
+	f.fsm = map[string]float64{}
+	ofFSM := fsmMetrics()
 	for _, group := range host.Groups() {
 		if node := host.Node(group); node != nil {
 			s := node.Status()
 			f.hasStoreError, f.disputedIndex = f.hasStoreError || s.StoreError != "", max(f.disputedIndex, s.DisputedIndex)
+			for _, m := range ofFSM {
+				if value, isKnown := m.value(&s); isKnown {
+					f.fsm[m.name] = max(f.fsm[m.name], value)
+				}
+			}
 		}
 	}
 	return f
@@ -206,12 +241,17 @@ func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
 			g.write(m.name, m.help, "", value)
 		}
 	}
+	for _, m := range fsmMetrics() {
+		if value, isKnown := faults.fsm[m.name]; isKnown {
+			g.write(m.name, m.help, "", value)
+		}
+	}
 	g.write("raft_disputed_index", helpDisputed, "", float64(faults.disputedIndex))
 	g.write("raft_write_age_seconds", helpWriteAge, "", s.Disk.WriteAge.Seconds())
 	if s.Disk.WriteTime.Duration > 0 {
 		g.write("raft_write_time_seconds", helpWriteTime, "", s.Disk.WriteTime.Seconds())
 	}
-	g.write("raft_store_failed", helpStoreFailed, "", number(s.Disk.Error != "" || faults.hasStoreError))
+	g.write("raft_store_failed", helpStoreFailed, "", number(s.Disk.Error != "" || faults.hasStoreError || len(s.Failed) > 0))
 	return g.text.String()
 }
 

@@ -26,6 +26,7 @@ type page struct {
 	Rows   []row
 	Advice [][]phrase
 	Past   history
+	Facts  []string
 }
 
 // row is one line in the table of servers.
@@ -34,6 +35,8 @@ type row struct {
 	Role  string
 	Disk  string // typical duration of a disk write
 	Heard string // time since the leader last heard from the server
+
+	Version string // empty if the service uses no versions
 }
 
 // phrase is a piece of one line of advice: either prose or a command.
@@ -43,10 +46,13 @@ type phrase struct {
 }
 
 func newPage(r Report) page {
-	p := page{Report: r}
-	leader := r.leader()
+	p := page{Report: r, Facts: r.facts()}
+	leader, usesVersions := r.leader(), r.usesVersions()
 	for _, s := range r.Servers {
 		next := row{Server: s}
+		if usesVersions {
+			next.Version = r.versionText(&s)
+		}
 		if s.Status != nil {
 			next.Role = string(s.Status.Role)
 			if d := s.Status.WriteTime.Duration; d > 0 {

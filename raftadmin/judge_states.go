@@ -1,0 +1,168 @@
+package raftadmin
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file judges the comparisons of the servers' state machines. A diverged server still takes part in writes, so its
+// level is Warning.
+
+// differingSets returns the sets of equal members that a comparison has found, or nil unless there are several. A server
+// that has been removed since does not count, because an idle cluster is not compared again.
+func differingSets(c *raft.Comparison, members []raft.Member) (sets [][]raft.ServerID) {
+	if c == nil {
+		return nil
+	}
+	for _, set := range c.Equal {
+		set = slices.DeleteFunc(slices.Clone(set), func(id raft.ServerID) bool {
+			return !slices.ContainsFunc(members, func(m raft.Member) bool { return m.ID == id })
+		})
+		if len(set) > 0 {
+			sets = append(sets, set)
+		}
+	}
+	if len(sets) < 2 {
+		return nil
+	}
+	return sets
+}
+
+// latestComparison returns the newest comparison that any member has heard of, or nil.
+func latestComparison(servers []Server) (latest *raft.Comparison) {
+	for _, s := range servers {
+		if s.Status != nil && s.Status.Comparison != nil && (latest == nil || s.Status.Comparison.Index > latest.Index) {
+			latest = s.Status.Comparison
+		}
+	}
+	return latest
+}
+
+// stateFindings holds the differences between the members' states.
+type stateFindings struct {
+	latest    *raft.Comparison
+	diverged  []raft.ServerID   // the members that differ from a majority
+	undecided [][]raft.ServerID // the sets of equal members, if they differ and none is a majority
+}
+
+// compareStates sums up the comparisons that the servers report. A member counts as diverged by its own mark, or by the
+// latest comparison, whose verdict it may have missed.
+func (v *view) compareStates(servers []Server) stateFindings {
+	f := stateFindings{latest: latestComparison(servers)}
+	for _, s := range servers {
+		if f.names(s.ID) || s.Status != nil && s.Status.Diverged {
+			f.diverged = append(f.diverged, s.ID)
+		}
+	}
+	if f.latest != nil && len(f.latest.Diverged) == 0 {
+		f.undecided = differingSets(f.latest, v.latest.Members)
+	}
+	return f
+}
+
+// names reports whether the latest comparison has found a server diverged.
+func (f stateFindings) names(id raft.ServerID) bool {
+	return f.latest != nil && slices.Contains(f.latest.Diverged, id)
+}
+
+// The values of Server.State for a state machine that differs.
+const (
+	stateDiverged  = "its state differs from the majority's"
+	stateUndecided = "its state differs from that of another server"
+)
+
+// rate lowers the level of the servers whose states differ. A server that takes no part in writes keeps that reason.
+func (f stateFindings) rate(servers []Server) {
+	for i := range servers {
+		switch s := &servers[i]; {
+		case s.Level == Bad, s.Level == Unknown:
+		case slices.Contains(f.diverged, s.ID):
+			s.Level, s.State = Warning, stateDiverged
+		case s.Level == Good && slices.Contains(slices.Concat(f.undecided...), s.ID):
+			s.Level, s.State = Warning, stateUndecided
+		}
+	}
+}
+
+// describe returns the sentences that the summary gets, each preceded by a space.
+func (f stateFindings) describe() (text string) {
+	if len(f.diverged) > 0 {
+		text = " " + statesOf(f.diverged) + " from the majority's"
+		if !slices.ContainsFunc(f.diverged, func(id raft.ServerID) bool { return !f.names(id) }) {
+			text += fmt.Sprintf(" at entry %d", f.latest.Index)
+		}
+		text += "."
+	}
+	if f.undecided != nil {
+		text += " " + describeUndecided(f.latest.Index, f.undecided)
+	}
+	return text
+}
+
+// statesOf returns the beginning of a sentence, as in "The state of n1 differs".
+func statesOf(ids []raft.ServerID) string {
+	if len(ids) == 1 {
+		return fmt.Sprintf("The state of %s differs", ids[0])
+	}
+	return fmt.Sprintf("The states of %s differ", and(texts(ids)))
+}
+
+// describeUndecided returns a sentence on sets of equal servers of which none is a majority.
+func describeUndecided(index uint64, sets [][]raft.ServerID) string {
+	text := fmt.Sprintf("The states differ at entry %d, and none has a majority: %s", index, and(texts(sets[0])))
+	for _, set := range sets[1:] {
+		text += " against " + and(texts(set))
+	}
+	return text + "."
+}
+
+func texts(ids []raft.ServerID) (names []string) {
+	for _, id := range ids {
+		names = append(names, string(id))
+	}
+	return names
+}
+
+// adviseStates says what to do about states that differ.
+func (v *view) adviseStates(f stateFindings) (advice []string) {
+	again := "`raftctl compare " + quote(v.latest.Address) + "`"
+	for _, id := range f.diverged {
+		advice = append(advice, fmt.Sprintf("Keep a copy of the files of %[1]s, and find out why its state differs. The majority may be the wrong side, "+
+			"for instance if Restore loses a field and two servers have restarted. If %[1]s is wrong, treat its disk as lost: "+
+			"stop it while the others are a majority, and start it on a new directory. Then check with %[2]s", id, again))
+	}
+	if f.undecided != nil {
+		advice = append(advice, "Keep a copy of every server's files, and empty none: no majority shows which state is right. "+
+			"Start any voter that is down, and run "+again)
+	}
+	if l := v.leader; l != nil && l.Diverged && slices.ContainsFunc(l.Members, awaitsSnapshot) {
+		advice = append(advice, fmt.Sprintf("%s leads with a diverged state, so it sends no snapshot while a voter that agreed responds. "+
+			"Start a voter that has the whole log, and can take over.", l.ID))
+	}
+	return advice
+}
+
+func awaitsSnapshot(m raft.Member) bool {
+	return m.Replication != nil && m.Replication.Phase == phaseInstalling && m.Replication.SnapshotSize == 0
+}
+
+// describeComparison returns a sentence on the latest comparison, or "" if there was none.
+func (r *Report) describeComparison() string {
+	c := latestComparison(r.Servers)
+	if c == nil {
+		return ""
+	}
+	var missing []string
+	for _, s := range r.Servers {
+		if !slices.Contains(slices.Concat(c.Equal...), s.ID) {
+			missing = append(missing, string(s.ID))
+		}
+	}
+	text := fmt.Sprintf("The states were last compared %s ago, at entry %d", span(max(0, r.At.Sub(c.Time))), c.Index)
+	if len(missing) > 0 {
+		text += ", without " + and(missing)
+	}
+	return text + "."
+}

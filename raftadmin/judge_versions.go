@@ -1,0 +1,94 @@
+package raftadmin
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file judges the versions of the service that the servers run; see [raft.Raft.RequireVersion].
+
+// isTooOld reports whether a server has heard of a required version that it lacks.
+func isTooOld(s *raft.Status) bool { return s.Version < s.RequiredVersion }
+
+// describeTooOld returns the state of a member that gets no entries because of its version, or "" for any other. r is
+// the leader's view of the member, and own the member's status; either may be nil. Servers of hashicorp/raft and of earlier
+// releases know of no requirement, so only the leader can tell of them.
+func (v *view) describeTooOld(r *raft.Replication, own *raft.Status) string {
+	const format = "gets no entries: it has version %d, and the cluster requires %d"
+	switch {
+	case own != nil && isTooOld(own):
+		return fmt.Sprintf(format, own.Version, own.RequiredVersion)
+	case r == nil || r.Phase == phaseUnreachable || own != nil && own.Version >= v.latest.RequiredVersion:
+		return ""
+	case r.Version < v.latest.RequiredVersion && strings.Contains(r.LastError, raft.ErrOldVersion.Error()):
+		return fmt.Sprintf(format, r.Version, v.latest.RequiredVersion)
+	default:
+		return ""
+	}
+}
+
+func adviseVersions(servers []Server) (advice []string) {
+	for _, s := range servers {
+		if s.defect == tooOld {
+			advice = append(advice, fmt.Sprintf("Upgrade %s to a binary with version %d or later. If it has one, its log says why that does not count.",
+				s.ID, requiredVersion(servers)))
+		}
+	}
+	return advice
+}
+
+// requiredVersion returns the highest version that any member knows to be required.
+func requiredVersion(servers []Server) (version uint64) {
+	for _, s := range servers {
+		if s.Status != nil {
+			version = max(version, s.Status.RequiredVersion)
+		}
+	}
+	return version
+}
+
+// usesVersions reports whether the service has set Config.Version on any server.
+func (r *Report) usesVersions() bool {
+	return requiredVersion(r.Servers) > 0 || slices.ContainsFunc(r.Servers, func(s Server) bool {
+		version, _ := r.versionOf(&s)
+		return version > 0
+	})
+}
+
+// versionOf returns a member's version by its own status, or else by that of its leader.
+func (r *Report) versionOf(s *Server) (version uint64, isKnown bool) {
+	if s.Status != nil {
+		return s.Status.Version, true
+	}
+	if leader := r.leader(); leader != nil {
+		for _, m := range leader.Status.Members {
+			if m.ID == s.ID && m.Replication != nil && m.Replication.Phase != phaseUnreachable {
+				return m.Replication.Version, true
+			}
+		}
+	}
+	return 0, false
+}
+
+// versionText returns a member's version for the table of servers.
+func (r *Report) versionText(s *Server) string {
+	if version, isKnown := r.versionOf(s); isKnown {
+		return fmt.Sprint(version)
+	}
+	return "-"
+}
+
+// describeRequirement returns a sentence on the required version, or "" if the service uses no versions.
+func (r *Report) describeRequirement() string {
+	switch required := requiredVersion(r.Servers); {
+	case required > 0:
+		return fmt.Sprintf("The cluster requires version %d.", required)
+	case r.usesVersions():
+		return "The cluster requires no version yet."
+	default:
+		return ""
+	}
+}
