@@ -44,6 +44,9 @@ func (c *command) inspectArchive(path string) (isWhole bool) {
 	if meta.Group != "" {
 		fmt.Fprintf(c.out, "group   %s\n", quote(meta.Group))
 	}
+	if meta.RequiredVersion > 0 {
+		fmt.Fprintf(c.out, "version %d or later is required of every server\n", meta.RequiredVersion)
+	}
 	for _, s := range meta.Configuration.Servers {
 		fmt.Fprintf(c.out, "member  %s  %s  %v\n", printable.Line(s.ID), printable.Line(s.Address), s.Suffrage)
 	}
@@ -66,6 +69,9 @@ func (m *backupMeta) describe() string {
 		facts = append(facts, "group "+quote(m.Group))
 	}
 	facts = append(facts, fmt.Sprintf("up to entry %d", m.Index), byteCount(m.Size)+" of state")
+	if m.RequiredVersion > 0 {
+		facts = append(facts, fmt.Sprintf("requires version %d", m.RequiredVersion))
+	}
 	if !m.Time.IsZero() {
 		facts = append(facts, "made "+m.Time.UTC().Format(time.DateTime)+" UTC")
 	}

@@ -82,7 +82,7 @@ func (h *HostHandler) report(ctx context.Context) *hostsReport {
 func (h *HostHandler) serveGroup(w http.ResponseWriter, r *http.Request, group string) {
 	node := h.Host.Node(group)
 	if node == nil {
-		http.Error(w, fmt.Sprintf("the group %q does not run on this host", group), http.StatusNotFound)
+		http.Error(w, explainAbsence(h.Host, group), http.StatusNotFound)
 		return
 	}
 	(&Handler{Raft: node.Raft, Authorize: h.Authorize, group: group}).ServeHTTP(w, forGroup(r, group))

@@ -39,6 +39,8 @@ type hostVerdict struct {
 	Behind   uint64 `json:"behind"`  // the entries that it lacks, in all groups together
 	Draining bool   `json:"draining,omitempty"`
 
+	Failed []raftgroups.Fault `json:"failed,omitempty"` // the groups whose node has stopped with an error
+
 	Disk  *raftgroups.Disk `json:"disk,omitempty"`  // nil if the host has not answered
 	Error string           `json:"error,omitempty"` // why it has not
 
@@ -228,6 +230,7 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 	if h.Level, h.State = judgeHost(&status); h.Level == Good && h.Draining {
 		h.State = "is drained"
 	}
+	h.Failed = status.Failed
 	return h
 }
 
@@ -255,6 +258,8 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 		return Bad, "its data is damaged in " + countGroups(len(s.Damaged))
 	case orNone(s.Certificate).Error != "":
 		return Warning, s.Certificate.Error
+	case len(s.Failed) > 0:
+		return Bad, "has failed in " + countGroups(len(s.Failed))
 	case s.Disk.Stalled:
 		return Warning, "its disk hangs, or did so within the last minute"
 	case foreign >= 0:
@@ -284,7 +289,7 @@ func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	for _, g := range r.Groups {
 		groups[g.Health]++
 	}
-	r.Health, r.Advice = Degraded, r.advise()
+	r.Health, r.Advice = Degraded, append(r.adviseFailures(), r.advise()...)
 	switch {
 	case len(r.Hosts) == 0:
 		r.Health, r.Summary = Stopped, "It is not known whether writes work: no host reports its status."

@@ -3,6 +3,7 @@ package raftadmin
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -21,7 +22,13 @@ func (r *Report) Write(w io.Writer) error {
 	if len(r.Servers) > 0 {
 		fmt.Fprintln(&b)
 		t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-		fmt.Fprintln(t, "SERVER\tADDRESS\tROLE\tBEHIND\tDISK\tSTATE")
+		row := func(version string, others ...string) {
+			if r.usesVersions() {
+				others = slices.Insert(others, 3, version)
+			}
+			fmt.Fprintln(t, cells(others...))
+		}
+		row("VERSION", "SERVER", "ADDRESS", "ROLE", "BEHIND", "DISK", "STATE")
 		for _, s := range r.Servers {
 			role, behind, disk := "-", "-", "-"
 			if s.Status != nil {
@@ -33,13 +40,13 @@ func (r *Report) Write(w io.Writer) error {
 			if s.Behind != nil {
 				behind = fmt.Sprint(*s.Behind)
 			}
-			fmt.Fprintln(t, cells(string(s.ID), string(s.Address), role, behind, disk, s.State))
+			row(r.versionText(&s), string(s.ID), string(s.Address), role, behind, disk, s.State)
 		}
 		t.Flush() // writing to a strings.Builder can't fail
 	}
 	writeAdvice(&b, r.Advice)
-	if r.Cluster != 0 {
-		fmt.Fprintf(&b, "\nThe cluster's ID is %v.\n", r.Cluster)
+	if facts := r.facts(); len(facts) > 0 {
+		fmt.Fprintf(&b, "\n%s\n", printable.Line(strings.Join(facts, " ")))
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -1,0 +1,40 @@
+package raftadmin
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft/internal/printable"
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+// This file words why groups have stopped on a host. Their nodes are gone, so only the host's status has the causes.
+
+// maxFailures limits the lines of advice on the failed groups of one host.
+const maxFailures = 5
+
+// adviseFailures names each group whose node has failed on a host, with the cause.
+func (r *hostsReport) adviseFailures() (advice []string) {
+	for _, h := range r.Hosts {
+		if len(h.Failed) == 0 || h.Disk.Error != "" { // a failed disk stops every group
+			continue
+		}
+		for _, f := range h.Failed[:min(maxFailures, len(h.Failed))] {
+			advice = append(advice, fmt.Sprintf("The group %s has stopped on %s: %s.", quote(f.Group), h.ID, f.Reason))
+		}
+		if more := len(h.Failed) - maxFailures; more > 0 {
+			advice = append(advice, fmt.Sprintf("%d more have stopped on %s: -json lists all.", more, h.ID))
+		}
+		advice = append(advice, fmt.Sprintf("Mend the cause on %s. Then restart it, or have the service call Host.Open for each such group.", h.ID))
+	}
+	return advice
+}
+
+// explainAbsence says that a group does not run on a host, and why if its node has failed.
+func explainAbsence(host *raftgroups.Host, group string) string {
+	text, failed := fmt.Sprintf("the group %q does not run on this host", group), host.Status().Failed
+	if i := slices.IndexFunc(failed, func(f raftgroups.Fault) bool { return f.Group == group }); i >= 0 {
+		text += ": " + printable.Line(failed[i].Reason)
+	}
+	return text
+}
