@@ -101,6 +101,11 @@ func (p *hostsRecovery) plan(group string, copies []recovery) error {
 	if _, left, voters := countSurvivors(most, all); left > voters/2 {
 		p.skipped++
 	} else {
+		if warning, err := most.checkState(all); err != nil {
+			return err
+		} else if warning != "" {
+			p.notes = append(p.notes, quote(group)+": "+warning)
+		}
 		p.chosen[group] = most
 		for _, r := range all {
 			if r.path != most.path {

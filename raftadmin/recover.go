@@ -147,14 +147,21 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 	if err != nil {
 		return nil, err
 	}
-	return most, c.describeLoss(most, all)
+	if err := c.describeLoss(most, all); err != nil {
+		return nil, err
+	}
+	warning, err := most.checkState(all)
+	if warning != "" {
+		fmt.Fprintln(c.out, warning)
+	}
+	return most, err
 }
 
 // chooseAmong returns the directory with the most up-to-date log. id is the value of the -id flag.
 func chooseAmong(all []recovery, id raft.ServerID) (*recovery, error) {
 	most := slices.MaxFunc(all, func(a, b recovery) int {
 		return cmp.Or(cmp.Compare(a.plan.LastTerm, b.plan.LastTerm), cmp.Compare(a.plan.LastIndex, b.plan.LastIndex),
-			cmp.Compare(len(b.problems), len(a.problems)))
+			cmp.Compare(a.trust(), b.trust()), cmp.Compare(len(b.problems), len(a.problems)))
 	})
 	if err := checkOneHistory(all, &most); err != nil {
 		return nil, err

@@ -41,6 +41,9 @@ type inspection struct {
 	// skipped is a gap in the log that a snapshot may cover; see skipGap.
 	skipped gaps
 
+	// divergedAt is the entry at which a comparison has marked the server as diverged, or 0.
+	divergedAt uint64
+
 	// unsalvageable says why a recovery can use nothing of damaged files. If it is nil, plan describes their intact part.
 	unsalvageable error
 }
@@ -172,7 +175,7 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 	return nil
 }
 
-// checkValues reads the term, the vote and the ID from the stable store.
+// checkValues reads the term, the vote, the ID and the mark of divergence from the stable store.
 func (l *inspection) checkValues(store raft.StableStore) {
 	number := func(key string) uint64 {
 		n, err := store.GetUint64([]byte(key))
@@ -189,6 +192,7 @@ func (l *inspection) checkValues(store raft.StableStore) {
 		return string(b)
 	}
 	l.term, l.id = number("CurrentTerm"), raft.ServerID(text("ServerID"))
+	l.checkMark(text("Diverged"))
 	switch voted := number("LastVoteTerm"); {
 	case voted > l.term:
 		l.problem("its term is %d, and it has voted in term %d", l.term, voted)
