@@ -42,6 +42,9 @@ type client interface {
 	download(ctx context.Context, g *groupVerdict, w io.Writer) error
 	upload(g *groupVerdict, archive io.Reader) error
 
+	// compare compares the states of the members in r, which has a leader. r is the report on g, which is as for download.
+	compare(r *Report, g *groupVerdict, timeout time.Duration) (raft.Comparison, error)
+
 	close()
 }
 

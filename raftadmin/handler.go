@@ -28,14 +28,15 @@ import (
 //	POST restore   replaces the state with the archive in the body, see [raft.Raft.RestoreBackup]
 //	POST members   adds or removes a server: a form with add=ID&address=ADDRESS, or with remove=ID
 //	POST transfer  transfers leadership: a form with id=ID, or none to let the leader choose
+//	POST compare   compares the members' states, see [raft.Raft.CompareStates]: a form with timeout=DURATION, or none
 //
 // Only the leader accepts restore, but with restore?lead=1 another voter takes the leadership first. Every other route
 // works on any server. The first four routes are public. They reveal the IDs, addresses and errors of servers but none
-// of the service's data. The other four require Authorize, and reject cross-origin requests from browsers.
+// of the service's data. The others require Authorize, and reject cross-origin requests from browsers.
 type Handler struct {
 	Raft *raft.Raft
 
-	// Authorize returns nil if a request may download the data, replace it, or change the members or the leader.
+	// Authorize returns nil if a request may download, replace or compare the data, or change the members or the leader.
 	// The text of an error is sent to the client. If Authorize is nil, all such requests are rejected.
 	Authorize func(*http.Request) error
 
@@ -60,6 +61,7 @@ func routes() []route {
 		{"restore", http.MethodPost, false, (*Handler).restore},
 		{"members", http.MethodPost, false, (*Handler).members},
 		{"transfer", http.MethodPost, false, (*Handler).transfer},
+		{"compare", http.MethodPost, false, (*Handler).compare},
 	}
 }
 

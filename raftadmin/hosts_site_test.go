@@ -29,6 +29,8 @@ type hostSite struct {
 	groups    map[string][]string // the founders of each group
 	authorize func(*http.Request) error
 	hasTLS    bool
+	tune      func(group string, conf *raft.Config)
+	wrap      func(id, group string, mock *rafttest.MockFSM) raft.FSM // may be nil
 
 	hosts sync.Map // from an ID to its running *raftgroups.Host
 	fsms  sync.Map // from an ID and a group to the *rafttest.MockFSM
@@ -105,6 +107,7 @@ func (s *hostSite) host(id string) *raftgroups.Host {
 // start does what a service does: it opens the stored groups, and otherwise joins those that list it, or founds them.
 func (s *hostSite) start(id string) error {
 	config := raftgroups.Config{ID: id, Dir: s.dirOf(id), Advertise: s.address(id), Silence: time.Second, Logger: slog.New(slog.DiscardHandler)}
+	config.Tune = s.tune
 	if s.hasTLS {
 		config.TLS = &raft.TransportTLS{Config: func() (*tls.Config, error) { return s.authority.Config(id) }}
 	}
@@ -116,8 +119,12 @@ func (s *hostSite) start(id string) error {
 	stored := host.Groups()
 	memberships, _ := host.Memberships(s.t.Context(), s.addresses...) // some hosts are down
 	for group, founders := range s.groups {
-		fsm := new(rafttest.MockFSM)
-		s.fsms.Store([2]string{id, group}, fsm)
+		mock := new(rafttest.MockFSM)
+		s.fsms.Store([2]string{id, group}, mock)
+		var fsm raft.FSM = mock
+		if s.wrap != nil {
+			fsm = s.wrap(id, group, mock)
+		}
 		switch {
 		case slices.Contains(stored, group):
 			_, err = host.Open(group, fsm)

@@ -49,6 +49,7 @@ func subcommands() []subcommand {
 		{"remove", "[-yes] ID ADDR...", "remove the server ID from the cluster, or with -yes the host ID from all groups", (*command).change},
 		{"transfer", "[ID] ADDR", "transfer leadership to the server ID, or to one that the leader chooses", (*command).change},
 		{"drain", "[-undo] ID ADDR...", "move all leaderships away from the host ID, and keep them away until it restarts", (*command).drain},
+		{"compare", "[-timeout 10m] ADDR...", "compare the states of all members; exit with 1 if one differs or is missing", (*command).compare},
 		{"backup", "FILE ADDR...", "write a verified backup to FILE, or those of all groups of hosts into a new directory", (*command).backup},
 		{"restore", "[-yes] FILE ADDR...", "replace the state of the cluster, or of the hosts' groups, with such a backup", (*command).restore},
 		{"inspect", "[-log] PATH...", "describe and verify a server's directory, a copy of it, or a backup", (*command).inspect},

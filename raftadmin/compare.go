@@ -1,0 +1,186 @@
+package raftadmin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/printable"
+)
+
+// This file has raftctl compare, and the route that serves it.
+
+const (
+	// compareTimeout is the default for how long the digests of one cluster may take.
+	compareTimeout = 10 * time.Minute
+
+	// parallelComparisons is the number of groups that are compared at a time. A host computes one digest at a time.
+	parallelComparisons = 4
+)
+
+// compare runs raftctl compare. The exit status is 1 if states differ or a member was not compared.
+func (c *command) compare(name string, args []string) (exit int, err error) {
+	f := c.flagsOf(name)
+	opts := clientFlags(f)
+	timeout := f.Duration("timeout", compareTimeout, "how long a cluster or group may take; slower members count as not compared")
+	if err := parse(f, args); err != nil {
+		return 2, err
+	}
+	if *timeout <= 0 {
+		return 2, errors.New("-timeout must be positive, such as 30s")
+	}
+	if f.NArg() == 0 {
+		return 2, errors.New("which cluster? name the Raft address, host:port, of one of its servers")
+	}
+	client, err := newClient(opts, f.Args())
+	if err != nil {
+		return 2, err
+	}
+	defer client.close()
+	status, err := statusOf(client, opts, urlTimeout)
+	if err != nil {
+		return 2, err
+	}
+	if hosts, areHosts := status.(*hostsReport); areHosts {
+		return c.compareGroups(client, hosts, *timeout)
+	}
+	r := status.(*Report)
+	if err := r.checkConflict(); err != nil {
+		return 2, err
+	}
+	if r.leader() == nil {
+		return 2, fmt.Errorf("there is no leader that can be asked. %s", r.explain())
+	}
+	result, err := client.compare(r, nil, *timeout)
+	if err != nil {
+		return 2, err
+	}
+	for _, line := range explainComparison(&result) {
+		fmt.Fprintln(c.out, printable.Line(line))
+	}
+	if len(result.Equal) > 1 {
+		fmt.Fprintln(c.out, "Empty no server yet: raftctl status says what to do.")
+	}
+	if !isUnanimous(&result) {
+		return 1, nil
+	}
+	return 0, nil
+}
+
+// compareGroups compares every group of the hosts, and prints the results that need attention.
+func (c *command) compareGroups(client client, r *hostsReport, timeout time.Duration) (exit int, err error) {
+	if len(r.Groups) == 0 {
+		return 2, errors.New(strings.Join(append([]string{r.Summary}, r.Advice...), " "))
+	}
+	var names []string
+	for _, g := range r.Groups {
+		names = append(names, g.Name)
+	}
+	var mu sync.Mutex
+	findings := map[string][]string{}
+	failures := c.forEach(names, parallelComparisons, func(name string) error {
+		g := r.group(name)
+		if err := g.checkChangeable(); err != nil {
+			return err
+		}
+		result, err := client.compare(&g.report, g, timeout)
+		if err == nil && !isUnanimous(&result) {
+			mu.Lock()
+			defer mu.Unlock()
+			findings[name] = explainComparison(&result)
+		}
+		return err
+	})
+	for _, name := range slices.Sorted(maps.Keys(findings)) {
+		fmt.Fprintf(c.out, "%s: %s\n", quote(name), printable.Line(strings.Join(findings[name], " ")))
+	}
+	fmt.Fprintf(c.out, "All members have the same state in %d of %s.\n", len(names)-len(findings)-len(failures), countGroups(len(names)))
+	return min(1, len(findings)), errors.Join(c.reportFailures(failures), r.checkComplete())
+}
+
+// isUnanimous reports whether all members were compared, and are equal.
+func isUnanimous(c *raft.Comparison) bool { return len(c.Equal) == 1 && len(c.Missing) == 0 }
+
+// explainComparison words a comparison in sentences.
+func explainComparison(c *raft.Comparison) (lines []string) {
+	switch {
+	case len(c.Equal) == 0:
+	case len(c.Diverged) > 0:
+		lines = append(lines, fmt.Sprintf("%s from that of %s at entry %d.", statesOf(c.Diverged), and(texts(c.Equal[0])), c.Index))
+	case len(c.Equal) > 1:
+		lines = append(lines, describeUndecided(c.Index, c.Equal))
+	case len(c.Equal[0]) == 1:
+		lines = append(lines, fmt.Sprintf("%s has no other server to be compared with.", c.Equal[0][0]))
+	default:
+		lines = append(lines, fmt.Sprintf("%s have the same state at entry %d.", and(texts(c.Equal[0])), c.Index))
+	}
+	for _, id := range slices.Sorted(maps.Keys(c.Missing)) {
+		lines = append(lines, fmt.Sprintf("%s was not compared: %s.", id, c.Missing[id]))
+	}
+	return lines
+}
+
+func (c *raftClient) compare(r *Report, g *groupVerdict, timeout time.Duration) (raft.Comparison, error) {
+	trans := c.trans
+	if g != nil {
+		ofGroup, err := c.network.Group(g.Name)
+		if err != nil {
+			return raft.Comparison{}, err
+		}
+		defer ofGroup.Close()
+		trans = ofGroup
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	result, err := raft.AskToCompare(ctx, trans, r.leader().Address)
+	if errors.Is(err, errors.ErrUnsupported) {
+		err = fmt.Errorf("the leader has restarted, or runs a release that cannot compare states: %w", err)
+	}
+	return result, err
+}
+
+func (c *httpClient) compare(_ *Report, g *groupVerdict, timeout time.Duration) (result raft.Comparison, err error) {
+	handler, err := c.handlerFor(g)
+	if err != nil {
+		return result, err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout+urlTimeout)
+	defer cancel()
+	body, err := c.send(ctx, http.MethodPost, handler.JoinPath("compare"), url.Values{"timeout": {timeout.String()}})
+	if hasStatusCode(err, http.StatusNotFound) {
+		return result, fmt.Errorf("the server is too old to compare states, or no longer runs the group: %w", err)
+	} else if err != nil {
+		return result, err
+	}
+	return result, json.Unmarshal(body, &result)
+}
+
+// compare answers with a [raft.Comparison] as JSON. A difference is no error.
+func (h *Handler) compare(w http.ResponseWriter, r *http.Request) {
+	timeout := compareTimeout
+	form, err := readForm(w, r)
+	if err == nil && len(form) > 0 {
+		timeout, err = time.ParseDuration(form.Get("timeout"))
+	}
+	if err != nil || timeout <= 0 || len(form) > 1 {
+		http.Error(w, "the body must be empty, or a form such as timeout=30s", http.StatusBadRequest)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
+	defer cancel()
+	result, err := h.Raft.CompareStates(ctx)
+	if err != nil {
+		respond(w, "", err)
+		return
+	}
+	serveJSON(w, result)
+}
