@@ -130,7 +130,8 @@ func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 func (c *comparisons) handleVerdict(n *node, e verdictEvent) {
 	c.noteEnd(n.now)
 	isOwn := n.fsm.digests.Judged(e.Tag)
-	if last := c.last.Load(); isOwn || last == nil || e.Index > last.Index {
+	// A server that has no digests keeps only an alarm, since no later comparison may come to replace the result.
+	if last := c.last.Load(); isOwn || (last == nil || e.Index > last.Index) && (n.fsm.digests != nil || last != nil || len(e.Equal) > 1) {
 		c.last.Store(&e.Comparison)
 	}
 	if len(e.Equal) > 1 {

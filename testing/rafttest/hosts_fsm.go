@@ -2,6 +2,7 @@ package rafttest
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -106,6 +107,36 @@ func (f *markedFSM) Snapshot() (raft.FSMSnapshot, error) {
 	defer f.mu.Unlock()
 	snapshot, err := f.state.Snapshot()
 	return markedSnapshot{snapshot, f.state.last}, err
+}
+
+// forNode returns the FSM that a node gets, which is comparable if the caller's is.
+func (f *markedFSM) forNode() raft.FSM {
+	if user, ok := asComparable(f.state.FSM); ok {
+		return comparableMarkedFSM{f, user}
+	}
+	return f
+}
+
+type comparableMarkedFSM struct {
+	*markedFSM
+	user raft.ComparableFSM
+}
+
+func (f comparableMarkedFSM) Digest() (string, func(context.Context) ([]byte, error)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.isClosed {
+		return "", nil
+	}
+	return f.user.Digest()
+}
+
+// close closes the FSM of a replica that has stopped, and fails the simulation if its last comparison has found a difference.
+func (r *simReplica) close() {
+	if c := r.Status().Comparison; c != nil && len(c.Equal) > 1 {
+		r.fsm.group.fleet.fail(differentDigests, "at entry %d the replicas of %s fall into the sets %v", c.Index, r.fsm.group, c.Equal)
+	}
+	r.fsm.close()
 }
 
 type markedSnapshot struct {

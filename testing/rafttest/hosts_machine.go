@@ -139,7 +139,7 @@ func (m *machine) kill() {
 	p.port.Close()
 	_ = within(0, p.Close) // fails as the disk does
 	for _, r := range p.replicas.Range {
-		r.(*simReplica).fsm.close()
+		r.(*simReplica).close()
 	}
 	m.files, m.startAt = p.disk.remains(), time.Now().Add(around(f.rng, pick(f.rng, 0, 2*time.Second, 10*time.Second)))
 }
@@ -244,7 +244,7 @@ func (m *machine) open(p *process, g *simGroup) {
 		list = nil
 	}
 	fsm := g.newFSM(m.id)
-	node, err := start(g.name, fsm, list...)
+	node, err := start(g.name, fsm.forNode(), list...)
 	if err == nil {
 		p.replicas.Store(g, &simReplica{node, p, fsm, p.tuned})
 		return
@@ -263,7 +263,7 @@ func (m *machine) close(g *simGroup) {
 	if p := m.process.Load(); p != nil {
 		if r, ok := p.replicas.LoadAndDelete(g); ok {
 			_ = within(0, r.(*simReplica).Shutdown) // checkReplicas judges why a replica has stopped
-			r.(*simReplica).fsm.close()
+			r.(*simReplica).close()
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package rafttest
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -68,6 +69,29 @@ func TestSimulateHostsFindsAnFSMThatDiffers(t *testing.T) {
 	opts.Configure = func(c *raftgroups.Config) { c.BalanceDisabled = true }
 	_, err := SimulateHostsWithErr(t, opts)
 	if v := new(Violation); !errors.As(err, &v) || v.Property != divergedReplica {
+		t.Errorf("the error is %v", err)
+	}
+}
+
+// moodyTally has a digest that depends on the server.
+type moodyTally struct {
+	*tally
+	mood byte
+}
+
+func (f moodyTally) Digest() (string, func(context.Context) ([]byte, error)) {
+	return "mood", func(context.Context) ([]byte, error) { return []byte{f.mood}, nil }
+}
+
+func TestSimulateHostsComparesDigests(t *testing.T) {
+	opts, open := tallyOptions(FaultRestart)
+	opts.Query, opts.Read = nil, nil
+	opts.NewFSM = func(string) raft.FSM { return moodyTally{&tally{open: open}, byte(open.Add(1))} }
+	opts.Configure = func(c *raftgroups.Config) {
+		c.Tune = func(_ string, c *raft.Config) { c.CompareInterval = time.Second }
+	}
+	_, err := SimulateHostsWithErr(t, opts)
+	if v := new(Violation); !errors.As(err, &v) || v.Property != differentDigests {
 		t.Errorf("the error is %v", err)
 	}
 }
