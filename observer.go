@@ -92,8 +92,8 @@ const notifierTimeout = time.Second
 // notifier delivers events to LeaderCh, Config.NotifyCh and the observers. Only stop and awaitFilters block,
 // for a limited time. All methods except leadership are safe for concurrent use.
 type notifier struct {
-	leader chan bool // reports gain or loss of leadership; capacity 1, holds only the newest value
-	notify *outbox[bool]
+	leader chan bool     // reports gain or loss of leadership; capacity 1, holds only the newest value
+	notify *outbox[bool] // nil without a Config.NotifyCh
 
 	mu        sync.RWMutex // guards the fields below
 	observers map[*Observer]*outbox[Observation]
@@ -101,11 +101,11 @@ type notifier struct {
 }
 
 func newNotifier(notifyCh chan<- bool) *notifier {
-	return &notifier{
-		leader:    make(chan bool, 1),
-		notify:    &outbox[bool]{to: notifyCh, wait: true, hurry: make(chan struct{})},
-		observers: make(map[*Observer]*outbox[Observation]),
+	n := &notifier{leader: make(chan bool, 1), observers: make(map[*Observer]*outbox[Observation])}
+	if notifyCh != nil {
+		n.notify = &outbox[bool]{to: notifyCh, wait: true, hurry: make(chan struct{})}
 	}
+	return n
 }
 
 // leaderCh returns the channel that holds the newest unread change of this node's leadership.
@@ -118,7 +118,9 @@ func (n *notifier) leadership(leads bool) {
 	default:
 	}
 	n.leader <- leads // cannot block: this is the only sender
-	n.notify.put(leads)
+	if n.notify != nil {
+		n.notify.put(leads)
+	}
 }
 
 // filterTimeout is how long the node waits for observers' filters to run after a change of role or leader.
@@ -193,10 +195,13 @@ func (n *notifier) deregister(or *Observer) {
 // nothing is sent after stop returns. It waits only for running filters, up to notifierTimeout.
 func (n *notifier) stop() {
 	n.mu.Lock()
-	boxes := []interface {
+	var boxes []interface {
 		close() <-chan struct{}
 		silence()
-	}{n.notify}
+	}
+	if n.notify != nil {
+		boxes = append(boxes, n.notify)
+	}
 	for _, box := range n.observers {
 		boxes = append(boxes, box)
 	}

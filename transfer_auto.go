@@ -287,11 +287,11 @@ func (w *writer) stallsAt(c *Config) time.Time {
 // drawbacks returns, as flags, the reasons why this server should lead only if no better server can:
 // AvoidLeadership is set, or its disk is slow.
 func (w *writer) drawbacks(conf *Config, now time.Time) (c Capabilities) {
-	if conf.AvoidLeadership || conf.Coordinator.drains() {
+	if conf.AvoidLeadership {
 		c |= AvoidsLeadership
 	}
 	if conf.Coordinator != nil {
-		return c | conf.Coordinator.diskDrawback()
+		return c | conf.Coordinator.drawbacks()
 	}
 	stallsAt := w.stallsAt(conf)
 	isStalled := !stallsAt.IsZero() && !now.Before(stallsAt)
