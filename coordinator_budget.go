@@ -11,6 +11,7 @@ import (
 //
 //   - Each of a group's proposal queues, and its leader's unapplied entries, are a share of one pool.
 //   - Its other cached entries are a share of a second pool, and are evicted to fit.
+//   - The entries that its FSM is applying are a share of a third pool, so batches shrink while many FSMs are blocked.
 //   - Requests in flight count towards their destination. While too much is in flight to it, a peer gets only durable
 //     entries, which its replicator reads from the disk when their turn has come.
 
@@ -28,12 +29,26 @@ func (c *Coordinator) proposalShare() budget.Share {
 	return budget.Share{Pool: &c.budget.Proposals}
 }
 
-// applyBytes returns how many bytes of entries an FSM gets at a time.
-func (c *Coordinator) applyBytes() int {
-	if c == nil {
+// maxGroupApplyBytes keeps a few groups that replay their logs from using up the pool for applying.
+const maxGroupApplyBytes = 256 << 10
+
+// applyBytes returns how many bytes of entries the FSM may get at a time. It gets one entry in any case.
+func (m *groupMember) applyBytes() int {
+	if m == nil {
 		return maxBatchBytes
 	}
-	return min(c.budget.ApplyBytes(), maxBatchBytes)
+	return max(min(m.applying.Limit(), maxGroupApplyBytes), 1)
+}
+
+// holdForFSM counts the entries of the FSM's next task, or those that it may read, until the FSM is idle again.
+func (m *groupMember) holdForFSM(t *applyRange) {
+	switch {
+	case m == nil:
+	case len(t.entries) > 0:
+		m.applying.Hold(entriesSize(t.entries))
+	default:
+		m.applying.Hold(t.maxBytes)
+	}
 }
 
 // lanesTo returns the limits on what is in flight to a server, or nil without a Coordinator.
@@ -48,6 +63,9 @@ func (c *Coordinator) lanesTo(id ServerID) *budget.Destination {
 // beyond the group's share. A single node keeps megabytes of them, which thousands of groups can't afford.
 func (m *groupMember) evictEntries() {
 	n, counted := m.node, 0
+	if !n.work.busy {
+		m.applying.Hold(0)
+	}
 	hi := min(n.work.applying, n.log.durable)
 	if l := n.leading; l != nil {
 		l.backlog.applied(l.applied())

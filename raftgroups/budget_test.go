@@ -54,6 +54,44 @@ func TestBlockedGroupsHoldABoundedShare(t *testing.T) {
 	})
 }
 
+// blockedBatches is an FSM that blocks in its first batch, and adds the bytes of that to held.
+type blockedBatches struct {
+	counter
+	held    *atomic.Int64
+	unblock chan struct{}
+}
+
+func (f *blockedBatches) ApplyBatch(entries []*raft.Log) []any {
+	for _, e := range entries {
+		f.held.Add(int64(len(e.Data)))
+	}
+	<-f.unblock
+	return make([]any, len(entries))
+}
+
+func TestBlockedReplaysHoldABoundedShare(t *testing.T) {
+	const budget, entry, groups = 1 << 20, 4 << 10, 20
+	virtual(t, func(c *cluster) {
+		c.config.MemoryBudget = budget
+		c.start("a")
+		held, unblock := new(atomic.Int64), make(chan struct{})
+		defer close(unblock)
+		for i := range groups {
+			node := c.foundHooked("a", fmt.Sprint(i), func() {})
+			for range 64 {
+				must(t, node.Apply(make([]byte, entry), 0).Error())
+			}
+			must(t, node.Shutdown(c.Context()))
+			_, err := c.hosts["a"].Open(fmt.Sprint(i), &blockedBatches{held: held, unblock: unblock})
+			must(t, err)
+		}
+		time.Sleep(time.Minute)
+		if got := held.Load(); got < entry || got > budget/8+groups*entry {
+			t.Errorf("the blocked FSMs hold %d bytes", got)
+		}
+	})
+}
+
 func TestFSMProposesToAnotherGroupUnderLoad(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.config.MemoryBudget = 1 << 20

@@ -8,11 +8,11 @@ const DefaultBytes = 64 << 20
 // SnapshotsAtOnce is how many snapshots a host sends to one destination at a time.
 const SnapshotsAtOnce = 4
 
-// Host is the budget of all groups of a process. A leader holds most entries twice, since it keeps their encoding, so
-// the parts add up to less than the whole.
+// Host is the budget of all groups of a process.
 type Host struct {
 	Proposals Pool // entries that are queued, or appended and not applied
 	Cache     Pool // other entries in memory, which can be read from the disk again
+	Applying  Pool // entries that the state machines are applying
 	SendRate  Rate // of snapshots to all destinations
 
 	mu           sync.Mutex
@@ -42,13 +42,7 @@ func (h *Host) Resize(bytes int) {
 	h.size, h.destinations = bytes, map[string]*Destination{}
 	h.Proposals.Resize(bytes / 4)
 	h.Cache.Resize(bytes / 8)
-}
-
-// ApplyBytes returns how many bytes of entries one group may give its FSM at a time.
-func (h *Host) ApplyBytes() int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.size / 256
+	h.Applying.Resize(bytes / 8)
 }
 
 // To returns the lanes to the host with an ID.
@@ -67,13 +61,13 @@ func (h *Host) To(id string) *Destination {
 var Of func(coordinator any) *Host
 
 // Use is how much of each part of a budget is taken, for all destinations together.
-type Use struct{ Proposals, Cache, Current, CatchUp, Snapshots int }
+type Use struct{ Proposals, Cache, Applying, Current, CatchUp, Snapshots int }
 
 // InUse returns what the groups hold now.
 func (h *Host) InUse() Use {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	u := Use{Proposals: h.Proposals.Used(), Cache: h.Cache.Used()}
+	u := Use{Proposals: h.Proposals.Used(), Cache: h.Cache.Used(), Applying: h.Applying.Used()}
 	for _, d := range h.destinations {
 		u.Current += d.Current.inFlight()
 		u.CatchUp += d.CatchUp.inFlight()
