@@ -153,7 +153,6 @@ func (c *comparisons) setMark(n *node, by *Comparison) {
 	case old == nil && by == nil:
 		return
 	case old == nil:
-		n.election.yieldAt = time.Time{}
 		n.logger.Error("this server's state has diverged: keep a copy of its files to find the cause, then replace it like a server with a lost disk", "index", by.Index)
 	case by == nil:
 		n.logger.Info("this server's state no longer counts as diverged")

@@ -47,7 +47,7 @@ func checkHalt(response any, index uint64) error {
 // which may match anything, ErrNoEffect too.
 func errorForCallers(err error) error {
 	if h, ok := err.(*haltError); ok {
-		return fmt.Errorf("%w: the entry is committed, and not applied on this server, since %s", ErrRaftShutdown, h.Error())
+		return fmt.Errorf("%w: the command may take effect on other servers, but here %s", ErrRaftShutdown, h.Error())
 	}
 	return err
 }

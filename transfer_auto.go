@@ -46,7 +46,7 @@ type autoTransfer struct {
 
 	isChosen  bool // a caller's transfer has made this server the leader, so priorities do not move it
 	electedAt time.Time
-	drainAt   time.Time // the earliest time for the next transfer while the Coordinator drains
+	drainAt   time.Time // the earliest time for the next transfer while the Coordinator drains or the state has diverged
 }
 
 const (
@@ -125,7 +125,7 @@ func (o *autoTransfer) advance() {
 	case o.question > 0:
 		o.leaveDisk()
 	case o.commit < o.start:
-	case o.conf().Coordinator.drains():
+	case o.conf().Coordinator.drains() || o.isDiverged():
 		if !o.now.Before(o.drainAt) {
 			o.yield()
 		}
@@ -207,9 +207,12 @@ func (o *autoTransfer) yield() {
 	default:
 		o.note.yields(best.server)
 	}
-	if e := &o.election; o.conf().Coordinator.drains() {
+	switch e := &o.election; {
+	case o.conf().Coordinator.drains():
 		o.drainAt = o.now.Add(2 * o.conf().ElectionTimeout)
-	} else {
+	case o.isDiverged(): // for as long as it takes, so most of the time must be left for writes
+		o.drainAt = o.now.Add(10 * o.conf().ElectionTimeout)
+	default:
 		e.yieldAt = nextYield(&e.yields, e.yieldAt, o.now)
 	}
 	o.yieldTo(best)

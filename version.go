@@ -266,7 +266,8 @@ func (c *versionCall) poll(l *leadership) (isComplete bool, err error) {
 		}
 	}
 	if isComplete && len(objections) > 0 {
-		err = fmt.Errorf("%w, %d: %s; upgrade, start or remove such servers", ErrOldVersion, c.version, strings.Join(objections, ", "))
+		text := fmt.Sprintf("version %d cannot be required yet: %s; upgrade, start or remove such servers", c.version, strings.Join(objections, ", "))
+		err = &matchingError{text, []error{ErrOldVersion}}
 	}
 	return isComplete, err
 }

@@ -89,7 +89,7 @@ func (r *Report) mayRestart(id raft.ServerID) error {
 	case !s.Restart && r.Health == Well:
 		return fmt.Errorf("writes would stop without %s", id)
 	case !s.Restart:
-		return fmt.Errorf("writes would stop without %s: %s", id, r.Summary)
+		return fmt.Errorf("writes would stop without %s. The cluster now: %s", id, r.Summary)
 	default:
 		return nil
 	}

@@ -158,6 +158,12 @@ func TestDivergedLeaderHandsOver(t *testing.T) {
 		if next.State() != raft.Leader || next.CurrentTerm() != term+1 {
 			t.Errorf("%v is in term %d, want one transfer after term %d", next, next.CurrentTerm(), term)
 		}
+		for range 3 { // an operator's transfers do not make it stay longer
+			c.must(c.leader().LeadershipTransferToServer(lead.id, lead.addr))
+			if time.Sleep(15 * time.Second); lead.State() == raft.Leader {
+				t.Fatal("the diverged server goes on leading")
+			}
+		}
 	})
 }
 

@@ -95,6 +95,27 @@ func testHalt(t *testing.T, shape func(any, int) []any, cause error) {
 	})
 }
 
+// A follower that has halted tells its callers and its operator why.
+func TestHaltedFollowerSaysWhy(t *testing.T) {
+	failures := map[raft.ServerID]*atomic.Pointer[error]{}
+	bubble(t, options{prepare: func(n *node) {
+		failures[n.id] = new(atomic.Pointer[error])
+		n.user = func(j *journal) raft.FSM { return haltingJournal{j, failures[n.id]} }
+	}}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		halted := followers[0]
+		failures[halted.id].Store(&io.ErrClosedPipe)
+		_, _, err := halted.Propose(t.Context(), []byte("bad"))
+		if !errors.Is(err, raft.ErrRaftShutdown) || errors.Is(err, raft.ErrNoEffect) || !strings.Contains(err.Error(), "halted at entry") {
+			t.Errorf("the caller gets %v", err)
+		}
+		<-halted.Done()
+		if s, err := lead.MemberStatus(t.Context(), halted.id); err != nil || !strings.Contains(s.StoreError, "halted at entry") {
+			t.Errorf("the status says %q, with the error %v", s.StoreError, err)
+		}
+	})
+}
+
 func TestRecoveryHaltsBeforeItChangesAStore(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		n := c.leader()
