@@ -162,7 +162,7 @@ func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 		model.Equal = sameResult
 	}
 	if err := caught(func() error { return s.exchangeStates(older, newer) }); err != nil {
-		return fmt.Errorf("before any command %w\nKeep the old format of snapshots until a gated command has been applied.", err)
+		return fmt.Errorf("before any command %w\nKeep the old format of snapshots until a gated command has been applied", err)
 	}
 	for i, e := range log {
 		err := caught(func() error {
@@ -176,7 +176,7 @@ func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 			return s.exchangeStates(older, newer)
 		})
 		if err != nil {
-			return fmt.Errorf("at %s %w\nCall RequireVersion before proposing such a command.", entryString(&e), err)
+			return fmt.Errorf("at %s %w\nCall RequireVersion before proposing such a command", entryString(&e), err)
 		}
 	}
 	return nil
