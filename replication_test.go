@@ -182,7 +182,7 @@ func TestHungBeatsDoNotMutePeer(t *testing.T) {
 		trans := &hangingTransport{hang: time.Minute, calls: make(chan time.Time, 100)}
 		r := &shared{trans: trans, events: make(chan interface{}, 100), ended: make(chan struct{}), stopping: make(chan struct{})}
 		r.config.Store(DefaultConfig())
-		b := &heartbeatMailbox{peer: &peer{metrics: new(notes).peerMetrics("p")}}
+		b := &heartbeatMailbox{peer: &peer{metrics: new(notes).newPeerMetrics("p")}}
 		start := time.Now()
 		for range 30 { // three seconds
 			if b.put(&heartbeat{req: &AppendEntriesRequest{Term: 1}}) {
@@ -226,7 +226,7 @@ func (p closingPipeline) Close() error {
 func TestPipelineIsClosedLast(t *testing.T) {
 	r := &shared{events: make(chan interface{}), ended: make(chan struct{}), stopping: make(chan struct{})}
 	for range 1000 {
-		ln := &replicator{peer: &peer{metrics: new(notes).peerMetrics("p")}, reqs: make(chan *replicatorRequest, 1), done: make(chan struct{})}
+		ln := &replicator{peer: &peer{metrics: new(notes).newPeerMetrics("p")}, reqs: make(chan *replicatorRequest, 1), done: make(chan struct{})}
 		r.workers.Go(func() { r.runPipeline(ln, closingPipeline{make(chan AppendFuture)}) })
 		close(ln.done)
 		r.workers.Wait()
@@ -538,7 +538,7 @@ func (a *oneAnswer) Response() *AppendEntriesResponse { return a.resp }
 func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	for _, order := range [][]int{{0, 1}, {1, 0}} {
 		r := &shared{events: make(chan interface{}, 3), ended: make(chan struct{}), stopping: make(chan struct{})}
-		ln := &replicator{peer: &peer{metrics: new(notes).peerMetrics("p")}, done: make(chan struct{})}
+		ln := &replicator{peer: &peer{metrics: new(notes).newPeerMetrics("p")}, done: make(chan struct{})}
 		answers, sent := make(chan AppendFuture, 2), make(chan *replicatorRequest, 2)
 		requests := []*replicatorRequest{
 			{req: &AppendEntriesRequest{PrevLogEntry: 10, Entries: make([]*Log, 2)}, entries: 2},

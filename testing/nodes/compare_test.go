@@ -85,10 +85,11 @@ func (c *cluster) wantMarked(marked ...*node) {
 
 func TestEqualStatesUnderLoad(t *testing.T) {
 	comparing(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster, _ map[*node]*digestSettings) {
-		lead := c.leader()
+		lead, followers := c.split()
+		followers[0].fsm.applyTime = 10 * time.Millisecond // this FSM meets the comparison amid other entries
 		for _, n := range c.nodes {
-			for range 100 {
-				lead.Apply([]byte("x"), 0)
+			for range 10 {
+				lead.apply("x")
 			}
 			done := make(chan struct{})
 			go func() { defer close(done); lead.fill(100) }()

@@ -79,7 +79,10 @@ func testHalt(t *testing.T, shape func(any, int) []any, cause error) {
 		if outcome(later) == nil {
 			t.Error("a later command has succeeded")
 		}
-		<-lead.Done()
+		failed := time.Now()
+		if <-lead.Done(); time.Since(failed) > 0 {
+			t.Error("the node has gone on after the Halt")
+		}
 		if err := lead.Err(); !errors.Is(err, cause) || !strings.Contains(lead.Status().StoreError, "halted at entry") {
 			t.Errorf("Err is %v, and the status says %q", err, lead.Status().StoreError)
 		}
