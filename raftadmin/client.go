@@ -51,6 +51,9 @@ type client interface {
 // newClient returns a client for one or more servers, given either all as Raft addresses or all as URLs of their
 // handlers.
 func newClient(opts *options, servers []string) (client, error) {
+	if len(servers) == 0 {
+		return nil, errors.New("which cluster? name the Raft address, host:port, of one of its servers")
+	}
 	for _, s := range servers {
 		if err := checkServer(s); err != nil {
 			return nil, err

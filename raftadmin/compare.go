@@ -38,9 +38,6 @@ func (c *command) compare(name string, args []string) (exit int, err error) {
 	if *timeout <= 0 {
 		return 2, errors.New("-timeout must be positive, such as 30s")
 	}
-	if f.NArg() == 0 {
-		return 2, errors.New("which cluster? name the Raft address, host:port, of one of its servers")
-	}
 	client, err := newClient(opts, f.Args())
 	if err != nil {
 		return 2, err

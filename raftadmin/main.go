@@ -163,9 +163,6 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 	if restart != nil && *restart == "" {
 		return 2, errors.New("-restart is empty: name the ID of the server that you want to restart")
 	}
-	if f.NArg() == 0 {
-		return 2, errors.New("which cluster? name the Raft address, host:port, of one of its servers")
-	}
 	client, err := newClient(opts, f.Args())
 	if err != nil {
 		return 2, err

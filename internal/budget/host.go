@@ -57,7 +57,7 @@ func (h *Host) To(id string) *Destination {
 	return d
 }
 
-// Of returns the budget of a *raft.Coordinator. Package raft sets it, for tests of other packages.
+// Of is a hook by which tests of other packages get the budget of a *raft.Coordinator. Package raft sets the hook.
 var Of func(coordinator any) *Host
 
 // Use is how much of each part of a budget is taken, for all destinations together.
