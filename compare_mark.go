@@ -34,7 +34,7 @@ type comparisons struct {
 
 	// Owned by the main goroutine.
 	keepsMark bool          // the StableStore keeps the key of the mark
-	repeats   again.Caution // grows while one comparison after another is asked for
+	repeats   again.Backoff // grows while one comparison after another is asked for
 }
 
 // judgement is the message by which the leader tells the members the result of a comparison.
@@ -176,7 +176,7 @@ func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	case interval < 0:
 		return longest
 	case l.fsm.digests.IsUnjudged() || slices.ContainsFunc(l.peers, asks):
-		return c.repeats.Needs(min(2*l.conf().answerTime(), interval), interval)
+		return c.repeats.Delay(min(2*l.conf().answerTime(), interval), interval)
 	case l.fsm.digests.HasChanged.Load():
 		return interval
 	default:
@@ -208,10 +208,10 @@ func (c *comparisons) advance(l *leadership) {
 	default:
 		return // a caller was quicker
 	}
-	if l.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Needs(2*l.conf().answerTime(), defaultCompareInterval) {
-		c.repeats.Helped()
+	if l.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*l.conf().answerTime(), defaultCompareInterval) {
+		c.repeats.Reset()
 	} else {
-		c.repeats.InVain()
+		c.repeats.Fail()
 	}
 	r := l.api
 	ctx, cancel := r.whileRunning(context.Background(), maxLeaderCall)

@@ -292,7 +292,7 @@ func TestHandingOverStaysPrompt(t *testing.T) {
 	for range 3 {
 		s.do([]string{"lead", "n1"})
 		s.do([]string{"wait", "2s", "n1"})
-		if n.leading != nil || n.election.yields != (again.Caution{}) {
+		if n.leading != nil || n.election.yields != (again.Backoff{}) {
 			t.Fatalf("n1 is %v, and has become cautious: %v", n.state, n.election.yields)
 		}
 		s.now = s.now.Add(24 * time.Hour)

@@ -549,8 +549,8 @@ func TestRaftLogAtRestFreesEvictedEntries(t *testing.T) {
 	log.append([]*Log{entry})
 	log.durable = 1
 	log.evict(1)
-	log.rest()
-	log.rest()
+	log.evictIfIdle()
+	log.evictIfIdle()
 	if runtime.GC(); kept.Value() != nil {
 		t.Error("an idle log keeps an entry that it has evicted")
 	}

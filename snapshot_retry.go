@@ -13,7 +13,7 @@ import (
 
 // snapshotRetry is the leader's record of its attempts to give one peer a snapshot.
 type snapshotRetry struct {
-	wasted        again.Caution // grows with each transfer that has not helped
+	wasted        again.Backoff // grows with each transfer that has not helped
 	needsSnapshot bool          // the peer asks for one, although it may lack no entry: its FSM has no usable state, or its history has forked
 	offerAt       time.Time     // the earliest time to interrupt replication for such a peer
 	awaitsNewer   bool          // the peer has refused a snapshot, and this leader is taking another
@@ -30,11 +30,11 @@ const (
 func (l *leadership) pauseSnapshots(p *peer, failed *outgoingSnapshot, err error) {
 	l.backOff(p, l.conf().HeartbeatTimeout)
 	if !errors.Is(err, errNoneToSend) {
-		pause := p.wasted.Needs(minSnapshotPause, maxSnapshotPause)
+		pause := p.wasted.Delay(minSnapshotPause, maxSnapshotPause)
 		if pause > minSnapshotPause {
 			pause = max(pause, min(l.now.Sub(failed.sent), maxTakePause))
 		}
-		p.wasted.InVain()
+		p.wasted.Fail()
 		p.retryAt = l.now.Add(pause)
 	}
 	if p.needsSnapshot && p.progress.Match > 0 && p.progress.Match >= l.log.floor.index { // the peer can take entries meanwhile
@@ -47,7 +47,7 @@ func (l *leadership) pauseSnapshots(p *peer, failed *outgoingSnapshot, err error
 // snapshot and an attempt is due, it starts one. The peer gets entries between the attempts, since the majority may depend on it.
 func (l *leadership) retrySnapshots(p *peer, resp *AppendEntriesResponse) {
 	if p.silent || p.drawbacks&^resp.Capabilities&(DiskLow|DiskFull) != 0 {
-		p.wasted.Helped()
+		p.wasted.Reset()
 		p.retryAt, p.offerAt = time.Time{}, time.Time{}
 	}
 	p.needsSnapshot = resp.NoRetryBackoff

@@ -244,16 +244,16 @@ type trialSink interface {
 	// called only when the sink is closed.
 	reconfigure(config configEntry, trans Transport)
 
-	// triesSnapshotOf returns the sink itself, so that a caller can detect a wrapper that inherits these
+	// self returns the sink itself, so that a caller can detect a wrapper that inherits these
 	// methods by embedding. Such a wrapper's own Write and Close must not be bypassed.
-	triesSnapshotOf() SnapshotSink
+	self() SnapshotSink
 }
 
 // trialOf returns sink as a trialSink, one that can keep older snapshots until the FSM accepts the new one, if
 // it implements that interface itself and not by embedding.
 func trialOf(sink SnapshotSink) (trial trialSink, ok bool) {
 	trial, ok = sink.(trialSink)
-	if !ok || trial.triesSnapshotOf() != sink {
+	if !ok || trial.self() != sink {
 		return nil, false
 	}
 	return trial, true

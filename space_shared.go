@@ -40,7 +40,7 @@ func (w *spaceWatch) flushShared(disk vfs.SharedDisk, v storageView) {
 		w.spent = w.appended
 	}
 	if v.base != w.last.base {
-		disk.StandOn(v.base)
+		disk.SetBase(v.base)
 		w.last.base = v.base
 	}
 	w.refused = v.outage.isFull()

@@ -63,9 +63,9 @@ const (
 	stallMemory    = time.Minute
 	maxStallMemory = time.Hour
 
-	// cautionLasts is how long after its last disk stall a server forgets the earlier stalls and resets its
+	// backoffMemory is how long after its last disk stall a server forgets the earlier stalls and resets its
 	// backoff.
-	cautionLasts = 24 * time.Hour
+	backoffMemory = 24 * time.Hour
 
 	// firstYieldPause is the minimum time between two transfers by a server with AvoidLeadership that is
 	// re-elected. It doubles each time, because the only evidence for the successor is the successor's own
@@ -83,7 +83,7 @@ func (o *autoTransfer) deadline() time.Time {
 	case o.asked.After(since): // during this write
 		return o.asked.Add(o.asked.Sub(since))
 	default:
-		return since.Add(o.writer.times.moves.Needs(at.Sub(since), worthMoving(o.conf())))
+		return since.Add(o.writer.times.moves.Delay(at.Sub(since), worthMoving(o.conf())))
 	}
 }
 
@@ -219,13 +219,13 @@ func (o *autoTransfer) yield() {
 }
 
 // nextYield counts an automatic transfer whose pause has ended at allowedAt, and returns the earliest time for the next.
-func nextYield(yields *again.Caution, allowedAt, now time.Time) time.Time {
-	if now.Sub(allowedAt) >= yields.Needs(firstYieldPause, maxYieldPause) {
-		yields.Helped() // the previous successor stayed leader long enough
+func nextYield(yields *again.Backoff, allowedAt, now time.Time) time.Time {
+	if now.Sub(allowedAt) >= yields.Delay(firstYieldPause, maxYieldPause) {
+		yields.Reset() // the previous successor stayed leader long enough
 	} else {
-		yields.InVain()
+		yields.Fail()
 	}
-	return now.Add(yields.Needs(firstYieldPause, maxYieldPause))
+	return now.Add(yields.Delay(firstYieldPause, maxYieldPause))
 }
 
 func (o *autoTransfer) yieldTo(p *peer) {
@@ -238,31 +238,31 @@ type writeTimes struct {
 	last    time.Duration // the duration of the most recent write
 	usual   time.Duration // smoothed write time; one write at most halves or doubles it
 	stalled time.Time     // when the last stalled write completed; zero if none has stalled
-	stalls  again.Caution // grows with each stall long enough to justify a transfer
+	stalls  again.Backoff // grows with each stall long enough to justify a transfer
 
 	left  bool          // the current write has triggered a leadership transfer
-	moves again.Caution // grows when a write completes soon after triggering a transfer
+	moves again.Backoff // grows when a write completes soon after triggering a transfer
 
 	refusedAt time.Time     // when a write last failed
-	refusals  again.Caution // grows with each write that fails soon after the previous failure
+	refusals  again.Backoff // grows with each write that fails soon after the previous failure
 }
 
 // add records how long a disk write took, and updates the usual write time and the history of stalls.
 func (t *writeTimes) add(c *Config, now time.Time, took time.Duration) {
-	isFirst, isLong := now.Sub(t.stalled) >= cautionLasts, took >= worthMoving(c)
+	isFirst, isLong := now.Sub(t.stalled) >= backoffMemory, took >= worthMoving(c)
 	if isFirst {
-		t.stalls, t.moves = again.Caution{}, again.Caution{}
+		t.stalls, t.moves = again.Backoff{}, again.Backoff{}
 	}
 	if took >= t.limit(c) {
 		t.stalled = now
 		if isLong && !isFirst {
-			t.stalls.InVain()
+			t.stalls.Fail()
 		}
 	}
 	if t.left && isLong {
-		t.moves.Helped()
+		t.moves.Reset()
 	} else if t.left {
-		t.moves.InVain()
+		t.moves.Fail()
 	}
 	t.last, t.left = took, false
 	t.usual = min(max(took, t.usual/2), 2*max(t.usual, time.Millisecond))
@@ -298,7 +298,7 @@ func (w *writer) drawbacks(conf *Config, now time.Time) (c Capabilities) {
 	}
 	stallsAt := w.stallsAt(conf)
 	isStalled := !stallsAt.IsZero() && !now.Before(stallsAt)
-	hasStalled := !w.times.stalled.IsZero() && now.Sub(w.times.stalled) < w.times.stalls.Needs(stallMemory, maxStallMemory)
+	hasStalled := !w.times.stalled.IsZero() && now.Sub(w.times.stalled) < w.times.stalls.Delay(stallMemory, maxStallMemory)
 	if isStalled || hasStalled || w.times.usual >= leastStall(conf) {
 		c |= DiskStalls
 	}

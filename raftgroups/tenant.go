@@ -44,7 +44,7 @@ type tenant struct {
 	expected      int64   // the size of the next snapshot: somewhat more than the base's
 	goal          uint64  // the last turn has helped once the log begins at this index
 	retryAt       time.Time
-	turns         again.Caution
+	turns         again.Backoff
 }
 
 // newTenant makes the node that will use these stores follow the keeper.
@@ -64,7 +64,7 @@ func (t *tenant) Spend(bytes int64) {
 	}
 }
 
-func (t *tenant) StandOn(id string) {
+func (t *tenant) SetBase(id string) {
 	t.base.Store(&id)
 	t.keeper.hasNewBase.Store(true)
 }
@@ -160,11 +160,11 @@ func (k *spaceKeeper) begin(c chores) {
 	}
 	if t := c.compact; t != nil {
 		if c.held.First >= t.goal {
-			t.turns.Helped()
+			t.turns.Reset()
 		} else {
-			t.turns.InVain()
+			t.turns.Fail()
 		}
-		t.goal, t.retryAt = (c.held.First+c.held.Next+1)/2, time.Now().Add(t.turns.Needs(firstPause, maxPause))
+		t.goal, t.retryAt = (c.held.First+c.held.Next+1)/2, time.Now().Add(t.turns.Delay(firstPause, maxPause))
 	}
 	k.isFreeing.Store(true)
 	k.host.goroutines.Go(func() {

@@ -9,7 +9,7 @@ import (
 // A node need not copy what this transport gives it. Of a transport that wraps this one nobody knows that.
 func TestRequestsAreGivenAway(t *testing.T) {
 	trans := new(Transport)
-	if !given.IsBy(trans) || given.IsBy(struct{ *Transport }{trans}) {
-		t.Errorf("given: %v, wrapped: %v", given.IsBy(trans), given.IsBy(struct{ *Transport }{trans}))
+	if !given.PassesOwnership(trans) || given.PassesOwnership(struct{ *Transport }{trans}) {
+		t.Errorf("given: %v, wrapped: %v", given.PassesOwnership(trans), given.PassesOwnership(struct{ *Transport }{trans}))
 	}
 }

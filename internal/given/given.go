@@ -11,11 +11,11 @@ import (
 var types sync.Map
 
 // By registers T as a transport that never reuses a request after delivering it, so the node may keep the
-// request's memory. Types that wrap T are not covered.
+// request's memory. Types that wrap T are not covered. Released versions of raftgrpc call By under this name.
 func By[T any]() { types.Store(reflect.TypeFor[T](), nil) }
 
-// IsBy reports whether trans is of a type that is registered as never reusing the requests that it delivers.
-func IsBy(trans any) bool {
+// PassesOwnership reports whether trans is of a type that is registered as never reusing the requests that it delivers.
+func PassesOwnership(trans any) bool {
 	_, ok := types.Load(reflect.TypeOf(trans))
 	return ok
 }
