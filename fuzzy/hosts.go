@@ -8,16 +8,16 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/testing/rafttest"
+	"github.com/hashicorp/raft/testing/rafttest/hosttest"
 )
 
-// This file plays whole hosts of many groups, by rafttest.SimulateHosts.
+// This file plays whole hosts of many groups, by hosttest.Simulate.
 
 const restoredBackup event = "restore that succeeds"
 
 func hostEvents() []event {
 	events := []event{acknowledgedWrite, restoredBackup}
-	for _, fault := range rafttest.AllHostFaults() {
+	for _, fault := range hosttest.AllFaults() {
 		events = append(events, event(fault))
 	}
 	return events
@@ -25,7 +25,7 @@ func hostEvents() []event {
 
 // playHosts plays one seed. Every fourth has three hosts, which then have all groups in common.
 func playHosts(t *testing.T, seed uint64, set historySettings) outcome {
-	opts := rafttest.HostsOptions{
+	opts := hosttest.Options{
 		Seed:    seed,
 		NewFSM:  func(string) raft.FSM { return newKV(nil) },
 		Command: func(rng *rand.Rand, _ string) []byte { return drawCommand(rng, 0) },
@@ -39,7 +39,7 @@ func playHosts(t *testing.T, seed uint64, set historySettings) outcome {
 		opts.Trace = os.Stdout
 		opts.Logger = slog.New(slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
-	report, err := rafttest.SimulateHostsWithErr(t, opts)
+	report, err := hosttest.SimulateWithErr(t, opts)
 	o := outcome{Seed: seed, Virtual: report.Virtual, Events: map[event]int{acknowledgedWrite: report.Writes, restoredBackup: report.Restores}}
 	for fault, n := range report.Faults {
 		o.Events[event(fault)] = n

@@ -9,7 +9,7 @@ import (
 )
 
 // releasedPackages are the folders of all packages that programs import.
-var releasedPackages = []string{".", "raftadmin", "raftboltdb", "raftgroups", "raftgrpc", "raftnode", "raftonce", "raftwal", "testing/rafttest"}
+var releasedPackages = []string{".", "raftadmin", "raftboltdb", "raftgroups", "raftgrpc", "raftnode", "raftonce", "raftwal", "testing/rafttest", "testing/rafttest/hosttest"}
 
 // Everything that a release has exported is still there and has the same type, and an interface has no method more:
 // programs may implement it. Texts of log lines are there, too, and may go on behind what they were, and the names of

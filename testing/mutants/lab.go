@@ -81,8 +81,11 @@ func (l *lab) stages(m mutant) (all []stage) {
 		all = append(all, h.stage())
 	}
 	if own := path.Dir(m.file); own != "." {
-		if own == "internal/wal" { // is tested through the store that is built on it
+		switch own { // these packages are tested through the package that is built on them
+		case "internal/wal":
 			own = "raftwal"
+		case "testing/internal/sim":
+			own = "testing/rafttest"
 		}
 		all = append(all, stage{own, nil})
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/halt"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // CheckFSM tests an implementation of [raft.FSM], and of those of [raft.BatchingFSM], [raft.ConfigurationStore],
@@ -55,7 +56,7 @@ func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand)
 // checksFor returns the checks of the interfaces that the FSMs of newFSM implement, and logs the other interfaces.
 func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*fsmProbe] {
 	var fsm raft.FSM
-	_ = caught(func() error { fsm = newFSM(); return closeFSM(fsm) }) // the checks report such a failure
+	_ = caught(func() error { fsm = newFSM(); return sim.CloseFSM(fsm) }) // the checks report such a failure
 	_, isBatching := fsm.(raft.BatchingFSM)
 	_, isStore := fsm.(raft.ConfigurationStore)
 	_, isDurable := fsm.(raft.DurableFSM)
@@ -360,7 +361,7 @@ func (m *fsmProbe) apply(fsm raft.FSM, log []*raft.Log) (results []any) {
 func (m *fsmProbe) applyBatch(fsm raft.BatchingFSM, log []*raft.Log) []any {
 	var batch []*raft.Log
 	for _, e := range log {
-		batch = append(batch, ownEntry(e))
+		batch = append(batch, sim.OwnEntry(e))
 	}
 	results := fsm.ApplyBatch(batch)
 	m.refuseHalt(log, results...)
@@ -413,7 +414,7 @@ func (m *fsmProbe) state(fsm raft.FSM) any {
 
 func (m *fsmProbe) sameState(what string, got, want any) {
 	if !reflect.DeepEqual(got, want) {
-		x, y := apart(got, want)
+		x, y := sim.Apart(got, want)
 		m.errorf("%s is %s, want %s", what, x, y)
 	}
 }
@@ -424,15 +425,6 @@ func (m *fsmProbe) sameResults(where string, log []*raft.Log, a, b []any) {
 	if diff := resultsApart(log, a, b); diff != "" {
 		m.errorf("%s: %s", where, diff)
 	}
-}
-
-func sameResult(a, b any) bool {
-	errA, ok1 := a.(error)
-	errB, ok2 := b.(error)
-	if ok1 && ok2 {
-		return errA.Error() == errB.Error()
-	}
-	return reflect.DeepEqual(a, b)
 }
 
 // memorySink is an in-memory snapshot sink whose writes fail beyond room bytes. A negative room means no

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/race"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // This file compares copies of an FSM that are given the same commands, as the servers of a
@@ -25,6 +26,10 @@ type effect struct {
 	results []any // the FSM's response to each command
 	state   any
 }
+
+// usualCauses is the hint that follows a report of diverging FSMs.
+const usualCauses = "usual causes: the clock, random numbers, the order in which a map is ranged over, goroutines, " +
+	"memory that is shared with the log or with another FSM, and what only one server has, such as files, settings and addresses"
 
 func (m *fsmProbe) effect(log []*raft.Log) effect {
 	fsm := m.newFSM()
@@ -93,15 +98,15 @@ func effectsApart(log []*raft.Log, one, other func([]*raft.Log) effect) string {
 	at := sort.Search(len(log)-1, func(i int) bool {
 		return !reflect.DeepEqual(one(log[:i+1]).state, other(log[:i+1]).state)
 	})
-	x, y := apart(a.state, b.state)
+	x, y := sim.Apart(a.state, b.state)
 	return fmt.Sprintf("the state differs since command %d, %s: %s and %s", at+1, shorten(log[at].Data), x, y)
 }
 
 // resultsApart describes the first command whose results differ between a and b, or returns "".
 func resultsApart(log []*raft.Log, a, b []any) string {
 	for i := range min(len(a), len(b)) { // an FSM that panicked has fewer results
-		if !sameResult(a[i], b[i]) {
-			x, y := apart(a[i], b[i])
+		if !sim.SameResult(a[i], b[i]) {
+			x, y := sim.Apart(a[i], b[i])
 			return fmt.Sprintf("command %d, %s, has the results %s and %s", i+1, shorten(log[i].Data), x, y)
 		}
 	}
@@ -142,7 +147,7 @@ func (m *fsmProbe) another(newFSM func() raft.FSM) raft.FSM {
 // closeFSMs closes every FSM that the check has made.
 func (m *fsmProbe) closeFSMs() {
 	for _, fsm := range m.made {
-		if err := closeFSM(fsm); err != nil {
+		if err := sim.CloseFSM(fsm); err != nil {
 			m.errorf("Close: %v", err)
 		}
 	}
@@ -157,7 +162,7 @@ func (m *fsmProbe) applyOne(fsm raft.FSM, e *raft.Log) any {
 			m.fatalf("Apply panics at the command %s: %v\n%s", shorten(e.Data), v, debug.Stack())
 		}
 	}()
-	result := fsm.Apply(ownEntry(e))
+	result := fsm.Apply(sim.OwnEntry(e))
 	m.refuseHalt([]*raft.Log{e}, result)
 	return result
 }

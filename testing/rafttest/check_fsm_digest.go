@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // This file checks that the digests of a ComparableFSM are equal exactly if the states are.
@@ -147,7 +148,7 @@ func (m *fsmProbe) checkDigestFollows() {
 	a, b := m.newFSM(), m.newFSM()
 	others := m.log(2, 100)
 	for i, e := range m.log(1, len(others)) {
-		snapshot, other := m.snapshot(a), ownEntry(e)
+		snapshot, other := m.snapshot(a), sim.OwnEntry(e)
 		other.Data = bytes.Clone(others[i].Data)
 		m.restore(a, snapshot)
 		m.restore(b, snapshot)

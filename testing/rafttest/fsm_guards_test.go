@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/testing/internal/gate"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // This file tests that the package's wrappers and checks know Digest and Halt.
@@ -163,7 +164,7 @@ func TestSimulateFindsDifferentDigests(t *testing.T) {
 	opts.Faults.Every, opts.Query, opts.Read = -1, nil, nil
 	opts.NewFSM = func() raft.FSM { return &digestingSum{salt: rand.Uint64()} }
 	var v *Violation
-	if _, err := SimulateWithErr(t, opts); !errors.As(err, &v) || v.Property != differentDigests {
+	if _, err := SimulateWithErr(t, opts); !errors.As(err, &v) || v.Property != sim.DifferentDigests {
 		t.Errorf("found %v", err)
 	}
 }

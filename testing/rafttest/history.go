@@ -105,15 +105,6 @@ type Operation struct {
 // Extensions returns the value for [raft.Log].Extensions that ties a log entry to this operation.
 func (o *Operation) Extensions() []byte { return binary.BigEndian.AppendUint64(nil, o.ID) }
 
-// operationID decodes the ID of a client operation from the Extensions of a log entry. It returns 0 for bytes
-// of another length.
-func operationID(extensions []byte) uint64 {
-	if len(extensions) != 8 {
-		return 0
-	}
-	return binary.BigEndian.Uint64(extensions)
-}
-
 // precedes reports whether o had returned when other was called.
 func (o *Operation) precedes(other *Operation) bool {
 	return o.Return != 0 && o.Return < other.Call

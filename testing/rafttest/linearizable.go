@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // Violation is the error for a broken correctness property.
@@ -37,9 +38,6 @@ const (
 	impossibleRead  = "read of a state that never was"
 )
 
-// maxViolations limits the number of violations that a check reports.
-const maxViolations = 10
-
 // Model defines the sequential behavior against which a history is checked.
 type Model struct {
 	// NewFSM makes an empty FSM, on which the log is replayed.
@@ -62,7 +60,7 @@ func (m Model) apply(fsm raft.FSM, e raft.Log) any {
 	if m.unmarked {
 		e.Extensions = nil
 	}
-	return applyTo(fsm, &e)
+	return sim.ApplyTo(fsm, &e)
 }
 
 // Check returns nil if a history is linearizable. committed must hold every command that the cluster has
@@ -83,7 +81,7 @@ func (m Model) apply(fsm raft.FSM, e raft.Log) any {
 func (m Model) Check(ops []Operation, committed []raft.Log) error {
 	c := &logCheck{Model: m, log: committed, at: map[uint64]uint64{}}
 	if c.Equal == nil {
-		c.Equal = sameResult
+		c.Equal = sim.SameResult
 	}
 	c.sort(ops)
 	c.locate()
@@ -104,7 +102,7 @@ type logCheck struct {
 }
 
 func (c *logCheck) fail(property, format string, args ...any) {
-	if len(c.broken) < maxViolations {
+	if len(c.broken) < sim.MaxViolations {
 		c.broken = append(c.broken, violation(property, format, args...))
 	}
 }
@@ -132,7 +130,7 @@ func (c *logCheck) locate() {
 	}
 	for i := range c.log {
 		e := &c.log[i]
-		op := byID[operationID(e.Extensions)]
+		op := byID[sim.OperationID(e.Extensions)]
 		switch {
 		case op == nil || !bytes.Equal(op.Command, e.Data):
 			c.fail(unknownCommand, "entry %d, %s", e.Index, shorten(e.Data))
@@ -245,36 +243,11 @@ func (c *logCheck) replay() {
 		e := &c.log[i]
 		response := c.apply(fsm, *e)
 		if op := byIndex[e.Index]; op != nil && !c.Equal(op.Result, response) {
-			was, is := apart(op.Result, response)
+			was, is := sim.Apart(op.Result, response)
 			c.fail(wrongResponse, "%s, a replay of the log gives %s: %v\n%s", was, is, op, usualCauses)
 		}
 		points = c.readAt(fsm, e.Index, points)
 	}
-}
-
-// ownEntry returns a deep copy of an entry, which an FSM may modify and retain, as on a server.
-func ownEntry(e *raft.Log) *raft.Log {
-	own := *e
-	own.Data, own.Extensions = bytes.Clone(e.Data), bytes.Clone(e.Extensions)
-	return &own
-}
-
-// applyTo passes a copy of a log entry to fsm, through the method that a server would use, and returns the
-// response.
-func applyTo(fsm raft.FSM, e *raft.Log) any {
-	e = ownEntry(e)
-	batching, ok := fsm.(raft.BatchingFSM)
-	if store, isStore := fsm.(raft.ConfigurationStore); !ok && isStore && e.Type == raft.LogConfiguration {
-		store.StoreConfiguration(e.Index, raft.DecodeConfiguration(e.Data))
-		return nil
-	}
-	if !ok {
-		return fsm.Apply(e)
-	}
-	if responses := batching.ApplyBatch([]*raft.Log{e}); len(responses) == 1 {
-		return responses[0]
-	}
-	return nil
 }
 
 // readAt tests the pending reads, sorted by call, against the state after entry index, and returns those that
@@ -296,7 +269,7 @@ func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*re
 			kept = append(kept, p)
 			limit = min(limit, p.op.Return)
 		default:
-			if len(c.broken) < maxViolations { // wrongRead replays the whole log
+			if len(c.broken) < sim.MaxViolations { // wrongRead replays the whole log
 				c.wrongRead(p)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // SimulateOptions configures [Simulate]. NewFSM and Command are required.
@@ -141,7 +142,7 @@ func SimulateWithErr(t *testing.T, opts SimulateOptions) (*Report, error) {
 	}
 	opts.setDefaults()
 	var s *simulation
-	err := runBubble(t, opts.Seed, func(t *testing.T) {
+	err := sim.RunBubble(t, opts.Seed, func(t *testing.T) {
 		s = newSimulation(t, opts)
 		s.play()
 	})
@@ -152,11 +153,11 @@ func SimulateWithErr(t *testing.T, opts SimulateOptions) (*Report, error) {
 }
 
 func (o *SimulateOptions) setDefaults() {
-	orElse(&o.Nodes, 5)
-	orElse(&o.Duration, 2*time.Minute)
-	orElse(&o.Clients, 5)
-	orElse(&o.Pace, 100*time.Millisecond)
-	orElse(&o.SettleWithin, time.Minute)
+	sim.OrElse(&o.Nodes, 5)
+	sim.OrElse(&o.Duration, 2*time.Minute)
+	sim.OrElse(&o.Clients, 5)
+	sim.OrElse(&o.Pace, 100*time.Millisecond)
+	sim.OrElse(&o.SettleWithin, time.Minute)
 	if o.MakeStores == nil {
 		o.MakeStores = memStores
 	}
@@ -164,15 +165,7 @@ func (o *SimulateOptions) setDefaults() {
 		o.Logger = hclog.NewNullLogger()
 	}
 	if o.SameState == nil {
-		o.SameState = sameSnapshots
-	}
-}
-
-// orElse sets *value to the default d if it is the zero value.
-func orElse[T comparable](value *T, d T) {
-	var zero T
-	if *value == zero {
-		*value = d
+		o.SameState = sim.SameSnapshots
 	}
 }
 

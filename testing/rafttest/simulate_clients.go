@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // maxPending limits the number of outstanding calls of one client.
@@ -36,7 +37,7 @@ func (s *simulation) newClient(number int) *simClient {
 // injection ends.
 func (c *simClient) work() {
 	for {
-		time.Sleep(around(c.rng, c.opts.Pace))
+		time.Sleep(sim.Around(c.rng, c.opts.Pace))
 		if c.healed.Load() {
 			return
 		}
@@ -61,7 +62,7 @@ func (c *simClient) call() {
 		return
 	}
 	if c.rng.IntN(4) == 0 {
-		w, timeout := c.draw(pick(c.rng, c.servers()...), c.rng), around(c.rng, proposeTimeout)
+		w, timeout := c.draw(sim.Pick(c.rng, c.servers()...), c.rng), sim.Around(c.rng, proposeTimeout)
 		c.start(func() { c.propose(w, timeout) })
 		return
 	}

@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // This file watches the servers of a simulation compare their states.
 
 // The values of Violation.Property for the comparisons of a raft.ComparableFSM.
 const (
-	differentDigests     = "digests differ"
 	restoredWhileSumming = "Restore called while a digest is computed"
 )
 
@@ -55,7 +55,7 @@ func (s *simulation) checkVerdict(req *raft.ForwardRequest) {
 	}
 	switch {
 	case len(c.Equal) > 1:
-		s.fail(violation(differentDigests, "at entry %d the servers fall into the sets %v: their states differ, or Digest gives equal states different sums\n%s",
+		s.fail(violation(sim.DifferentDigests, "at entry %d the servers fall into the sets %v: their states differ, or Digest gives equal states different sums\n%s",
 			c.Index, c.Equal, usualCauses))
 	case len(c.Equal) == 1 && len(c.Equal[0]) > 1:
 		s.counts.add(&s.counts.n.Comparisons)

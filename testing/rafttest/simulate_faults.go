@@ -2,13 +2,13 @@ package rafttest
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // Fault is a kind of event that [Simulate] injects. Faults that have a duration end after a random time. The
@@ -71,11 +71,7 @@ type Faults struct {
 
 // kinds returns the enabled kinds of faults, in the order of faultKinds.
 func (f *Faults) kinds() []faultKind {
-	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool { return !f.has(k.fault) })
-}
-
-func (f *Faults) has(fault Fault) bool {
-	return (f.Only == nil || slices.Contains(f.Only, fault)) && !slices.Contains(f.Without, fault)
+	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool { return !sim.Selected(k.fault, f.Only, f.Without) })
 }
 
 // AllFaults returns all kinds of faults.
@@ -151,7 +147,7 @@ func (s *simulation) disturb() {
 	if s.healed.Load() {
 		return
 	}
-	s.in(around(s.rng, s.plan.every), s.disturb)
+	s.In(sim.Around(s.rng, s.plan.every), s.disturb)
 	k := s.drawKind()
 	undo, done := k.begin(s, s.target())
 	if !done {
@@ -184,7 +180,7 @@ func (s *simulation) drawKind() faultKind {
 func (s *simulation) undoLater(undo func()) {
 	t := &trouble{undo}
 	s.troubles = append(s.troubles, t)
-	s.in(s.while(), func() { s.end(t) })
+	s.In(s.while(), func() { s.end(t) })
 }
 
 func (s *simulation) end(t *trouble) {
@@ -214,16 +210,11 @@ func (s *simulation) any() *simServer {
 // while returns a random duration for a fault: often about as long as an election takes, and now and then much
 // longer.
 func (s *simulation) while() time.Duration {
-	d := around(s.rng, 2*s.plan.heartbeat)
+	d := sim.Around(s.rng, 2*s.plan.heartbeat)
 	if s.rng.IntN(4) == 0 {
 		d *= 8
 	}
 	return d
-}
-
-// around returns a random duration between 0 and 2d.
-func around(rng *rand.Rand, d time.Duration) time.Duration {
-	return time.Duration(rng.Int64N(int64(2*d) + 1))
 }
 
 // Network faults.
@@ -340,7 +331,7 @@ func loseConnections(s *simulation, on *simServer) (func(), bool) {
 }
 
 func slowNetwork(s *simulation, _ *simServer) (func(), bool) {
-	d := around(s.rng, s.plan.heartbeat/4)
+	d := sim.Around(s.rng, s.plan.heartbeat/4)
 	s.tracef("messages take up to %v", d)
 	s.net.SetLatency(0, d)
 	return func() { s.net.SetLatency(s.plan.latency/2, s.plan.latency) }, true
@@ -349,7 +340,7 @@ func slowNetwork(s *simulation, _ *simServer) (func(), bool) {
 // Disk faults.
 
 func slowDisk(s *simulation, on *simServer) (func(), bool) {
-	disk, d := on.Disk(), around(s.rng, s.plan.heartbeat/2)
+	disk, d := on.Disk(), sim.Around(s.rng, s.plan.heartbeat/2)
 	s.tracef("writes of %s take up to %v", on.ID(), d)
 	disk.SetLatency(d/2, d)
 	return func() { disk.SetLatency(s.plan.sync/2, s.plan.sync) }, true
@@ -428,7 +419,7 @@ func crashInWrite(s *simulation, on *simServer) (func(), bool) {
 		case on.life.Load() != life || s.healed.Load() || time.Now().After(deadline):
 			disk.SetLatency(s.plan.sync/2, s.plan.sync)
 		case now.LogWrites+now.StableWrites+now.SnapshotWrites == before.LogWrites+before.StableWrites+before.SnapshotWrites:
-			s.in(s.plan.heartbeat/20, look)
+			s.In(s.plan.heartbeat/20, look)
 		default:
 			s.counts.fault(FaultWriteCrash)
 			s.crash(on)
@@ -457,7 +448,7 @@ func restart(s *simulation, on *simServer) (func(), bool) {
 		return nil, false
 	}
 	s.stop(on)
-	s.startIn(on, around(s.rng, s.plan.heartbeat))
+	s.startIn(on, sim.Around(s.rng, s.plan.heartbeat))
 	return nil, true
 }
 
@@ -492,12 +483,12 @@ func (s *simulation) troubleFSM(on *simServer, what string, begin, end func(*fsm
 }
 
 func slowFSM(s *simulation, on *simServer) (func(), bool) {
-	d := around(s.rng, s.plan.heartbeat/4)
+	d := sim.Around(s.rng, s.plan.heartbeat/4)
 	return s.troubleFSM(on, "slow FSM", func(t *fsmTrouble) { t.apply = d }, func(t *fsmTrouble) { t.apply = 0 })
 }
 
 func slowSnapshot(s *simulation, on *simServer) (func(), bool) {
-	d := around(s.rng, 4*s.plan.heartbeat)
+	d := sim.Around(s.rng, 4*s.plan.heartbeat)
 	return s.troubleFSM(on, "slow snapshots", func(t *fsmTrouble) { t.persist, t.restore = d, d },
 		func(t *fsmTrouble) { t.persist, t.restore = 0, 0 })
 }
@@ -538,10 +529,10 @@ func reload(s *simulation, on *simServer) (func(), bool) {
 		return nil, false
 	}
 	var rc raft.ReloadableConfig
-	rc.HeartbeatTimeout = s.plan.heartbeat + around(s.rng, s.plan.heartbeat/4)
-	rc.ElectionTimeout = rc.HeartbeatTimeout + around(s.rng, s.plan.heartbeat/4)
+	rc.HeartbeatTimeout = s.plan.heartbeat + sim.Around(s.rng, s.plan.heartbeat/4)
+	rc.ElectionTimeout = rc.HeartbeatTimeout + sim.Around(s.rng, s.plan.heartbeat/4)
 	rc.TrailingLogs = s.rng.Uint64N(100)
-	rc.SnapshotInterval = s.plan.heartbeat + around(s.rng, 4*s.plan.heartbeat)
+	rc.SnapshotInterval = s.plan.heartbeat + sim.Around(s.rng, 4*s.plan.heartbeat)
 	rc.SnapshotThreshold = 1 + s.rng.Uint64N(200)
 	on.reloading = true
 	s.await(func() error { return life.raft.ReloadConfig(rc) }, func(err error) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/halt"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // The values of Violation.Property for the checks made while FSMs apply entries.
@@ -51,7 +52,7 @@ func (j *journal) note(f *simFSM, e *raft.Log) {
 	j.mu.Lock()
 	known, isKnown := j.applied[e.Index]
 	if !isKnown {
-		j.applied[e.Index] = journalEntry{*ownEntry(e), f.number}
+		j.applied[e.Index] = journalEntry{*sim.OwnEntry(e), f.number}
 		j.last = max(j.last, e.Index)
 	}
 	j.mu.Unlock()
@@ -379,30 +380,3 @@ func (f simConfigurationStore) StoreConfiguration(index uint64, c raft.Configura
 	f.take(&raft.Log{Index: index, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)})
 	f.user.StoreConfiguration(index, c)
 }
-
-// closeFSM closes an FSM that is an io.Closer, as a service does when it stops.
-func closeFSM(fsm raft.FSM) error {
-	if c, ok := fsm.(io.Closer); ok {
-		return c.Close()
-	}
-	return nil
-}
-
-// stateOf returns the bytes of a snapshot of fsm, which must not be in concurrent use.
-func stateOf(fsm raft.FSM) ([]byte, error) {
-	snapshot, err := fsm.Snapshot()
-	if err != nil {
-		return nil, err
-	}
-	defer snapshot.Release()
-	var sink stateSink
-	err = snapshot.Persist(&sink)
-	return sink.Bytes(), err
-}
-
-// stateSink keeps a snapshot in memory.
-type stateSink struct{ bytes.Buffer }
-
-func (*stateSink) Close() error  { return nil }
-func (*stateSink) Cancel() error { return nil }
-func (*stateSink) ID() string    { return "state" }

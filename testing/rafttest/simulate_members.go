@@ -141,7 +141,7 @@ func remove(s *simulation, on *simServer) (func(), bool) {
 		return nil, false
 	}
 	return nil, s.remove(FaultRemoval, on, func() {
-		s.in(s.while(), func() {
+		s.In(s.while(), func() {
 			if on.spare {
 				s.stop(on)
 			}
@@ -223,7 +223,7 @@ func (s *simulation) lostMember() *simServer {
 
 // tend periodically replaces a member that has lost its disk.
 func (s *simulation) tend() {
-	s.in(s.plan.heartbeat, s.tend)
+	s.In(s.plan.heartbeat, s.tend)
 	if sv := s.lostMember(); sv != nil && !s.changing {
 		s.remove(FaultReplacement, sv, func() {
 			if on := s.outsider(); on != nil {

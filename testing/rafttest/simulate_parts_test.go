@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // The log store that counts truncations has the optional methods that the one under it
@@ -64,7 +65,7 @@ func twoFSMs() (a, b *simFSM, found func() string) {
 
 func takeSnapshot(t *testing.T, f *simFSM) io.ReadCloser {
 	t.Helper()
-	var sink stateSink
+	var sink sim.StateSink
 	s, err := f.Snapshot()
 	must(t, err)
 	must(t, s.Persist(&sink))

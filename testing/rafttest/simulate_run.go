@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // The values of Violation.Property for the checks made after the faults have ended.
@@ -28,7 +29,7 @@ const (
 // simulation is the state of one call of Simulate. Its methods run on the goroutine of play unless they say
 // otherwise. The agenda holds that goroutine's scheduled work.
 type simulation struct {
-	agenda
+	sim.Agenda
 	opts    SimulateOptions
 	plan    simPlan
 	kinds   []faultKind
@@ -119,26 +120,23 @@ func (s *simulation) source(n uint64) *rand.Rand { return rand.New(rand.NewPCG(s
 
 func (s *simulation) drawPlan() {
 	r, p := s.rng, &s.plan
-	p.heartbeat = pick(r, 200*time.Millisecond, 500*time.Millisecond, time.Second, time.Second)
-	p.election = p.heartbeat + around(r, p.heartbeat/2)
-	p.latency = pick(r, 500*time.Microsecond, 2*time.Millisecond, 10*time.Millisecond)
-	p.sync = pick(r, 200*time.Microsecond, 2*time.Millisecond, 10*time.Millisecond)
-	p.every = pick[time.Duration](r, 2, 4, 8) * p.heartbeat
+	p.heartbeat = sim.Pick(r, 200*time.Millisecond, 500*time.Millisecond, time.Second, time.Second)
+	p.election = p.heartbeat + sim.Around(r, p.heartbeat/2)
+	p.latency = sim.Pick(r, 500*time.Microsecond, 2*time.Millisecond, 10*time.Millisecond)
+	p.sync = sim.Pick(r, 200*time.Microsecond, 2*time.Millisecond, 10*time.Millisecond)
+	p.every = sim.Pick[time.Duration](r, 2, 4, 8) * p.heartbeat
 	p.preVote = r.IntN(4)
 	p.leases = r.IntN(2) == 0
-	p.avoid = pick(r, 0, 0, 2, 8)
-	p.trailing = pick[uint64](r, 0, 2, 10, 100)
-	p.threshold = pick[uint64](r, 1, 8, 50, 500)
-	p.interval = pick[time.Duration](r, 2, 5, 20) * p.heartbeat
-	p.batch = pick(r, 1, 4, 64)
+	p.avoid = sim.Pick(r, 0, 0, 2, 8)
+	p.trailing = sim.Pick[uint64](r, 0, 2, 10, 100)
+	p.threshold = sim.Pick[uint64](r, 1, 8, 50, 500)
+	p.interval = sim.Pick[time.Duration](r, 2, 5, 20) * p.heartbeat
+	p.batch = sim.Pick(r, 1, 4, 64)
 	if s.opts.Faults.Every != 0 {
 		p.every = s.opts.Faults.Every
 	}
 	s.tracef("plan %+v", *p)
 }
-
-// pick returns one of the values at random.
-func pick[T any](rng *rand.Rand, values ...T) T { return values[rng.IntN(len(values))] }
 
 // configure fills a server's raft.Config with the simulation's random settings, some common to all servers and
 // some drawn for this one.
@@ -161,18 +159,18 @@ func (s *simulation) configure(c *raft.Config) {
 
 // play runs the simulation: workload and faults, recovery, and the final checks.
 func (s *simulation) play() {
-	s.in(0, s.look)
-	s.in(0, s.tend)
+	s.In(0, s.look)
+	s.In(0, s.tend)
 	if s.plan.every > 0 && len(s.kinds) > 0 {
-		s.in(s.plan.every, s.disturb)
+		s.In(s.plan.every, s.disturb)
 	}
 	if s.opts.Upgrade != nil {
-		s.in(s.plan.election, s.exchange)
+		s.In(s.plan.election, s.exchange)
 	}
 	for i := range s.opts.Clients {
 		go s.newClient(i).work()
 	}
-	s.until(s.begin.Add(s.opts.Duration), s.failed)
+	s.Until(s.begin.Add(s.opts.Duration), s.failed)
 	s.heal()
 	if !s.failed() {
 		s.settle()
@@ -186,7 +184,7 @@ func (s *simulation) play() {
 	}
 	s.closeFSMs(func(*simFSM) bool { return true })
 	for _, fsm := range s.replays {
-		s.check(closeFSM(fsm))
+		s.check(sim.CloseFSM(fsm))
 	}
 }
 
@@ -196,7 +194,7 @@ func (s *simulation) closeFSMs(isOver func(*simFSM) bool) {
 		if !isOver(f) {
 			return false
 		}
-		s.hooked("Close of an FSM", closeFSM(f.FSM))
+		s.hooked("Close of an FSM", sim.CloseFSM(f.FSM))
 		return true
 	})
 }
@@ -205,7 +203,7 @@ func (s *simulation) closeFSMs(isOver func(*simFSM) bool) {
 func (s *simulation) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.broken) < maxViolations {
+	if len(s.broken) < sim.MaxViolations {
 		s.broken = append(s.broken, err)
 	}
 }
@@ -311,10 +309,10 @@ func (s *simulation) await(call func() error, done func(error)) {
 		case err := <-result:
 			done(err)
 		default:
-			s.in(s.plan.heartbeat/10, look)
+			s.In(s.plan.heartbeat/10, look)
 		}
 	}
-	s.in(0, look)
+	s.In(0, look)
 }
 
 // heal ends all faults and upgrades, starts the servers that are down, and stops those that were removed.
@@ -359,7 +357,7 @@ func (s *simulation) settle() {
 				s.fail(violation(goal.property, "within %v: %v%s", s.opts.SettleWithin, err, s.states()))
 				return
 			}
-			s.until(time.Now().Add(s.plan.heartbeat/10), s.failed)
+			s.Until(time.Now().Add(s.plan.heartbeat/10), s.failed)
 		}
 	}
 }
@@ -474,7 +472,7 @@ func (s *simulation) compare() {
 	}
 	if len(differing) > 0 {
 		first := differing[0]
-		s.fail(violation(differentFSM, "on %d servers; %s has %s\n%s", len(differing), first.ID(), statesApart(first.last.FSM, replayed), s.origin(shown)))
+		s.fail(violation(differentFSM, "on %d servers; %s has %s\n%s", len(differing), first.ID(), sim.StatesApart(first.last.FSM, replayed), s.origin(shown)))
 	}
 }
 
@@ -512,23 +510,4 @@ func (s *simulation) origin(log []raft.Log) string {
 	}
 	at := sort.Search(len(log)-1, func(i int) bool { return differs(i + 1) })
 	return fmt.Sprintf("two replays of the log differ, too, since %s\n%s", entryString(&log[at]), usualCauses)
-}
-
-// sameSnapshots reports whether two FSMs produce byte-identical snapshots, and false if either snapshot fails.
-// It is the default of SameState.
-func sameSnapshots(a, b raft.FSM) bool {
-	x, err := stateOf(a)
-	y, err2 := stateOf(b)
-	return errors.Join(err, err2) == nil && bytes.Equal(x, y)
-}
-
-// statesApart shows how the state of a server's FSM differs from that of a replay.
-func statesApart(fsm, replayed raft.FSM) string {
-	x, err := stateOf(fsm)
-	y, err2 := stateOf(replayed)
-	if err = errors.Join(err, err2); err != nil {
-		return err.Error()
-	}
-	server, replay := apart(x, y)
-	return fmt.Sprintf("%s, a replay of the log gives %s", server, replay)
 }

@@ -115,7 +115,7 @@ func (s *simulation) start(sv *simServer) {
 	s.begun(sv)
 }
 
-func (s *simulation) startIn(sv *simServer, d time.Duration) { s.in(d, func() { s.start(sv) }) }
+func (s *simulation) startIn(sv *simServer, d time.Duration) { s.In(d, func() { s.start(sv) }) }
 
 // stop shuts a server down.
 func (s *simulation) stop(sv *simServer) {
@@ -152,7 +152,7 @@ func (s *simulation) wipe(sv *simServer) {
 // look periodically calls Hooks.Looked for each running server. Like a supervisor, it restarts servers that
 // have shut themselves down.
 func (s *simulation) look() {
-	s.in(s.plan.heartbeat/4, s.look)
+	s.In(s.plan.heartbeat/4, s.look)
 	for _, sv := range s.servers() {
 		life := sv.life.Load()
 		if life == nil {

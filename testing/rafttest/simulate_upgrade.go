@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // This file runs two binaries of a service in one simulated cluster.
@@ -63,17 +64,17 @@ func (s *simulation) exchange() {
 	if s.healed.Load() {
 		return
 	}
-	s.in(around(s.rng, s.opts.Duration/time.Duration(8*s.opts.Nodes)), s.exchange)
+	s.In(sim.Around(s.rng, s.opts.Duration/time.Duration(8*s.opts.Nodes)), s.exchange)
 	toOld := s.rng.IntN(5) < 2
 	others := slices.DeleteFunc(slices.Clone(s.servers()), func(sv *simServer) bool { return sv.lost || sv.isOld == toOld })
 	if len(others) == 0 {
 		return
 	}
-	sv := pick(s.rng, others...)
+	sv := sim.Pick(s.rng, others...)
 	s.install(sv, toOld)
 	if sv.life.Load() != nil {
-		pick(s.rng, s.stop, s.crash)(sv)
-		s.startIn(sv, around(s.rng, s.plan.heartbeat))
+		sim.Pick(s.rng, s.stop, s.crash)(sv)
+		s.startIn(sv, sim.Around(s.rng, s.plan.heartbeat))
 	}
 }
 
@@ -157,9 +158,9 @@ func (s *simulation) checkUpgrade() {
 // the states after every stride entries and at the end.
 func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 	older, newer, model := s.opts.Upgrade.OldFSM(), s.opts.NewFSM(), s.model()
-	defer func() { s.check(errors.Join(closeFSM(older), closeFSM(newer))) }()
+	defer func() { s.check(errors.Join(sim.CloseFSM(older), sim.CloseFSM(newer))) }()
 	if model.Equal == nil {
-		model.Equal = sameResult
+		model.Equal = sim.SameResult
 	}
 	if err := caught(func() error { return s.exchangeStates(older, newer) }); err != nil {
 		return fmt.Errorf("before any command %w\nKeep the old format of snapshots until a gated command has been applied", err)
@@ -167,7 +168,7 @@ func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 	for i, e := range log {
 		err := caught(func() error {
 			if a, b := model.apply(older, e), model.apply(newer, e); e.Type == raft.LogCommand && !model.Equal(a, b) {
-				x, y := apart(a, b)
+				x, y := sim.Apart(a, b)
 				return fmt.Errorf("the old FSM responds %s, and the new one %s", x, y)
 			}
 			if (i+1)%stride != 0 && i+1 < len(log) {
@@ -185,25 +186,27 @@ func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 // exchangeStates checks that an upgrade of older gives the state of newer, and that a rollback of newer loses nothing.
 func (s *simulation) exchangeStates(older, newer raft.FSM) error {
 	upgraded, rolledBack, upgradedAgain := s.opts.NewFSM(), s.opts.Upgrade.OldFSM(), s.opts.NewFSM()
-	defer func() { s.check(errors.Join(closeFSM(upgraded), closeFSM(rolledBack), closeFSM(upgradedAgain))) }()
+	defer func() {
+		s.check(errors.Join(sim.CloseFSM(upgraded), sim.CloseFSM(rolledBack), sim.CloseFSM(upgradedAgain)))
+	}()
 	if err := copyState(upgraded, older); err != nil {
 		return fmt.Errorf("the new FSM cannot restore the old one's snapshot: %w", err)
 	}
 	if !s.opts.SameState(upgraded, newer) {
-		return fmt.Errorf("the states differ: the old FSM has %s", statesApart(upgraded, newer))
+		return fmt.Errorf("the states differ: the old FSM has %s", sim.StatesApart(upgraded, newer))
 	}
 	if err := errors.Join(copyState(rolledBack, newer), copyState(upgradedAgain, rolledBack)); err != nil {
 		return fmt.Errorf("the old FSM cannot restore the new one's snapshot: %w", err)
 	}
 	if !s.opts.SameState(upgradedAgain, newer) {
-		return fmt.Errorf("the old FSM loses a part of the new one's snapshot: it keeps %s", statesApart(upgradedAgain, newer))
+		return fmt.Errorf("the old FSM loses a part of the new one's snapshot: it keeps %s", sim.StatesApart(upgradedAgain, newer))
 	}
 	return nil
 }
 
 // copyState restores a snapshot of one FSM into another.
 func copyState(to, from raft.FSM) error {
-	state, err := stateOf(from)
+	state, err := sim.StateOf(from)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 var upgradeSeeds = flag.Uint64("upgrades", 4, "how many clusters TestSimulateUpgrades simulates")
@@ -159,7 +160,7 @@ func TestSimulateFindsAForgottenGate(t *testing.T) {
 			_, err := SimulateWithErr(t, SimulateOptions{
 				Seed: 1, Duration: 20 * time.Second, Pace: 300 * time.Millisecond, SettleWithin: 10 * time.Second, Faults: Faults{Every: -1},
 				NewFSM:  quirkyTable(understands),
-				Command: func(rng *rand.Rand, _ int) []byte { return pick(rng, []byte("new=1"), tableCommand(rng)) },
+				Command: func(rng *rand.Rand, _ int) []byte { return sim.Pick(rng, []byte("new=1"), tableCommand(rng)) },
 				Upgrade: &Upgrade{NewVersion: 1, OldFSM: tt.old, OldCommand: old},
 			})
 			var v *Violation

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // WaitEventChan returns a channel that is closed when a server emits an observation that matches filter, or
@@ -208,7 +209,7 @@ func sameFSM(idA, idB raft.ServerID, a, b *MockFSM) error {
 	}
 	x, y := a.storedConfigurations(), b.storedConfigurations()
 	common := min(len(x), len(y))
-	if diff := listsApart(x[len(x)-common:], y[len(y)-common:], sameConfiguration); diff != "" {
+	if diff := sim.ListsApart(x[len(x)-common:], y[len(y)-common:], sameConfiguration); diff != "" {
 		return fmt.Errorf("%s and %s: configurations differ: %s", idA, idB, diff)
 	}
 	return nil
@@ -222,7 +223,7 @@ type differentCommands struct {
 }
 
 func (d *differentCommands) Error() string {
-	return fmt.Sprintf("%s and %s: commands differ: %s", d.idA, d.idB, listsApart(d.a.logs, d.b.logs, bytes.Equal))
+	return fmt.Sprintf("%s and %s: commands differ: %s", d.idA, d.idB, sim.ListsApart(d.a.logs, d.b.logs, bytes.Equal))
 }
 
 func sameConfiguration(a, b raft.Configuration) bool { return slices.Equal(a.Servers, b.Servers) }
@@ -237,7 +238,7 @@ func (c *Cluster) EnsureSamePeers(t *testing.T) {
 			if i == 0 {
 				first = config
 			} else if !sameConfiguration(first, config) {
-				x, y := apart(first, config)
+				x, y := sim.Apart(first, config)
 				return fmt.Errorf("one server has %s, %v has %s", x, r, y)
 			}
 		}

@@ -1,12 +1,12 @@
-package rafttest
+package sim
 
 import (
 	"slices"
 	"time"
 )
 
-// agenda is a queue of functions scheduled by time. It belongs to one goroutine, which runs them.
-type agenda struct {
+// Agenda is a queue of functions scheduled by time. It belongs to one goroutine, which runs them.
+type Agenda struct {
 	items []agendaItem // the scheduled functions, sorted by time
 }
 
@@ -15,9 +15,9 @@ type agendaItem struct {
 	do func()
 }
 
-// in schedules do to run after d. Functions due at the same time run in the order in which they were
+// In schedules do to run after d. Functions due at the same time run in the order in which they were
 // scheduled.
-func (a *agenda) in(d time.Duration, do func()) {
+func (a *Agenda) In(d time.Duration, do func()) {
 	at := time.Now().Add(d)
 	i := len(a.items)
 	for i > 0 && a.items[i-1].at.After(at) {
@@ -26,8 +26,8 @@ func (a *agenda) in(d time.Duration, do func()) {
 	a.items = slices.Insert(a.items, i, agendaItem{at, do})
 }
 
-// until runs the scheduled functions up to the time end, and returns then, or as soon as enough returns true.
-func (a *agenda) until(end time.Time, enough func() bool) {
+// Until runs the scheduled functions up to the time end, and returns then, or as soon as enough returns true.
+func (a *Agenda) Until(end time.Time, enough func() bool) {
 	for !enough() {
 		if len(a.items) == 0 || a.items[0].at.After(end) {
 			time.Sleep(time.Until(end))

@@ -1,4 +1,4 @@
-package rafttest
+package hosttest
 
 import (
 	"bytes"
@@ -13,13 +13,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file wraps the caller's FSM on simulated hosts. Each command carries the ID of its operation, and each snapshot
 // that of the last operation in it, so every state has a name. The caller's FSM sees neither.
 
 // wrapCommand returns the data of a write's entry: the ID, the length of the command, the command, and padding.
-func wrapCommand(op *Operation, padding int) []byte {
+func wrapCommand(op *rafttest.Operation, padding int) []byte {
 	data := binary.BigEndian.AppendUint32(op.Extensions(), uint32(len(op.Command)))
 	return append(append(data, op.Command...), make([]byte, padding)...)
 }
@@ -60,10 +62,12 @@ const restoreEntry = raft.LogBarrier
 
 // Apply applies an unwrapped command, or a restoreEntry.
 func (s *markedState) Apply(e *raft.Log) any {
-	if s.last = operationID(e.Extensions); e.Type == restoreEntry {
+	if s.last = sim.OperationID(e.Extensions); e.Type == restoreEntry {
 		return s.FSM.Restore(io.NopCloser(bytes.NewReader(e.Data)))
 	}
-	return Model{unmarked: true}.apply(s.FSM, *e)
+	unmarked := *e
+	unmarked.Extensions = nil
+	return sim.ApplyTo(s.FSM, &unmarked)
 }
 
 func (s *markedState) read(answer func(raft.FSM, any) any, query any) markedRead {
@@ -111,7 +115,7 @@ func (f *markedFSM) Snapshot() (raft.FSMSnapshot, error) {
 
 // forNode returns the FSM that a node gets, which is comparable if the caller's is.
 func (f *markedFSM) forNode() raft.FSM {
-	if user, ok := asComparable(f.state.FSM); ok {
+	if user, ok := f.state.FSM.(raft.ComparableFSM); ok {
 		return comparableMarkedFSM{f, user}
 	}
 	return f
@@ -134,7 +138,7 @@ func (f comparableMarkedFSM) Digest() (string, func(context.Context) ([]byte, er
 // close closes the FSM of a replica that has stopped, and fails the simulation if its last comparison has found a difference.
 func (r *simReplica) close() {
 	if c := r.Status().Comparison; c != nil && len(c.Equal) > 1 {
-		r.fsm.group.fleet.fail(differentDigests, "at entry %d the replicas of %s fall into the sets %v", c.Index, r.fsm.group, c.Equal)
+		r.fsm.group.fleet.fail(sim.DifferentDigests, "at entry %d the replicas of %s fall into the sets %v", c.Index, r.fsm.group, c.Equal)
 	}
 	r.fsm.close()
 }
@@ -184,7 +188,7 @@ func (f *markedFSM) close() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.isClosed = true
-	if err := closeFSM(f.state.FSM); err != nil {
+	if err := sim.CloseFSM(f.state.FSM); err != nil {
 		f.group.fleet.fail(failedCall, "Close of the FSM of %s on %s: %v", f.group, f.server, err)
 	}
 }

@@ -1,4 +1,4 @@
-package rafttest
+package hosttest
 
 import (
 	"context"
@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/simnet"
+	"github.com/hashicorp/raft/testing/internal/sim"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file is the course of a simulation of hosts: its start, the drawing of faults, the healing, and its record.
 
 // fleet is one simulation of hosts. One goroutine, the driver, injects the faults and acts as the service on every host.
 type fleet struct {
-	opts    HostsOptions
+	opts    Options
 	began   time.Time
 	network *simnet.Network
 	hosts   []*machine
@@ -24,14 +26,14 @@ type fleet struct {
 	// Owned by the driver.
 	rng       *rand.Rand
 	plan      hostsPlan
-	agenda    agenda
+	agenda    sim.Agenda
 	endings   []func()    // end the faults so far; each works once
 	groups    []*simGroup // those in use
 	deleted   []*simGroup
 	isHealing bool // settle runs
 
 	mu         sync.Mutex
-	report     *HostsReport
+	report     *Report
 	violations []error
 }
 
@@ -45,7 +47,7 @@ type hostsPlan struct {
 
 const replicasPerGroup = 3
 
-// The values of Violation.Property that only SimulateHosts reports.
+// The values of rafttest.Violation.Property that only Simulate reports.
 const (
 	failedCall      = "a call has failed without a cause"
 	stoppedReplica  = "a replica has stopped without a cause"
@@ -56,12 +58,12 @@ const (
 	leakedResource  = "a host does not give back a resource"
 )
 
-func newFleet(opts HostsOptions, report *HostsReport) *fleet {
+func newFleet(opts Options, report *Report) *fleet {
 	rng := rand.New(rand.NewPCG(opts.Seed, 0))
 	f := &fleet{opts: opts, began: time.Now(), network: simnet.New(), rng: rng, report: report}
 	f.plan = hostsPlan{
-		trailing: pick[uint64](rng, 0, 4, 64), threshold: pick[uint64](rng, 8, 8, 1024), budget: pick(rng, 1<<20, 1<<20, 0),
-		leaseReads: pick(rng, "", "", "", "g1"), restoresCommitted: pick(rng, "g1", "g2"),
+		trailing: sim.Pick[uint64](rng, 0, 4, 64), threshold: sim.Pick[uint64](rng, 8, 8, 1024), budget: sim.Pick(rng, 1<<20, 1<<20, 0),
+		leaseReads: sim.Pick(rng, "", "", "", "g1"), restoresCommitted: sim.Pick(rng, "g1", "g2"),
 	}
 	for i := range opts.Hosts {
 		f.hosts = append(f.hosts, newMachine(f, fmt.Sprint("h", i+1)))
@@ -83,7 +85,7 @@ func (f *fleet) play() {
 	}
 	f.scheduleFaults()
 	f.every(time.Second, f.tend)
-	f.agenda.until(time.Now().Add(f.opts.Duration), f.hasFailed)
+	f.agenda.Until(time.Now().Add(f.opts.Duration), f.hasFailed)
 	f.tell("the faults end")
 	if f.settle() {
 		f.checkEnd()
@@ -92,7 +94,7 @@ func (f *fleet) play() {
 
 // every has the driver call do again and again, with pauses of d on average.
 func (f *fleet) every(d time.Duration, do func()) {
-	f.agenda.in(around(f.rng, d), func() {
+	f.agenda.In(sim.Around(f.rng, d), func() {
 		do()
 		f.every(d, do)
 	})
@@ -101,18 +103,18 @@ func (f *fleet) every(d time.Duration, do func()) {
 func (f *fleet) scheduleFaults() {
 	var urn []hostFault
 	for _, k := range hostFaults {
-		if f.opts.Faults.has(k.fault) {
+		if f.injects(k.fault) {
 			urn = append(urn, slices.Repeat([]hostFault{k}, k.weight)...)
 		}
 	}
 	every := f.opts.Faults.Every
-	orElse(&every, pick(f.rng, time.Second, 1500*time.Millisecond, 3*time.Second))
+	sim.OrElse(&every, sim.Pick(f.rng, time.Second, 1500*time.Millisecond, 3*time.Second))
 	if len(urn) == 0 || every < 0 {
 		return
 	}
 	f.every(every, func() {
-		k, g := pick(f.rng, urn...), pick(f.rng, f.groups...)
-		if m := pick(f.rng, g.members...); m.running() != nil {
+		k, g := sim.Pick(f.rng, urn...), sim.Pick(f.rng, f.groups...)
+		if m := sim.Pick(f.rng, g.members...); m.running() != nil {
 			k.begin(f, injection{k.fault, m, g})
 		}
 	})
@@ -125,7 +127,7 @@ func (f *fleet) later(in injection, end func()) {
 		end()
 	})
 	f.endings = append(f.endings, once)
-	f.agenda.in(around(f.rng, pick(f.rng, 300*time.Millisecond, 3*time.Second, 10*time.Second)), once)
+	f.agenda.In(sim.Around(f.rng, sim.Pick(f.rng, 300*time.Millisecond, 3*time.Second, 10*time.Second)), once)
 }
 
 // tend does the work of the services: it restarts processes, opens and removes replicas, and carries on with moves.
@@ -214,9 +216,9 @@ func (f *fleet) note(in injection, details ...any) {
 }
 
 func (f *fleet) fail(property, format string, args ...any) {
-	v := violation(property, format, args...)
+	v := &rafttest.Violation{Property: property, Detail: fmt.Sprintf(format, args...)}
 	f.mu.Lock()
-	isKept := len(f.violations) < maxViolations
+	isKept := len(f.violations) < sim.MaxViolations
 	if isKept {
 		f.violations = append(f.violations, v)
 	}

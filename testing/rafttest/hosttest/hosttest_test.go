@@ -1,4 +1,4 @@
-package rafttest
+package hosttest
 
 import (
 	"context"
@@ -12,8 +12,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/leaks"
 	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/testing/internal/sim"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
+
+func TestMain(m *testing.M) { leaks.Main(m) }
 
 // tally is an FSM that adds up the first bytes of its commands.
 type tally struct {
@@ -40,10 +45,10 @@ func (f *tally) Close() error {
 }
 
 // tallyOptions returns options for a short simulation, and the number of FSMs that are open.
-func tallyOptions(faults ...Fault) (HostsOptions, *atomic.Int64) {
+func tallyOptions(faults ...rafttest.Fault) (Options, *atomic.Int64) {
 	open := new(atomic.Int64)
-	return HostsOptions{
-		Hosts: 4, Groups: 2, Duration: 20 * time.Second, Faults: Faults{Only: faults, Every: 2 * time.Second},
+	return Options{
+		Hosts: 4, Groups: 2, Duration: 20 * time.Second, Faults: rafttest.Faults{Only: faults, Every: 2 * time.Second},
 		NewFSM:  func(string) raft.FSM { open.Add(1); return &tally{open: open} },
 		Command: func(rng *rand.Rand, _ string) []byte { return []byte{byte(1 + rng.IntN(9))} },
 		Query:   func(*rand.Rand, string) any { return nil },
@@ -51,11 +56,11 @@ func tallyOptions(faults ...Fault) (HostsOptions, *atomic.Int64) {
 	}, open
 }
 
-func TestSimulateHosts(t *testing.T) {
-	opts, open := tallyOptions(FaultWriteCrash, FaultFullDisk, FaultHungDisk, FaultLostDisk, FaultMove, FaultDeletion, FaultBackup)
+func TestHostsUnderFaults(t *testing.T) {
+	opts, open := tallyOptions(rafttest.FaultWriteCrash, rafttest.FaultFullDisk, rafttest.FaultHungDisk, FaultLostDisk, FaultMove, FaultDeletion, FaultBackup)
 	var writes, faults int
 	for opts.Seed = range 3 {
-		report := SimulateHosts(t, opts)
+		report := Simulate(t, opts)
 		writes, faults = writes+report.Writes, faults+len(report.Faults)
 	}
 	if writes == 0 || faults == 0 || open.Load() != 0 {
@@ -63,12 +68,12 @@ func TestSimulateHosts(t *testing.T) {
 	}
 }
 
-func TestSimulateHostsFindsAnFSMThatDiffers(t *testing.T) {
-	opts, open := tallyOptions(FaultRestart)
+func TestHostsFindAnFSMThatDiffers(t *testing.T) {
+	opts, open := tallyOptions(rafttest.FaultRestart)
 	opts.NewFSM = func(string) raft.FSM { return &tally{bias: uint64(open.Add(1000)), open: open} }
 	opts.Configure = func(c *raftgroups.Config) { c.BalanceDisabled = true }
-	_, err := SimulateHostsWithErr(t, opts)
-	if v := new(Violation); !errors.As(err, &v) || v.Property != divergedReplica {
+	_, err := SimulateWithErr(t, opts)
+	if v := new(rafttest.Violation); !errors.As(err, &v) || v.Property != divergedReplica {
 		t.Errorf("the error is %v", err)
 	}
 }
@@ -83,64 +88,69 @@ func (f moodyTally) Digest() (string, func(context.Context) ([]byte, error)) {
 	return "mood", func(context.Context) ([]byte, error) { return []byte{f.mood}, nil }
 }
 
-func TestSimulateHostsComparesDigests(t *testing.T) {
-	opts, open := tallyOptions(FaultRestart)
+func TestHostsCompareDigests(t *testing.T) {
+	opts, open := tallyOptions(rafttest.FaultRestart)
 	opts.Query, opts.Read = nil, nil
 	opts.NewFSM = func(string) raft.FSM { return moodyTally{&tally{open: open}, byte(open.Add(1))} }
 	opts.Configure = func(c *raftgroups.Config) {
 		c.Tune = func(_ string, c *raft.Config) { c.CompareInterval = time.Second }
 	}
-	_, err := SimulateHostsWithErr(t, opts)
-	if v := new(Violation); !errors.As(err, &v) || v.Property != differentDigests {
+	_, err := SimulateWithErr(t, opts)
+	if v := new(rafttest.Violation); !errors.As(err, &v) || v.Property != sim.DifferentDigests {
 		t.Errorf("the error is %v", err)
 	}
 }
 
-func TestSimulateHostsRefusesOptions(t *testing.T) {
-	for want, change := range map[string]func(*HostsOptions){
-		"are required":  func(o *HostsOptions) { o.Read = nil },
-		"3 hosts":       func(o *HostsOptions) { o.Hosts = 2 },
-		"too small":     func(o *HostsOptions) { o.DiskSize = 1 },
-		"negative":      func(o *HostsOptions) { o.Pace = -1 },
-		"AllHostFaults": func(o *HostsOptions) { o.Faults.Only = []Fault{FaultDuplication} },
+func TestHostsRefuseOptions(t *testing.T) {
+	for want, change := range map[string]func(*Options){
+		"are required": func(o *Options) { o.Read = nil },
+		"3 hosts":      func(o *Options) { o.Hosts = 2 },
+		"too small":    func(o *Options) { o.DiskSize = 1 },
+		"negative":     func(o *Options) { o.Pace = -1 },
+		"AllFaults":    func(o *Options) { o.Faults.Only = []rafttest.Fault{rafttest.FaultDuplication} },
 	} {
 		opts, _ := tallyOptions()
 		change(&opts)
-		if _, err := SimulateHostsWithErr(t, opts); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := SimulateWithErr(t, opts); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error %v lacks %q", err, want)
 		}
 	}
 }
 
-// Operation 1 is a write at index 5, 2 a restore, and 3 a write at index 9.
+// rafttest.Operation 1 is a write at index 5, 2 a restore, and 3 a write at index 9.
 func TestLedgerOrdersRestores(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
-		restore Outcome
+		restore rafttest.Outcome
 		after   uint64 // the state to which the second write was applied
 		finding string
 	}{
-		{"a restore that succeeds", Done, 2, ""},
-		{"an open restore that takes effect", Unknown, 2, ""},
-		{"an open restore that does not", Unknown, 1, ""},
-		{"a refused restore that takes effect", Refused, 2, refusedWrite},
-		{"a restore that is lost", Done, 1, reorderedWrites},
-		{"a write that is lost", Unknown, 0, "the state before that index"},
+		{"a restore that succeeds", rafttest.Done, 2, ""},
+		{"an open restore that takes effect", rafttest.Unknown, 2, ""},
+		{"an open restore that does not", rafttest.Unknown, 1, ""},
+		{"a refused restore that takes effect", rafttest.Refused, 2, "refused write took effect"},
+		{"a restore that is lost", rafttest.Done, 1, "reordered writes"},
+		{"a write that is lost", rafttest.Unknown, 0, "the state before that index"},
 	} {
-		ops := []Operation{
-			{ID: 1, Call: 1, Return: 2, Outcome: Done, Index: 5},
+		ops := []rafttest.Operation{
+			{ID: 1, Call: 1, Return: 2, Outcome: rafttest.Done, Index: 5},
 			{ID: 2, Call: 3, Return: 4, Outcome: tt.restore, Via: viaRestore},
-			{ID: 3, Call: 5, Return: 6, Outcome: Done, Index: 9},
+			{ID: 3, Call: 5, Return: 6, Outcome: rafttest.Done, Index: 9},
 		}
 		l := ledger{at: map[uint64]ledgerLine{}}
-		must(t, l.add(ledgerLine{entry: raft.Log{Index: 5, Extensions: ops[0].Extensions()}}))
-		must(t, l.add(ledgerLine{entry: raft.Log{Index: 9, Extensions: ops[2].Extensions()}, after: tt.after}))
+		err := errors.Join(
+			l.add(ledgerLine{entry: raft.Log{Index: 5, Extensions: ops[0].Extensions()}}),
+			l.add(ledgerLine{entry: raft.Log{Index: 9, Extensions: ops[2].Extensions()}, after: tt.after}),
+		)
+		if err != nil {
+			t.Fatal(err)
+		}
 		if l.add(ledgerLine{entry: raft.Log{Index: 5, Extensions: ops[2].Extensions()}}) == nil {
 			t.Error("two commands may have one index")
 		}
 		log, err := l.log(ops)
 		if err == nil {
-			err = Model{NewFSM: func() raft.FSM { return new(MockFSM) }, Equal: func(_, _ any) bool { return true }}.Check(ops, log)
+			err = rafttest.Model{NewFSM: func() raft.FSM { return new(rafttest.MockFSM) }, Equal: func(_, _ any) bool { return true }}.Check(ops, log)
 		}
 		if (err == nil) != (tt.finding == "") || err != nil && !strings.Contains(err.Error(), tt.finding) {
 			t.Errorf("%s: %v", tt.name, err)

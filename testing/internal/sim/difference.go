@@ -1,4 +1,4 @@
-package rafttest
+package sim
 
 import (
 	"bytes"
@@ -8,12 +8,8 @@ import (
 
 // This file formats short failure messages that show where two large values first differ.
 
-// usualCauses is the hint that follows a report of diverging FSMs.
-const usualCauses = "usual causes: the clock, random numbers, the order in which a map is ranged over, goroutines, " +
-	"memory that is shared with the log or with another FSM, and what only one server has, such as files, settings and addresses"
-
-// apart formats two values. Large values are cut down to the region around their first difference.
-func apart(a, b any) (string, string) {
+// Apart formats two values. Large values are cut down to the region around their first difference.
+func Apart(a, b any) (string, string) {
 	x, formatX := textOf(a)
 	y, formatY := textOf(b)
 	at := sort.Search(min(len(x), len(y)), func(i int) bool { return !bytes.Equal(x[:i+1], y[:i+1]) })
@@ -38,11 +34,11 @@ func excerpt(text []byte, format string, at int) string {
 	return fmt.Sprintf("..."+format+"... (%d to %d of %d bytes)", text[from:to], from, to, len(text))
 }
 
-// listsApart describes the first difference between two lists, or returns "" if they are equal.
-func listsApart[T any](a, b []T, equal func(a, b T) bool) string {
+// ListsApart describes the first difference between two lists, or returns "" if they are equal.
+func ListsApart[T any](a, b []T, equal func(a, b T) bool) string {
 	for i := range min(len(a), len(b)) {
 		if !equal(a[i], b[i]) {
-			x, y := apart(a[i], b[i])
+			x, y := Apart(a[i], b[i])
 			return fmt.Sprintf("number %d is %s and %s", i+1, x, y)
 		}
 	}

@@ -1,4 +1,6 @@
-package rafttest
+// Package hosttest tests a service with many Raft groups. [Simulate] runs the service's FSMs on several hosts of package
+// raftgroups in virtual time, injects faults, and checks the results. Package rafttest has the same for a single cluster.
+package hosttest
 
 import (
 	"errors"
@@ -13,11 +15,13 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/testing/internal/sim"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// HostsOptions configures [SimulateHosts]. NewFSM and Command are required. The callbacks get the name of a group: "g1",
+// Options configures [Simulate]. NewFSM and Command are required. The callbacks get the name of a group: "g1",
 // "g2" and so on, or "g1.2" for a successor of the deleted "g1". They are called from many goroutines.
-type HostsOptions struct {
+type Options struct {
 	// Seed determines the hosts' settings, the faults and the commands, but not the order of simultaneous events.
 	Seed uint64
 
@@ -41,11 +45,11 @@ type HostsOptions struct {
 	Query func(rng *rand.Rand, group string) any
 	Read  func(fsm raft.FSM, query any) any
 
-	// Equal compares the responses of writes and the results of reads, see [Model].
+	// Equal compares the responses of writes and the results of reads, see [rafttest.Model].
 	Equal func(a, b any) bool
 
-	// Faults selects among [AllHostFaults].
-	Faults Faults
+	// Faults selects among [AllFaults].
+	Faults rafttest.Faults
 
 	// SettleWithin is how long the hosts may take, once all faults have ended, until every replica votes and serves reads;
 	// two minutes if 0.
@@ -62,47 +66,47 @@ type HostsOptions struct {
 	Trace io.Writer
 }
 
-// HostsReport describes a finished simulation of hosts.
-type HostsReport struct {
+// Report describes a finished simulation of hosts.
+type Report struct {
 	Seed     uint64
-	Virtual  time.Duration // the simulation's duration in virtual time
-	Schedule []string      // the faults and other actions on the hosts
-	Faults   map[Fault]int // how often each kind was injected
+	Virtual  time.Duration          // the simulation's duration in virtual time
+	Schedule []string               // the faults and other actions on the hosts
+	Faults   map[rafttest.Fault]int // how often each kind was injected
 
 	// Writes, Reads and Restores count the calls that have succeeded.
 	Writes, Reads, Restores int
 }
 
-// SimulateHosts runs the caller's FSMs on hosts of package raftgroups in virtual time, with their real shared log and
+// Simulate runs the caller's FSMs on hosts of package raftgroups in virtual time, with their real shared log and
 // transport on simulated disks and lines. It injects faults drawn from the seed, and repairs the hosts as a service should.
 // When all faults have ended it checks that
 //
-//   - each group's writes, reads and restores are linearizable, see [Model.Check], and its replicas have the same state;
+//   - each group's writes, reads and restores are linearizable, see [rafttest.Model.Check], and its replicas have the same state;
 //   - each replica votes and serves reads within SettleWithin, and none has stopped without a cause;
 //   - the leaders return to their preferred hosts, and stay;
 //   - each host reports no trouble, knows its memberships, has its whole memory budget back, and has cleaned its log.
 //
-// If a check fails, SimulateHosts fails t with the seed and the faults. It always returns the report. With the defaults it
+// If a check fails, Simulate fails t with the seed and the faults. It always returns the report. With the defaults it
 // takes less than a second. It may be called from parallel tests, but not inside a synctest bubble. The FSMs and callbacks
 // must not wait for anything outside the bubble, or sleep.
-func SimulateHosts(t *testing.T, opts HostsOptions) *HostsReport {
+func Simulate(t *testing.T, opts Options) *Report {
 	t.Helper()
-	report, err := SimulateHostsWithErr(t, opts)
+	report, err := SimulateWithErr(t, opts)
 	if err != nil {
 		t.Errorf("seed %d: %v\n\n%s", opts.Seed, err, strings.Join(report.Schedule, "\n"))
 	}
 	return report
 }
 
-// SimulateHostsWithErr is [SimulateHosts], but returns an error as [SimulateWithErr] does.
-func SimulateHostsWithErr(t *testing.T, opts HostsOptions) (*HostsReport, error) {
+// SimulateWithErr is [Simulate], but returns an error as [rafttest.SimulateWithErr] does.
+func SimulateWithErr(t *testing.T, opts Options) (*Report, error) {
 	t.Helper()
-	report := &HostsReport{Seed: opts.Seed, Faults: map[Fault]int{}}
+	report := &Report{Seed: opts.Seed, Faults: map[rafttest.Fault]int{}}
 	if err := opts.check(); err != nil {
-		return report, fmt.Errorf("rafttest: %w", err)
+		return report, fmt.Errorf("hosttest: %w", err)
 	}
 	var f *fleet
-	err := runBubble(t, opts.Seed, func(*testing.T) {
+	err := sim.RunBubble(t, opts.Seed, func(*testing.T) {
 		f = newFleet(opts, report)
 		f.play()
 	})
@@ -113,23 +117,23 @@ func SimulateHostsWithErr(t *testing.T, opts HostsOptions) (*HostsReport, error)
 }
 
 // check validates the options and fills in the defaults.
-func (o *HostsOptions) check() error {
-	orElse(&o.Hosts, 5)
-	orElse(&o.Groups, 3)
-	orElse(&o.Duration, time.Minute)
-	orElse(&o.Pace, time.Second)
-	orElse(&o.DiskSize, 32<<20)
-	orElse(&o.SettleWithin, 2*time.Minute)
-	orElse(&o.Logger, slog.New(slog.DiscardHandler))
+func (o *Options) check() error {
+	sim.OrElse(&o.Hosts, 5)
+	sim.OrElse(&o.Groups, 3)
+	sim.OrElse(&o.Duration, time.Minute)
+	sim.OrElse(&o.Pace, time.Second)
+	sim.OrElse(&o.DiskSize, 32<<20)
+	sim.OrElse(&o.SettleWithin, 2*time.Minute)
+	sim.OrElse(&o.Logger, slog.New(slog.DiscardHandler))
 	if o.SameState == nil {
-		o.SameState = sameSnapshots
+		o.SameState = sim.SameSnapshots
 	}
 	if o.Equal == nil {
-		o.Equal = sameResult
+		o.Equal = sim.SameResult
 	}
 	for _, fault := range o.Faults.Only {
-		if !slices.Contains(AllHostFaults(), fault) {
-			return fmt.Errorf("hosts have no fault %q: choose among AllHostFaults", fault)
+		if !slices.Contains(AllFaults(), fault) {
+			return fmt.Errorf("hosts have no fault %q: choose among AllFaults", fault)
 		}
 	}
 	switch {

@@ -1,4 +1,4 @@
-package rafttest
+package hosttest
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file is a group on simulated hosts: its members, its clients, and its moves.
@@ -18,7 +20,7 @@ import (
 type simGroup struct {
 	fleet       *fleet
 	name        string
-	history     *History
+	history     *rafttest.History
 	ledger      ledger
 	endClients  context.CancelFunc
 	isRestoring atomic.Bool
@@ -35,7 +37,7 @@ const clientsPerGroup = 2
 
 // found chooses the hosts of a new group, and starts its clients.
 func (f *fleet) found(name string) *simGroup {
-	g := &simGroup{fleet: f, name: name, history: NewHistory(), ledger: ledger{at: map[uint64]ledgerLine{}}, chosen: map[*machine]bool{}}
+	g := &simGroup{fleet: f, name: name, history: rafttest.NewHistory(), ledger: ledger{at: map[uint64]ledgerLine{}}, chosen: map[*machine]bool{}}
 	for _, i := range f.rng.Perm(len(f.hosts))[:replicasPerGroup] {
 		g.members = append(g.members, f.hosts[i])
 	}
@@ -61,7 +63,7 @@ func (g *simGroup) addresses() (all []string) {
 // runClient calls any host that runs the group, also one that is no member any more. Its long pauses let the group be idle.
 func (g *simGroup) runClient(ctx context.Context, rng *rand.Rand, client int) {
 	for {
-		pause := around(rng, g.fleet.opts.Pace)
+		pause := sim.Around(rng, g.fleet.opts.Pace)
 		if rng.IntN(25) == 0 {
 			pause = 20 * time.Second
 		}
@@ -74,11 +76,11 @@ func (g *simGroup) runClient(ctx context.Context, rng *rand.Rand, client int) {
 		if len(hosts) == 0 {
 			continue
 		}
-		call, cancel := context.WithTimeout(ctx, around(rng, 4*time.Second))
-		if r := pick(rng, hosts...).replica(g); r != nil && rng.IntN(3) == 0 {
+		call, cancel := context.WithTimeout(ctx, sim.Around(rng, 4*time.Second))
+		if r := sim.Pick(rng, hosts...).replica(g); r != nil && rng.IntN(3) == 0 {
 			_ = g.read(call, r, rng, client) // the history has the error
 		} else if r != nil {
-			_ = g.write(call, r, rng, client, rng.IntN(pick(rng, 1<<10, 1<<10, 4<<10, 16<<10)))
+			_ = g.write(call, r, rng, client, rng.IntN(sim.Pick(rng, 1<<10, 1<<10, 4<<10, 16<<10)))
 		}
 		cancel()
 	}
@@ -86,14 +88,14 @@ func (g *simGroup) runClient(ctx context.Context, rng *rand.Rand, client int) {
 
 // write proposes a command, with padding that fills the log and the memory budget.
 func (g *simGroup) write(ctx context.Context, r *simReplica, rng *rand.Rand, client, padding int) error {
-	op := g.history.Begin(Operation{Client: client, Server: r.fsm.server, Command: g.fleet.opts.Command(rng, g.name)})
+	op := g.history.Begin(rafttest.Operation{Client: client, Server: r.fsm.server, Command: g.fleet.opts.Command(rng, g.name)})
 	result, index, err := r.Propose(ctx, wrapCommand(op, padding))
 	g.end(op, r, result, index, err)
 	return err
 }
 
 func (g *simGroup) read(ctx context.Context, r *simReplica, rng *rand.Rand, client int) error {
-	call := Operation{Client: client, Server: r.fsm.server, Kind: Read, Via: "ReadIndex"}
+	call := rafttest.Operation{Client: client, Server: r.fsm.server, Kind: rafttest.Read, Via: "ReadIndex"}
 	if query := g.fleet.opts.Query; query != nil {
 		call.Query = query(rng, g.name)
 	}
@@ -110,11 +112,13 @@ func (g *simGroup) read(ctx context.Context, r *simReplica, rng *rand.Rand, clie
 var errProcessEnded = errors.New("the process has ended")
 
 // end records the result of a call. A process that has ended tells its callers nothing.
-func (g *simGroup) end(op *Operation, r *simReplica, result any, index uint64, err error) {
+func (g *simGroup) end(op *rafttest.Operation, r *simReplica, result any, index uint64, err error) {
 	if r.process.hasEnded() {
 		err = errProcessEnded
 	}
-	g.history.End(op, func(op *Operation) { op.Outcome, op.Result, op.Index, op.Err = OutcomeOf(err), result, index, err })
+	g.history.End(op, func(op *rafttest.Operation) {
+		op.Outcome, op.Result, op.Index, op.Err = rafttest.OutcomeOf(err), result, index, err
+	})
 }
 
 // leader returns a member that takes itself for the leader, and its replica.
@@ -141,7 +145,7 @@ func (g *simGroup) advanceMove() {
 		return
 	}
 	others := slices.DeleteFunc(slices.Clone(g.members), func(m *machine) bool { return m == g.leaving })
-	r := pick(g.fleet.rng, others...).replica(g)
+	r := sim.Pick(g.fleet.rng, others...).replica(g)
 	if r != nil && within(time.Second, func(ctx context.Context) error { return r.HaveServerRemoved(ctx, raft.ServerID(g.leaving.id)) }) == nil {
 		g.fleet.tell("%s has left %s", g.leaving, g)
 		g.leaving.drop(g)

@@ -1,4 +1,4 @@
-package rafttest
+package hosttest
 
 import (
 	"context"
@@ -11,6 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/budget"
 	"github.com/hashicorp/raft/internal/hosthook"
+	"github.com/hashicorp/raft/testing/internal/sim"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file has the checks at the end of a simulation of hosts.
@@ -45,7 +47,7 @@ func (f *fleet) checkEnd() {
 			f.fail(unbalanced, "without faults %s has lost its leader of term %d", name, term)
 		}
 	}
-	if err := pick(f.rng, f.hosts...).checkMemberships(); err != nil {
+	if err := sim.Pick(f.rng, f.hosts...).checkMemberships(); err != nil {
 		f.fail(wrongHostStatus, "%v", err)
 	}
 }
@@ -81,7 +83,7 @@ func (g *simGroup) checkStates() {
 		return fmt.Errorf("%s does not run on %s", g, m)
 	}
 	write := func(ctx context.Context, r *simReplica) error { return g.write(ctx, r, f.rng, 0, 0) }
-	if !f.await(f.opts.SettleWithin, time.Second, unsettledHosts, func() error { return call(pick(f.rng, g.members...), write) }) {
+	if !f.await(f.opts.SettleWithin, time.Second, unsettledHosts, func() error { return call(sim.Pick(f.rng, g.members...), write) }) {
 		return
 	}
 	log, err := g.ledger.log(g.history.Operations())
@@ -89,7 +91,7 @@ func (g *simGroup) checkStates() {
 		return // checkHistory reports it
 	}
 	replay := &markedState{FSM: f.opts.NewFSM(g.name)}
-	defer closeFSM(replay.FSM)
+	defer sim.CloseFSM(replay.FSM)
 	for i := range log {
 		replay.Apply(&log[i])
 	}
@@ -100,7 +102,7 @@ func (g *simGroup) checkStates() {
 		r.fsm.mu.Lock()
 		defer r.fsm.mu.Unlock()
 		if own := r.fsm.state; own.last == replay.last && !f.opts.SameState(own.FSM, replay.FSM) {
-			f.fail(divergedReplica, "%s on %s has the state %s", g, r.fsm.server, statesApart(own.FSM, replay.FSM))
+			f.fail(divergedReplica, "%s on %s has the state %s", g, r.fsm.server, sim.StatesApart(own.FSM, replay.FSM))
 		}
 		return nil
 	}
@@ -180,7 +182,7 @@ func (g *simGroup) checkHistory() {
 		return
 	}
 	var replays []raft.FSM
-	model := Model{
+	model := rafttest.Model{
 		NewFSM: func() raft.FSM {
 			fsm := f.opts.NewFSM(g.name)
 			replays = append(replays, fsm)
@@ -195,18 +197,18 @@ func (g *simGroup) checkHistory() {
 			return a == nil && b == nil || f.opts.Equal(a, b)
 		},
 	}
-	if v := new(Violation); errors.As(model.Check(ops, log), &v) {
+	if v := new(rafttest.Violation); errors.As(model.Check(ops, log), &v) {
 		f.fail(v.Property, "%s: %s", g, v.Detail)
 	}
 	for _, fsm := range replays {
-		_ = closeFSM(fsm) // the replicas have shown whether that works
+		_ = sim.CloseFSM(fsm) // the replicas have shown whether that works
 	}
 	for _, op := range ops {
 		switch {
-		case op.Outcome != Done:
+		case op.Outcome != rafttest.Done:
 		case op.Via == viaRestore:
 			f.report.Restores++
-		case op.Kind == Read:
+		case op.Kind == rafttest.Read:
 			f.report.Reads++
 		default:
 			f.report.Writes++

@@ -1,4 +1,4 @@
-package rafttest
+package hosttest
 
 import (
 	"bytes"
@@ -13,24 +13,26 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/archive"
 	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/testing/internal/sim"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// These faults exist only in [SimulateHosts].
+// These faults exist only in [Simulate].
 const (
-	FaultLostDisk      Fault = "lost disk"      // a host starts on an empty disk, and joins its groups again
-	FaultFlippedBit    Fault = "flipped bit"    // a bit of the shared log flips while the host is down
-	FaultFlood         Fault = "flood"          // all groups of a host get large commands at once
-	FaultReopen        Fault = "reopen"         // one replica shuts down, and is opened again
-	FaultDrain         Fault = "drain"          // as by raftctl drain
-	FaultMove          Fault = "move"           // a host joins a group, and another is taken out
-	FaultDeletion      Fault = "deletion"       // a group is deleted, and another is founded, often with the same name
-	FaultBackup        Fault = "restore"        // a backup is taken, and restored a little later
-	FaultRefusedBackup Fault = "refused backup" // the FSM refuses a backup, and loses its state in the attempt
+	FaultLostDisk      rafttest.Fault = "lost disk"      // a host starts on an empty disk, and joins its groups again
+	FaultFlippedBit    rafttest.Fault = "flipped bit"    // a bit of the shared log flips while the host is down
+	FaultFlood         rafttest.Fault = "flood"          // all groups of a host get large commands at once
+	FaultReopen        rafttest.Fault = "reopen"         // one replica shuts down, and is opened again
+	FaultDrain         rafttest.Fault = "drain"          // as by raftctl drain
+	FaultMove          rafttest.Fault = "move"           // a host joins a group, and another is taken out
+	FaultDeletion      rafttest.Fault = "deletion"       // a group is deleted, and another is founded, often with the same name
+	FaultBackup        rafttest.Fault = "restore"        // a backup is taken, and restored a little later
+	FaultRefusedBackup rafttest.Fault = "refused backup" // the FSM refuses a backup, and loses its state in the attempt
 )
 
-// AllHostFaults returns the kinds of faults that [SimulateHosts] injects. The faults of a server hit a whole host, except
-// FaultSlowFSM. FaultCrash kills a process, and FaultWriteCrash and FaultPowerFailure cut the power.
-func AllHostFaults() (all []Fault) {
+// AllFaults returns the kinds of faults that [Simulate] injects. The faults of a server hit a whole host, except
+// rafttest.FaultSlowFSM. rafttest.FaultCrash kills a process, and rafttest.FaultWriteCrash and rafttest.FaultPowerFailure cut the power.
+func AllFaults() (all []rafttest.Fault) {
 	for _, k := range hostFaults {
 		all = append(all, k.fault)
 	}
@@ -39,37 +41,37 @@ func AllHostFaults() (all []Fault) {
 
 // hostFault defines how, and how often, one kind of fault is injected. begin calls note if the fault is possible now.
 type hostFault struct {
-	fault  Fault
+	fault  rafttest.Fault
 	weight int
 	begin  func(*fleet, injection)
 }
 
 // injection is a fault with its target: a group, and a running host that is a member.
 type injection struct {
-	fault   Fault
+	fault   rafttest.Fault
 	machine *machine
 	group   *simGroup
 }
 
 var hostFaults = []hostFault{
-	{FaultCut, 2, (*fleet).cut},
-	{FaultOneWayCut, 2, (*fleet).cut},
-	{FaultIsolation, 3, (*fleet).cut},
-	{FaultSlowNetwork, 2, (*fleet).slowLines},
-	{FaultLostConnections, 1, (*fleet).disconnect},
-	{FaultHungDisk, 2, (*fleet).hangDisk},
-	{FaultFullDisk, 3, (*fleet).fillDisk},
-	{FaultBrokenDisk, 1, (*fleet).breakDisk},
+	{rafttest.FaultCut, 2, (*fleet).cut},
+	{rafttest.FaultOneWayCut, 2, (*fleet).cut},
+	{rafttest.FaultIsolation, 3, (*fleet).cut},
+	{rafttest.FaultSlowNetwork, 2, (*fleet).slowLines},
+	{rafttest.FaultLostConnections, 1, (*fleet).disconnect},
+	{rafttest.FaultHungDisk, 2, (*fleet).hangDisk},
+	{rafttest.FaultFullDisk, 3, (*fleet).fillDisk},
+	{rafttest.FaultBrokenDisk, 1, (*fleet).breakDisk},
 	{FaultLostDisk, 1, (*fleet).loseData},
 	{FaultFlippedBit, 1, (*fleet).loseData},
-	{FaultCrash, 2, (*fleet).crash},
-	{FaultWriteCrash, 4, (*fleet).lightFuse},
-	{FaultPowerFailure, 1, (*fleet).failPower},
-	{FaultRestart, 2, (*fleet).restart},
-	{FaultSlowFSM, 1, (*fleet).hangFSM},
+	{rafttest.FaultCrash, 2, (*fleet).crash},
+	{rafttest.FaultWriteCrash, 4, (*fleet).lightFuse},
+	{rafttest.FaultPowerFailure, 1, (*fleet).failPower},
+	{rafttest.FaultRestart, 2, (*fleet).restart},
+	{rafttest.FaultSlowFSM, 1, (*fleet).hangFSM},
 	{FaultFlood, 1, (*fleet).flood},
 	{FaultReopen, 1, (*fleet).reopen},
-	{FaultTransferTo, 1, (*fleet).transfer},
+	{rafttest.FaultTransferTo, 1, (*fleet).transfer},
 	{FaultDrain, 1, (*fleet).drain},
 	{FaultMove, 3, (*fleet).move},
 	{FaultDeletion, 1, (*fleet).delete},
@@ -77,8 +79,13 @@ var hostFaults = []hostFault{
 	{FaultRefusedBackup, 1, (*fleet).restore},
 }
 
+// injects reports whether the options select a kind of fault.
+func (f *fleet) injects(fault rafttest.Fault) bool {
+	return sim.Selected(fault, f.opts.Faults.Only, f.opts.Faults.Without)
+}
+
 // mayCutPower reports whether other faults may end in a power cut.
-func (f *fleet) mayCutPower() bool { return !f.isHealing && f.opts.Faults.has(FaultWriteCrash) }
+func (f *fleet) mayCutPower() bool { return !f.isHealing && f.injects(rafttest.FaultWriteCrash) }
 
 func (f *fleet) others(m *machine) []*machine {
 	return slices.DeleteFunc(slices.Clone(f.hosts), func(other *machine) bool { return other == m })
@@ -86,14 +93,14 @@ func (f *fleet) others(m *machine) []*machine {
 
 func (f *fleet) cut(in injection) {
 	others := f.others(in.machine)
-	if in.fault != FaultIsolation {
-		others = []*machine{pick(f.rng, others...)}
+	if in.fault != rafttest.FaultIsolation {
+		others = []*machine{sim.Pick(f.rng, others...)}
 	}
 	f.note(in, others)
 	var mends []func()
 	for _, other := range others {
 		mends = append(mends, f.network.Cut(in.machine.id, other.id))
-		if in.fault != FaultOneWayCut {
+		if in.fault != rafttest.FaultOneWayCut {
 			mends = append(mends, f.network.Cut(other.id, in.machine.id))
 		}
 	}
@@ -110,7 +117,7 @@ func (f *fleet) slowLines(in injection) {
 			f.network.SetRate(other.id, in.machine.id, rate)
 		}
 	}
-	rate := pick(f.rng, 16<<10, 256<<10)
+	rate := sim.Pick(f.rng, 16<<10, 256<<10)
 	f.note(in, rate, "bytes a second")
 	setRate(rate)
 	f.later(in, func() { setRate(0) })
@@ -134,7 +141,7 @@ func (f *fleet) hangDisk(in injection) {
 
 func (f *fleet) hangFSM(in injection) {
 	if r := in.machine.replica(in.group); r != nil {
-		d := around(f.rng, longestHang/4)
+		d := sim.Around(f.rng, longestHang/4)
 		f.note(in, in.group, d)
 		r.process.hasHung = true
 		r.fsm.hangsUntil.Store(time.Now().Add(d).UnixNano())
@@ -147,7 +154,7 @@ func (f *fleet) fillDisk(in injection) {
 	if m.taken > 0 {
 		return
 	}
-	left := pick(f.rng, 0, 0, 20<<10, 500<<10, 1100<<10, 2100<<10)
+	left := sim.Pick(f.rng, 0, 0, 20<<10, 500<<10, 1100<<10, 2100<<10)
 	f.note(in, left, "bytes are left")
 	m.taken, p.wasFull = max(p.disk.Free()-left, 1), true
 	p.disk.setTaken(m.taken)
@@ -261,7 +268,7 @@ func (f *fleet) move(in injection) {
 	if len(free) == 0 || g.leaving != nil || !g.isWhole && g.checkWhole() != nil {
 		return
 	}
-	to := pick(f.rng, free...)
+	to := sim.Pick(f.rng, free...)
 	f.note(in, g, "to", to)
 	g.members, g.joining, g.leaving = append(g.members, to), to, in.machine
 }
@@ -289,12 +296,12 @@ func (f *fleet) restore(in injection) {
 		return
 	}
 	f.note(in, g, "on", leader.fsm.server)
-	pause, fuse := around(f.rng, time.Second), 1+f.rng.Int64N(90)
+	pause, fuse := sim.Around(f.rng, time.Second), 1+f.rng.Int64N(90)
 	if !f.mayCutPower() || f.rng.IntN(3) > 0 {
 		fuse = 0
 	}
 	if fuse > 0 {
-		f.agenda.in(pause, func() { leader.process.disk.fuse.Store(fuse) })
+		f.agenda.In(pause, func() { leader.process.disk.fuse.Store(fuse) })
 	}
 	f.calls.Go(func() {
 		defer g.isRestoring.Store(false)
@@ -318,7 +325,7 @@ func (g *simGroup) restore(leader *simReplica, backup *bytes.Buffer, isRefused b
 		g.fleet.fail(failedCall, "a backup of %s is unreadable: %v", g, err)
 		return
 	}
-	op := g.history.Begin(Operation{Server: leader.fsm.server, Via: viaRestore, Command: state[markBytes:]})
+	op := g.history.Begin(rafttest.Operation{Server: leader.fsm.server, Via: viaRestore, Command: state[markBytes:]})
 	if binary.BigEndian.PutUint64(state, op.ID); isRefused {
 		binary.BigEndian.PutUint64(state, refusedMark)
 	}

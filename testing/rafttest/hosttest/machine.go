@@ -1,4 +1,4 @@
-package rafttest
+package hosttest
 
 import (
 	"context"
@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft/internal/simnet"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // This file is the service on a simulated host. It follows docs/groups.md, so a failure is the library's or the FSM's.
@@ -141,7 +142,7 @@ func (m *machine) kill() {
 	for _, r := range p.replicas.Range {
 		r.(*simReplica).close()
 	}
-	m.files, m.startAt = p.disk.remains(), time.Now().Add(around(f.rng, pick(f.rng, 0, 2*time.Second, 10*time.Second)))
+	m.files, m.startAt = p.disk.remains(), time.Now().Add(sim.Around(f.rng, sim.Pick(f.rng, 0, 2*time.Second, 10*time.Second)))
 }
 
 // shutDown ends the process, if any, in good order.

@@ -1,4 +1,4 @@
-package rafttest
+package hosttest
 
 import (
 	"io/fs"
@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft/internal/hostdir"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
+	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
 // This file is the disk of a simulated host, as one process sees it.
@@ -121,7 +122,7 @@ func flipBit(files *crashtest.Disk, rng *rand.Rand) error {
 		return err
 	}
 	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) != wal.Suffix })
-	f, err := files.OpenReadWrite(filepath.Join(hostdir.Log(hostDir), pick(rng, entries...).Name()))
+	f, err := files.OpenReadWrite(filepath.Join(hostdir.Log(hostDir), sim.Pick(rng, entries...).Name()))
 	if err != nil {
 		return err
 	}

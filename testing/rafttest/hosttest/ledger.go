@@ -1,4 +1,4 @@
-package rafttest
+package hosttest
 
 import (
 	"bytes"
@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/internal/sim"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file puts what the replicas of a group have applied into one order, against which its history is checked.
@@ -26,7 +28,7 @@ type ledgerLine struct {
 }
 
 func (l ledgerLine) String() string {
-	return fmt.Sprintf("%s has applied #%d at %d after #%d", l.server, operationID(l.entry.Extensions), l.entry.Index, l.after)
+	return fmt.Sprintf("%s has applied #%d at %d after #%d", l.server, sim.OperationID(l.entry.Extensions), l.entry.Index, l.after)
 }
 
 // add returns an error if another replica has applied another command at that index, or to another state.
@@ -42,13 +44,13 @@ func (l *ledger) add(line ledgerLine) error {
 	return nil
 }
 
-// viaRestore marks an Operation as a restore. Its Command is the snapshot.
+// viaRestore marks an rafttest.Operation as a restore. Its Command is the snapshot.
 const viaRestore = "RestoreBackup"
 
 // log returns the commands and the restores that have taken effect, in order, and sets the Index of those restores. A
 // restore has taken effect if it has succeeded, or if a command or a read has found its state. Restores do not overlap, so
 // their order is that of their calls. Each leaves a gap in the indexes, in which its entry finds a place.
-func (l *ledger) log(ops []Operation) (log []raft.Log, err error) {
+func (l *ledger) log(ops []rafttest.Operation) (log []raft.Log, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	seen := map[uint64]bool{}
@@ -56,7 +58,7 @@ func (l *ledger) log(ops []Operation) (log []raft.Log, err error) {
 		seen[line.after] = true
 	}
 	for _, op := range ops {
-		if read, ok := op.Result.(markedRead); ok && op.Outcome == Done {
+		if read, ok := op.Result.(markedRead); ok && op.Outcome == rafttest.Done {
 			seen[read.After] = true
 		}
 	}
@@ -64,7 +66,7 @@ func (l *ledger) log(ops []Operation) (log []raft.Log, err error) {
 	next := 0 // the first operation that was not examined
 	restoreThrough := func(id uint64) {
 		for ; next < len(ops) && ops[next].ID <= id; next++ {
-			if op := &ops[next]; op.Via == viaRestore && (op.Outcome == Done || seen[op.ID]) {
+			if op := &ops[next]; op.Via == viaRestore && (op.Outcome == rafttest.Done || seen[op.ID]) {
 				state, index = op.ID, index+1
 				op.Index, log = index, append(log, raft.Log{Index: index, Type: restoreEntry, Data: op.Command, Extensions: op.Extensions()})
 			}
@@ -78,7 +80,7 @@ func (l *ledger) log(ops []Operation) (log []raft.Log, err error) {
 		if line.after != state || i <= index {
 			return nil, fmt.Errorf("%v, but the state before that index is the one after #%d", line, state)
 		}
-		state, index, log = operationID(line.entry.Extensions), i, append(log, line.entry)
+		state, index, log = sim.OperationID(line.entry.Extensions), i, append(log, line.entry)
 	}
 	restoreThrough(refusedMark)
 	return log, nil

@@ -1,0 +1,33 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/internal/race"
+)
+
+func TestAgenda(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		var a Agenda
+		var did []string
+		start := time.Now()
+		do := func(what string) func() {
+			return func() { did = append(did, fmt.Sprint(what, time.Since(start))) }
+		}
+		a.In(2*time.Second, do("c"))
+		a.In(time.Second, do("a"))
+		a.In(time.Second, do("b"))
+		a.In(time.Minute, do("d"))
+		a.Until(start.Add(3*time.Second), func() bool { return false })
+		if got, want := strings.Join(did, " "), "a1s b1s c2s"; got != want || time.Since(start) != 3*time.Second {
+			t.Errorf("did %s by %v, want %s", got, time.Since(start), want)
+		}
+		a.Until(start.Add(time.Hour), func() bool { return len(did) == 4 })
+		if time.Since(start) != time.Minute {
+			t.Errorf("stopped at %v, want when it was enough", time.Since(start))
+		}
+	})
+}
