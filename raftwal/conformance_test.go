@@ -28,8 +28,8 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// Whole nodes on this store, under every fault: what a crash leaves of a write is a part
-// of its entries, and the store opens on that.
+// A simulated cluster whose nodes use this store survives every kind of fault, including crashes that leave only some
+// entries of a write.
 func TestSimulate(t *testing.T) {
 	rafttest.Simulate(t, rafttest.SimulateOptions{
 		Seed:     1,

@@ -14,7 +14,7 @@ import (
 
 var must = raftwal.Must
 
-// notedKeys notes what a node writes into its StableStore.
+// notedKeys is a StableStore that records every key and value that a node writes.
 type notedKeys struct {
 	*raft.InmemStore
 	values  map[string]string
@@ -31,7 +31,7 @@ func (s notedKeys) SetUint64(key []byte, n uint64) error {
 	return s.InmemStore.SetUint64(key, n)
 }
 
-// restoreItself has a cluster restore a snapshot of its own state.
+// restoreItself makes a leader take a snapshot and then restore it.
 func restoreItself(t *testing.T, leader *raft.Raft) {
 	must(t, leader.Apply([]byte("x"), 0).Error())
 	backup := leader.Snapshot()
@@ -42,8 +42,8 @@ func restoreItself(t *testing.T, leader *raft.Raft) {
 	must(t, leader.Restore(meta, state, 0))
 }
 
-// Everything that a node has noted comes along: also what it has promised its leader, or it
-// would vote after the move as if it had promised nothing (R20).
+// Move copies every stable value that a node has written. That includes its lease promise, without which the node could
+// vote too early after the move (R20).
 func TestMoveKeepsWhatNodesNote(t *testing.T) {
 	stores := map[raft.ServerID]notedKeys{}
 	race.Synctest(t, func(t *testing.T) {
@@ -91,6 +91,6 @@ func TestMoveKeepsWhatNodesNote(t *testing.T) {
 		must(t, dst.Close())
 	}
 	if promised == 0 {
-		t.Error("nobody has promised anything")
+		t.Error("no node stored a lease promise, so the test does not cover that key")
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft/raftboltdb"
 )
 
-// A node's log and vote come over from a bolt file, and back.
+// Move copies a node's log and vote from a bolt file, and CopyStore copies them back.
 func TestMove(t *testing.T) {
 	dir := t.TempDir()
 	bolt, err := raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db"))
@@ -51,7 +51,7 @@ func TestMove(t *testing.T) {
 			t.Errorf("%T: own value %q, %v", store, own, err)
 		}
 		if _, err := store.Get([]byte("missing")); err == nil {
-			t.Errorf("%T has a key that nobody set", store)
+			t.Errorf("%T has a key that was never set", store)
 		}
 	}
 	if _, err := Move(filepath.Join(dir, "log"), back); err == nil {
@@ -64,8 +64,8 @@ func TestMove(t *testing.T) {
 	must(t, s.Close())
 }
 
-// A store that keeps numbers apart from other values, as raft.InmemStore does, is copied
-// with its term, both ways; and no key of the caller is overwritten.
+// CopyStore copies the term to and from a store that keeps integers apart from other values, as raft.InmemStore does.
+// It does not modify the caller's slice of keys.
 func TestCopyNumbers(t *testing.T) {
 	src, back := raft.NewInmemStore(), raft.NewInmemStore()
 	must(t, src.SetUint64([]byte("CurrentTerm"), 7))
@@ -87,7 +87,7 @@ func TestCopyNumbers(t *testing.T) {
 			t.Errorf("%T: cluster ID %q, %v", store, id, err)
 		}
 		if term, _ := store.GetUint64([]byte("LastVoteTerm")); term != 0 {
-			t.Errorf("%T has a number that nobody set", store)
+			t.Errorf("%T has a number that was never set", store)
 		}
 	}
 	if own, err := s.GetUint64([]byte("own")); own != 8 || err != nil {
@@ -98,7 +98,7 @@ func TestCopyNumbers(t *testing.T) {
 	}
 }
 
-// What an interrupted Move left is no obstacle, nor is a slash at the end.
+// Move succeeds despite the leftovers of an interrupted Move, and accepts a path that ends in a slash.
 func TestMoveAgain(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	src := raft.NewInmemStore()
@@ -119,7 +119,8 @@ func TestMoveAgain(t *testing.T) {
 	}
 }
 
-// A log may have a gap where its server has received a snapshot. What was below it nobody needs.
+// Move drops the entries below a gap in the log. Such a gap appears when a server installs a snapshot, which makes
+// those entries obsolete.
 func TestMoveAcrossAGap(t *testing.T) {
 	src := raft.NewInmemStore()
 	must(t, src.StoreLogs([]*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1}}))

@@ -14,16 +14,15 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file explores what a crash may leave behind: at every call of the file system, and
-// for many ways in which what was not synced may have reached the disk.
+// This file crashes a store at every file system call, and lets different parts of the unsynced data reach the disk.
 
-// disk is a disk that counts the calls that change something, and fails at some.
+// disk is a simulated disk that counts the calls that change it, and can fail or crash at a chosen call.
 type disk struct {
 	*crashtest.Disk
 	calls int
 	limit int   // crash at this call, never if 0
-	fail  int   // this call alone fails
-	err   error // with this
+	fail  int   // the number of a single call that fails
+	err   error // the error of that call
 }
 
 // newDisk returns a disk with the directory d.
@@ -60,7 +59,7 @@ func isChange(op string) bool {
 	return !slices.Contains([]string{"open", "readdir", "read", "stat", "close"}, op)
 }
 
-// unless returns an error that is not what it should be.
+// unless returns nil if err matches want, and otherwise an error that shows both.
 func unless(err, want error) error {
 	if errors.Is(err, want) {
 		return nil
@@ -68,20 +67,20 @@ func unless(err, want error) error {
 	return fmt.Errorf("error %v, want %v", err, want)
 }
 
-// restarted is the disk for the next process, when this one was killed.
+// restarted returns the disk that the next process finds after this process is killed.
 func (d *disk) restarted() *disk { return newDiskOf(d.Restart()) }
 
-// crash is the disk for the next process, when the machine has stopped.
+// crash returns the disk that the next process finds after a power cut.
 func (d *disk) crash(rng *rand.Rand) *disk {
 	return newDiskOf(d.Crash(crashtest.Some(rng.Uint64(), rng.Uint64())))
 }
 
-// model is what a store should hold.
+// model is the expected content of a store.
 type model struct {
 	entries []*raft.Log
 	values  map[string]string
 	commit  uint64
-	back    []*raft.Log // deleted at the front, may come back
+	back    []*raft.Log // entries of a deleted prefix, which a crash may bring back
 }
 
 func (m model) clone() model {
@@ -89,8 +88,8 @@ func (m model) clone() model {
 	return m
 }
 
-// at is the model of a store whose log begins with an index: what was deleted at the
-// front since the last durable write may be there again, or some of it.
+// at returns the expected content of a store whose log begins at index first. A crash may have brought back some or all
+// of the prefix that was deleted since the last durable write.
 func (m model) at(first uint64) model {
 	for i, e := range m.back {
 		if e.Index == first {
@@ -136,7 +135,7 @@ func (m model) matches(s *Store) error {
 	return nil
 }
 
-// act does something random to a store, and to the model what that should be.
+// act makes one random call on a store, and returns the model with the same change applied.
 func act(s *Store, m model, rng *rand.Rand) (after model, err error) {
 	m = m.clone()
 	var first, next uint64
@@ -189,9 +188,8 @@ func act(s *Store, m model, rng *rand.Rand) (after model, err error) {
 
 var small = Options{Dir: "d", SegmentSize: 4 << 10}
 
-// life opens a store on a disk and does random things to it until the machine crashes. It
-// returns what the store may hold then. A call that fails may have been done all the same,
-// but no more when another was done after it.
+// life opens a store on a disk and makes random calls until the machine crashes. It returns every content that the
+// store may have afterwards. A failed call may still have taken effect, unless a later call succeeded.
 func life(d *disk, m model, rng *rand.Rand, actions int) (may []model, err error) {
 	s, err := openStore(small, d)
 	if err != nil {
@@ -203,7 +201,7 @@ func life(d *disk, m model, rng *rand.Rand, actions int) (may []model, err error
 		switch {
 		case err != nil:
 			may = append(may, after)
-		case after.back != nil: // that is not on the disk yet
+		case after.back != nil: // the deletion of a prefix is not durable yet
 			now, may = after, append(may, after)
 		default:
 			now, may = after, []model{after}
@@ -214,7 +212,7 @@ func life(d *disk, m model, rng *rand.Rand, actions int) (may []model, err error
 		if err := now.matches(s); err != nil {
 			return may, fmt.Errorf("without a crash: %w", err)
 		}
-		if vfs.IsBroken(err) { // nothing may be written any more, by Close neither
+		if vfs.IsBroken(err) { // the store must not write again, not even in Close
 			d.Before = func(op, path string) error {
 				if isChange(op) {
 					return fmt.Errorf("%s of %s after a flush has failed", op, path)
@@ -230,18 +228,17 @@ func life(d *disk, m model, rng *rand.Rand, actions int) (may []model, err error
 	if err := s.Close(); err != nil {
 		return may, err
 	}
-	now.back = nil // noted
+	now.back = nil // Close has made the deletion durable
 	return []model{now}, nil
 }
 
 var (
-	crashSeeds = flag.Uint64("crash.seeds", 12, "how many lives TestCrashes plays")
+	crashSeeds = flag.Uint64("crash.seeds", 12, "number of random histories that TestCrashes runs")
 	errDisk    = errors.New("the disk has failed")
 )
 
-// A crash at any moment, of the process or of the machine, leaves a store with all that
-// was acknowledged, and with the call under way, or one that failed, done or not. It goes
-// on from there, to the next crash.
+// A crash of the process or the machine, at any moment, loses no acknowledged write. A call that was in progress or had
+// failed is either complete or absent. The reopened store keeps working until the next crash.
 func TestCrashes(t *testing.T) {
 	states := 0
 	for seed := range *crashSeeds {
@@ -277,8 +274,8 @@ func TestCrashes(t *testing.T) {
 					t.Fatalf("seed %d, call %d, round %d: %v", seed, limit, round, err)
 				}
 				d = d.restarted()
-				// What was read is there to stay: the next process may find another
-				// disk, and nothing was written meanwhile.
+				// Data that Open has read must be durable, so it must survive a power cut that comes before any further
+				// write.
 				if rng.IntN(2) == 0 {
 					d = d.crash(rng)
 				}

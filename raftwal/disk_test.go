@@ -16,12 +16,12 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// This file tests what a store does when its disk fails, and what later processes find then.
+// This file tests how a store behaves when its disk fails, and which data the next process finds.
 
-// middle has room for some entries in a segment.
+// middle holds the options for a store with medium-sized segments of 64 KiB.
 var middle = Options{Dir: "d", SegmentSize: 64 << 10}
 
-// store stores the next entry.
+// store appends one entry with size bytes of data to the log.
 func store(s *Store, size int) error {
 	last, err := s.LastIndex()
 	if err != nil {
@@ -44,9 +44,8 @@ func checkEntries(t *testing.T, s *Store, last uint64) {
 	}
 }
 
-// A flush fails, the service is started again on a disk that works, acknowledges 20 entries, and the machine is rebooted
-// in good order. Whatever is flushed, whatever the error: the store writes nothing any more, tells of a broken disk, and
-// the next process loses nothing.
+// After any fsync fails, with any error, the store reports a broken disk and writes nothing more. The next process, on
+// a working disk, stores 20 more entries, and none of them is lost in a clean reboot.
 func TestFailedFlush(t *testing.T) {
 	roll := func(s *Store) error { return s.roll(nil) }
 	entry := func(s *Store) error { return store(s, 9000) }
@@ -104,8 +103,8 @@ func TestFailedFlush(t *testing.T) {
 	}
 }
 
-// A process that did not know what a failed flush means has acknowledged what is in the page cache alone. The next one
-// saves that, if nothing has dropped it meanwhile; the error of that flush may be told to it.
+// An earlier version that ignored a failed fsync may have acknowledged entries that exist only in the page cache. Open
+// writes those entries to the disk, even if the kernel reports the old fsync error to it.
 func TestCacheAlone(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(middle, d)
@@ -130,8 +129,8 @@ func TestCacheAlone(t *testing.T) {
 	checkEntries(t, s, 21)
 }
 
-// A disk that is full of a log with little in it has room again when the log is compacted, also after a restart. A
-// crash at any moment of that loses nothing.
+// When a single segment has filled the disk, compacting the log frees space again, also after a restart. A crash at any
+// moment of that loses nothing.
 func TestFullDiskOfOneSegment(t *testing.T) {
 	for limit := 0; ; limit++ {
 		d := newDisk()
@@ -150,7 +149,7 @@ func TestFullDiskOfOneSegment(t *testing.T) {
 			s, err = openStore(middle, d)
 			must(t, err)
 			last, _ := s.LastIndex()
-			for s.reserve.IsKept() { // elections take some of what is kept
+			for s.reserve.IsKept() { // elections use up the reserved space
 				must(t, s.SetUint64([]byte("term"), 7))
 			}
 			must(t, s.StoreLog(&raft.Log{Index: last + 1, Term: 7, Type: raft.LogNoop}))
@@ -185,7 +184,8 @@ func TestFullDiskOfOneSegment(t *testing.T) {
 	}
 }
 
-// What a segment was made with is never torn, though no other record follows it.
+// Entries that were copied into a new segment were durable before the segment got its name. Damage to them is therefore
+// reported as corruption, not as a torn write, although no record follows.
 func TestDamagedEntriesCarriedOver(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -206,7 +206,7 @@ func TestDamagedEntriesCarriedOver(t *testing.T) {
 	}
 }
 
-// A service that is killed again and again has few files, and few of them open.
+// A store whose process is killed and restarted many times accumulates neither files nor open descriptors.
 func TestManyStarts(t *testing.T) {
 	d := newDisk()
 	for i := range uint64(100) {
@@ -221,7 +221,8 @@ func TestManyStarts(t *testing.T) {
 	}
 }
 
-// A long log is looked at once, not at each start: what was whole on the disk and is not written to any more stays so.
+// Open compares a long log with the disk only once. Later starts reload just the last segment, because the older ones
+// are known to be durable.
 func TestSettledSegmentsAreNotReloaded(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -230,7 +231,7 @@ func TestSettledSegmentsAreNotReloaded(t *testing.T) {
 		must(t, store(s, 500))
 	}
 	must(t, s.Close())
-	for i, g := range s.segments { // as earlier versions began them
+	for i, g := range s.segments { // clear the Settled flag, which earlier versions did not write
 		f, err := d.OpenReadWrite(g.Name)
 		must(t, err)
 		b := make([]byte, wal.HeadSize)
@@ -239,7 +240,7 @@ func TestSettledSegmentsAreNotReloaded(t *testing.T) {
 		h, err := wal.ParseHead(b, g.Salt, wal.HeaderSize)
 		must(t, err)
 		if !h.Settled {
-			t.Errorf("segment %d does not say that the others are on the disk", i)
+			t.Errorf("segment %d lacks the Settled flag", i)
 		}
 		h.Settled = false
 		h.Put(b, g.Salt, wal.HeaderSize)
@@ -271,9 +272,9 @@ func (r *reloads) Reload(name string) error {
 	return r.FS.Reload(name)
 }
 
-// What released versions have stored is opened, whole, and goes on. The files are those of a store that was killed.
-// In a directory named "V-after-downgrade", version V has truncated and continued the log of a killed store of this
-// version, and has left its mark behind.
+// This version opens the files of every released version without loss, and can append to them. The files come from
+// stores whose process was killed. In a directory named "V-after-downgrade", version V has truncated and continued the
+// log of a killed store of this version, and has left its mark behind.
 func TestReleasedVersions(t *testing.T) {
 	versions, err := os.ReadDir("testdata")
 	if err != nil || len(versions) == 0 {

@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// This file tests the mark, by which a store knows where its log ends.
+// This file tests the mark, the file that records where the log ends, so that Open can detect a lost end.
 
 var markPath = filepath.Join("d", wal.MarkName)
 
@@ -36,7 +36,7 @@ func rewrite(t *testing.T, d *crashtest.Disk, name string, change func([]byte) [
 }
 
 // checkEndIsKnown checks that a copy of the files of s is refused if the last record is damaged in any way, and that
-// the refusal offers to delete the mark exactly if that helps.
+// the refusal offers to delete the mark only if the store then opens.
 func checkEndIsKnown(t *testing.T, s *Store, d *crashtest.Disk) {
 	t.Helper()
 	g := s.active()
@@ -73,7 +73,8 @@ func checkEndIsKnown(t *testing.T, s *Store, d *crashtest.Disk) {
 	}
 }
 
-// A killed store knows its last record, whether that holds entries, a vote or a deletion, in whichever segment.
+// After the process is killed, Open detects damage to the last record, whether that record holds entries, a vote or a
+// deletion.
 func TestEndIsKnownAfterKill(t *testing.T) {
 	d, rng := newDisk(), rand.New(rand.NewPCG(1, 0))
 	s, err := openStore(small, d)
@@ -86,8 +87,8 @@ func TestEndIsKnownAfterKill(t *testing.T) {
 	}
 }
 
-// A power cut may leave the mark stale, torn, unreadable or missing. The log opens whole, and its end is known from then
-// on without a further write, because a follower acknowledges the entries that it finds.
+// A power cut may leave the mark stale, torn, unreadable or missing. The log still opens with all its entries. Open
+// also rewrites the mark at once, because a follower acknowledges the entries that it finds.
 func TestMarkAfterPowerCut(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -129,7 +130,7 @@ func TestMarkAfterPowerCut(t *testing.T) {
 	check(unreadable)
 }
 
-// Close makes the mark durable.
+// Close makes the mark durable, so a damaged last record is detected even after a power cut.
 func TestEndIsKnownAfterCloseAndPowerCut(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -138,7 +139,7 @@ func TestEndIsKnownAfterCloseAndPowerCut(t *testing.T) {
 	checkEndIsKnown(t, s, d.Crash(crashtest.Nothing))
 }
 
-// A mark that cannot be written fails no call, and catches up with the first record after that.
+// A failure to write the mark makes no call fail. Once writing works again, the next record brings the mark up to date.
 func TestMarkCannotBeWritten(t *testing.T) {
 	for _, failing := range []string{"create", "write"} {
 		for _, failure := range []syscall.Errno{syscall.ENOSPC, syscall.EIO, syscall.EMFILE} {
@@ -164,7 +165,7 @@ func TestMarkCannotBeWritten(t *testing.T) {
 	}
 }
 
-// A lack of descriptors is not taken for a missing mark, which Open would replace.
+// Open fails if it has no file descriptor for the mark. It must not treat the mark as missing and replace it.
 func TestMarkCannotBeOpened(t *testing.T) {
 	d := newDisk()
 	d.Before = func(op, path string) error {
@@ -178,7 +179,8 @@ func TestMarkCannotBeOpened(t *testing.T) {
 	}
 }
 
-// The mark costs one write after the record's fsync. With NoSync it could overtake the record, and is left to Close.
+// Updating the mark costs one write after the record's fsync. With NoSync only Close writes the mark, because it could
+// reach the disk before the record.
 func TestCallsOfOneWrite(t *testing.T) {
 	for noSync, want := range map[bool]string{false: "write .wal, sync .wal, write closed", true: "write .wal"} {
 		d := newDisk()
@@ -217,7 +219,7 @@ func TestTornRecordDeletesNothing(t *testing.T) {
 	}
 }
 
-// The end of a log of a released version is known as soon as this version has opened it.
+// Once this version has opened the log of a released version, damage to that log's last record is detected.
 func TestEndOfReleasedVersionsIsKnown(t *testing.T) {
 	versions, err := filepath.Glob(filepath.Join("testdata", "*"))
 	must(t, err)

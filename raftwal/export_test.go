@@ -1,4 +1,5 @@
 package raftwal
 
-// Must is for the tests that use package rafttest, which imports this one.
+// Must exports must to the external tests. They must be external because they use package rafttest, which imports this
+// package.
 var Must = must

@@ -38,7 +38,8 @@ func (f interruptedFile) ReadAt(b []byte, at int64) (int, error) {
 	return f.File.ReadAt(b, at)
 }
 
-// Whatever a running server does at whichever moment, a reader of its directory reports no damage.
+// A reader of a running server's directory never reports damage, whenever the server appends, truncates, closes or
+// reuses a segment.
 func TestReadWhileInUse(t *testing.T) {
 	fill := func(s *Store, n, size int) {
 		for range n {

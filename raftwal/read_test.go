@@ -41,7 +41,7 @@ func numbered(first uint64, n, size int) []*raft.Log {
 	return logs
 }
 
-// Entries that lie together are read together, also those of several records.
+// ReadLogs reads adjacent entries with a single file read, even if they belong to several records.
 func TestReadLogsReadsPieces(t *testing.T) {
 	const batches, n, size = 8, 500, 256 // 1 MiB
 	fs := &countedReads{FS: wal.OS}
@@ -51,7 +51,7 @@ func TestReadLogsReadsPieces(t *testing.T) {
 	for i := range uint64(batches) {
 		must(t, s.StoreLogs(numbered(1+i*n, n, size)))
 	}
-	// The first entries of a segment are behind what was truncated.
+	// Replace the last entry, so that a truncated entry lies between live ones in the file.
 	must(t, s.DeleteRange(batches*n, batches*n))
 	must(t, s.StoreLogs(numbered(batches*n, 1, 2*pieceSize)))
 
@@ -72,7 +72,7 @@ func TestReadLogsReadsPieces(t *testing.T) {
 	}
 }
 
-// What the disk has changed is not taken for an entry, and the entries before it are read.
+// ReadLogs returns ErrCorrupt for an entry that was damaged on the disk, after visiting the entries before it.
 func TestReadLogsChecks(t *testing.T) {
 	dir := t.TempDir()
 	s := open1(t, Options{Dir: dir})

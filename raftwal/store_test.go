@@ -38,7 +38,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// Every field of an entry comes back, also after the store was opened again.
+// GetLog returns every field of a stored entry, also after the store is reopened.
 func TestEntries(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	zone := time.FixedZone("", 3600)
@@ -68,7 +68,7 @@ func TestEntries(t *testing.T) {
 	}
 }
 
-// Only what follows the last entry is stored, and what is deleted leaves no gap.
+// The store refuses entries that do not follow the last one, and deletions that would leave a gap.
 func TestRefusals(t *testing.T) {
 	s := open1(t, Options{Dir: t.TempDir()})
 	must(t, s.StoreLogs([]*raft.Log{{Index: 5, Term: 1}, {Index: 6, Term: 1}, {Index: 7, Term: 1}}))
@@ -99,7 +99,7 @@ func TestLocked(t *testing.T) {
 	must(t, open1(t, Options{Dir: dir}).Close())
 }
 
-// Files come and go with the log, and are used again.
+// Segment files are created as the log grows, and removed or reused as it is compacted.
 func TestSegments(t *testing.T) {
 	dir := t.TempDir()
 	s := open1(t, Options{Dir: dir, SegmentSize: 64 << 10})
@@ -124,7 +124,7 @@ func TestSegments(t *testing.T) {
 	}
 }
 
-// written is a store's directory with a few records, and the end of each.
+// written creates a store with a few records, and returns its directory and the offset at which each record ends.
 func written(t testing.TB) (dir string, ends []int64) {
 	dir = t.TempDir()
 	s := open1(t, Options{Dir: dir, SegmentSize: 8 << 10, NoSync: true})
@@ -137,8 +137,8 @@ func written(t testing.TB) (dir string, ends []int64) {
 	return dir, ends
 }
 
-// A damaged byte in what was acknowledged is found. If the mark is lost too, the last record
-// looks as if it was never finished.
+// Open detects a damaged byte in any acknowledged record. If the mark is lost too, a damaged last record looks like a
+// torn write and is dropped.
 func TestDamage(t *testing.T) {
 	dir, ends := written(t)
 	name, mark := wal.SegmentName(dir, 1), filepath.Join(dir, wal.MarkName)
@@ -164,12 +164,12 @@ func TestDamage(t *testing.T) {
 	}
 	for at := range end {
 		if at < before && at%7 > 0 {
-			continue // some will do
+			continue // a sample of the offsets is enough
 		}
 		must(t, os.RemoveAll(mark))
 		last, err := opened(at)
 		ok := err == nil && last == 10 || errors.Is(err, ErrCorrupt)
-		if at >= before { // nobody can know that it was acknowledged
+		if at >= before { // without the mark, nothing shows that the last record was acknowledged
 			ok = err == nil && (last == 8 || last == 10)
 		}
 		if !ok {
@@ -178,8 +178,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// A file that is cut anywhere within its last record is that much shorter, unless the mark
-// covers that record, and one that is cut before is refused when another follows it.
+// If the last segment is truncated within a record, Open drops that record, unless the mark shows that it was durable.
+// Open then reports corruption, as it does for a missing segment.
 func TestCut(t *testing.T) {
 	dir, ends := written(t)
 	name := wal.SegmentName(dir, 1)
@@ -215,7 +215,7 @@ func TestCut(t *testing.T) {
 	must(t, s.Close())
 	must(t, os.WriteFile(name, good[:ends[3]], 0o600))
 	if _, err := New(Options{Dir: dir}); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("a file that was cut is taken: %v", err)
+		t.Errorf("opening a truncated segment returned %v, want ErrCorrupt", err)
 	}
 	must(t, os.Remove(name))
 	if _, err := New(Options{Dir: dir}); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "missing") {
@@ -223,8 +223,8 @@ func TestCut(t *testing.T) {
 	}
 }
 
-// A call that fails for want of room changes nothing, and the store goes on when the disk does. A flush that
-// fails so is no full disk: the device could not keep what it had accepted.
+// A call that fails on a full disk changes nothing, and the store works again once there is space. ENOSPC from an fsync
+// counts as a broken disk instead, because the device has lost data that it had accepted.
 func TestFullDisk(t *testing.T) {
 	for seed := range uint64(60) {
 		choices := rand.New(rand.NewPCG(seed, 2))
@@ -287,7 +287,7 @@ func TestStable(t *testing.T) {
 	}
 }
 
-// Readers see a log that is whole while it changes.
+// A reader gets intact entries while another goroutine appends to the log and compacts it.
 func TestConcurrency(t *testing.T) {
 	s := open1(t, Options{Dir: t.TempDir(), SegmentSize: 8 << 10, NoSync: true})
 	done := make(chan error)
@@ -324,7 +324,7 @@ func TestConcurrency(t *testing.T) {
 	}
 }
 
-// Options that can't be met are refused with a reason, before anything is made.
+// New refuses invalid options with an error that gives the reason, and creates no directory.
 func TestOptions(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
@@ -340,17 +340,17 @@ func TestOptions(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(filepath.Join(dir, "log")); err == nil {
-		t.Error("a directory was made for nothing")
+		t.Error("New created the directory although it refused the options")
 	}
 }
 
-// The ends of what a number can be are stored as any other, or refused.
+// The store handles extreme indexes and sizes: it either stores them like any others or returns an error.
 func TestBounds(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
 	must(t, err)
 	if err := s.StoreLog(&raft.Log{Index: math.MaxUint64}); err == nil {
-		t.Error("an entry was stored that none can follow")
+		t.Error("an entry with the maximum index was stored, although no entry could follow it")
 	}
 	must(t, s.StageCommitIndex(9))
 	must(t, s.StoreLogs([]*raft.Log{{Index: 5}, {Index: 6}}))
@@ -372,7 +372,8 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// What a segment begins with was durable before it had its name: it is never torn.
+// Damage to the first record of a segment is reported as corruption. That record cannot be torn, because it was durable
+// before the file got its name.
 func TestDamagedState(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -391,7 +392,8 @@ func TestDamagedState(t *testing.T) {
 	}
 }
 
-// A record of another kind, which a later version may write, is not taken for a torn one.
+// A record of an unknown kind, which a later version may write, makes Open fail instead of being dropped as a torn
+// write.
 func TestUnknownKind(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -402,7 +404,7 @@ func TestUnknownKind(t *testing.T) {
 	}
 }
 
-// An entry is read in one piece of just its size, whatever follows it in the file.
+// GetLog reads only the bytes of its entry, not the data that follows it in the file.
 func TestReadsNoMore(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(Options{Dir: "d"}, d)
@@ -414,11 +416,11 @@ func TestReadsNoMore(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 	if size := s.segments[0].frames[0].Size; size > 100 {
-		t.Errorf("%d bytes are read for an entry of none", size)
+		t.Errorf("%d bytes are read for an entry without data", size)
 	}
 }
 
-// When a disk is full, room that is made at the front of the log is found.
+// On a full disk, the store accepts entries again after a prefix of the log is deleted.
 func TestFullDiskEmptied(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -434,7 +436,7 @@ func TestFullDiskEmptied(t *testing.T) {
 	if !errors.Is(err, syscall.ENOSPC) {
 		t.Fatal(err)
 	}
-	d.Room = 3 << 10 // too little for what a file grows by
+	d.Room = 3 << 10 // too little to preallocate space in a segment
 	last, _ := s.LastIndex()
 	must(t, s.DeleteRange(1, last-1))
 	for i := range uint64(20) {
@@ -444,7 +446,7 @@ func TestFullDiskEmptied(t *testing.T) {
 	}
 }
 
-// What a snapshot has let go of gives a full disk room, also if a vote has taken the last there was.
+// Compaction frees space on a full disk, even if a vote has used the last free bytes.
 func TestFullDiskCompacted(t *testing.T) {
 	for _, voted := range []bool{false, true} {
 		d := newDisk()
@@ -472,7 +474,7 @@ func TestFullDiskCompacted(t *testing.T) {
 	}
 }
 
-// A log that begins anew, and lower, has nothing that is committed until somebody says so.
+// When all entries are deleted and the log restarts at a lower index, the old commit index is discarded.
 func TestCommitIndexOfNewLog(t *testing.T) {
 	s := open1(t, Options{Dir: t.TempDir()})
 	store := func(first, last, commit uint64) {
@@ -490,7 +492,7 @@ func TestCommitIndexOfNewLog(t *testing.T) {
 	}
 }
 
-// On a full disk there is room for many terms and votes, also after a restart, and none for entries.
+// On a full disk the store refuses entries but still stores many terms and votes, also after a restart.
 func TestRoomForVotes(t *testing.T) {
 	d := newDisk()
 	d.Room = 20 << 10
@@ -520,8 +522,8 @@ func TestRoomForVotes(t *testing.T) {
 	must(t, store())
 }
 
-// What was there when the store was closed is missed, also a whole file, and one that another store has
-// written. A mark that is damaged or missing is not.
+// Open reports corruption if a segment file is missing or the mark belongs to another store. A missing or damaged mark
+// is no error.
 func TestMissingFiles(t *testing.T) {
 	other, _ := written(t)
 	for what, want := range map[string]bool{"last": false, "all": false, "swapped": false, "mark": true, "damaged mark": true} {
@@ -555,7 +557,7 @@ func TestMissingFiles(t *testing.T) {
 	}
 }
 
-// A segment that can't be begun leaves nothing behind that takes room, wherever it failed.
+// If creating a segment fails at any step, no temporary file is left to take up disk space.
 func TestFailedRoll(t *testing.T) {
 	for call := 1; ; call++ {
 		d := newDisk()
@@ -576,12 +578,12 @@ func TestFailedRoll(t *testing.T) {
 	}
 }
 
-// Of a record that failed and the one written instead no part is ever mixed: each entry
-// has its own checksum, so both would look whole.
+// A crash never leaves a mixture of a failed record and the record written in its place. Checksums would not reveal
+// such a mixture, because each entry has its own.
 func TestNoMixture(t *testing.T) {
 	write := func(s *Store, term uint64) error {
 		at := s.segments[0].End + wal.HeadSize
-		pad := func(to int64) []byte { // an entry's data that makes its frame end there
+		pad := func(to int64) []byte { // returns data that makes the first entry end at the offset to
 			empty, err := wal.AppendFrame(nil, &raft.Log{}, 0)
 			must(t, err)
 			return bytes.Repeat([]byte{byte(term)}, int(to-at)-len(empty))
@@ -594,7 +596,7 @@ func TestNoMixture(t *testing.T) {
 		must(t, err)
 		must(t, s.Set([]byte("k"), nil))
 		must(t, s.keepReserve())           // so that the next call writes the record
-		d.fail, d.err = d.calls+2, errDisk // when all is on its way
+		d.fail, d.err = d.calls+2, errDisk // fail the fsync, after the whole record is written
 		if err := write(s, 1); !errors.Is(err, errDisk) {
 			t.Fatal(err)
 		}
@@ -609,7 +611,7 @@ func TestNoMixture(t *testing.T) {
 	}
 }
 
-// The files of a store are renamed and removed while they are closed, as Windows wants it.
+// The store closes its files before it renames or removes them, as Windows requires.
 func TestClosedFiles(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -626,7 +628,7 @@ func TestClosedFiles(t *testing.T) {
 	}
 }
 
-// syncedDirs notes which directories are made durable.
+// syncedDirs is a file system that records which directories are synced.
 type syncedDirs struct {
 	vfs.FS
 	names []string
@@ -637,8 +639,8 @@ func (s *syncedDirs) SyncDir(dir string) error {
 	return s.FS.SyncDir(dir)
 }
 
-// The directory of a store, with the votes in it, survives a crash as soon as the store is
-// open, also when who made it has not lived to see to that.
+// MakeDir makes the store's directory durable, even if the directory exists: the process that created it may have
+// crashed before syncing it.
 func TestDirectoryIsDurable(t *testing.T) {
 	parent := t.TempDir()
 	for _, found := range []bool{false, true} {
@@ -650,7 +652,7 @@ func TestDirectoryIsDurable(t *testing.T) {
 	}
 }
 
-// A batch that was large once does not keep its memory.
+// The store does not keep the buffer of an unusually large batch.
 func TestLargeBufferIsNotKept(t *testing.T) {
 	s := open1(t, Options{Dir: t.TempDir()})
 	must(t, s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 2*maxKept)}))
@@ -659,8 +661,7 @@ func TestLargeBufferIsNotKept(t *testing.T) {
 	}
 }
 
-// A service that crashes again and again fills neither its disk nor its table of open files: each start goes on
-// with the last file.
+// Each start continues the last segment, so a service that restarts many times does not fill its disk with files.
 func TestStartsTakeLittleRoom(t *testing.T) {
 	dir := t.TempDir()
 	for i := range uint64(20) {

@@ -12,12 +12,12 @@ type withdrawn struct{}
 func (withdrawn) Begin() bool { return false }
 func (withdrawn) Written()    { panic("a withdrawn frame was written") }
 
-// failingWriter fails with the text that it is given.
+// failingWriter returns the written bytes as the text of an error.
 type failingWriter struct{}
 
 func (failingWriter) Write(p []byte) (int, error) { return 0, errors.New(string(p)) }
 
-// All waiting frames leave in one write: the urgent ones first, and the withdrawn ones not at all.
+// The queue sends all waiting frames in one write, with urgent frames first, and omits withdrawn frames.
 func TestQueue(t *testing.T) {
 	q := NewQueue()
 	for _, letter := range "aAb-Bc" {

@@ -4,8 +4,8 @@ package ondemand
 
 import "sync/atomic"
 
-// Worker calls Step on a goroutine of its own while HasWork holds. Steps never overlap, and each sees what the one
-// before has written, even on another goroutine.
+// Worker calls Step on a goroutine of its own while HasWork holds. Steps never overlap, and each step sees the writes
+// of the previous one, even on another goroutine.
 type Worker struct {
 	// HasWork reports whether Step would return without waiting for work. Any goroutine may call it.
 	HasWork func() bool
@@ -36,7 +36,7 @@ func (w *Worker) run() {
 			}
 		}
 		w.isRunning.Store(false)
-		// Whoever added work just now may still have seen this goroutine running.
+		// Check again: a caller of Wake may have added work just now and still seen this goroutine as running.
 		if !w.HasWork() || w.isRunning.Swap(true) {
 			return
 		}

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// queue is a Worker whose work is to count what is put into a channel. The race detector guards done.
+// queue is a Worker that counts the items sent to a channel. The counter has no lock, so the race detector reports
+// overlapping steps.
 type queue struct {
 	Worker
 	goroutines sync.WaitGroup

@@ -14,13 +14,13 @@ import (
 
 const size = 1000
 
-// A full disk has room again once the file gives its own. A process that comes later finds it.
+// Give frees the reserved space on a full disk, even if an earlier process created the filler file.
 func TestRoom(t *testing.T) {
 	d := crashtest.NewDisk()
-	d.Room = 1 + size + 10 // one more than there is, see crashtest.Disk
+	d.Room = 1 + size + 10 // crashtest.Disk.Room is the free space plus 1
 	r := New(d, "/reserve", size)
 	if r.Give() {
-		t.Error("there is room to give before any was taken")
+		t.Error("Give reports freed space before any was reserved")
 	}
 	if err := errors.Join(r.Keep(), r.Keep()); err != nil {
 		t.Fatal(err)
@@ -38,14 +38,14 @@ func TestRoom(t *testing.T) {
 	}
 	later := New(d, "/reserve", size)
 	if !later.Give() || later.Give() {
-		t.Error("the room is not given once")
+		t.Error("Give must free the space at the first call, and none at the second")
 	}
 	if err := write(); err != nil {
 		t.Error(err)
 	}
 }
 
-// Room is given piece by piece, and taken back when there is some.
+// GiveSome frees the reserved space piece by piece, and Keep reserves it again once the disk has enough.
 func TestGiveSome(t *testing.T) {
 	d := crashtest.NewDisk()
 	d.Room = 1 + size
@@ -61,10 +61,10 @@ func TestGiveSome(t *testing.T) {
 	}
 	free(0)
 	if !r.GiveSome(size / 4) {
-		t.Error("nothing was given")
+		t.Error("GiveSome freed no space")
 	}
 	free(size / 4)
-	d.Room-- // somebody takes a byte
+	d.Room-- // another program takes one byte
 	if err := r.Keep(); !errors.Is(err, syscall.ENOSPC) {
 		t.Error(err)
 	}
@@ -77,16 +77,16 @@ func TestGiveSome(t *testing.T) {
 	free(0)
 	for range 2 {
 		if !later.GiveSome(size - 1) {
-			t.Error("the rest is not given")
+			t.Error("GiveSome did not free the remaining space")
 		}
 	}
 	if later.GiveSome(1) {
-		t.Error("more is given than there was")
+		t.Error("GiveSome reports freed space although the reserve is empty")
 	}
 	free(size)
 }
 
-// A file that does not fit leaves the room that there is to others, and is no room to give.
+// If the filler file does not fit on the disk, Keep removes the partial file, and Give has nothing to free.
 func TestNoRoom(t *testing.T) {
 	d := crashtest.NewDisk()
 	d.Room = 1 + size/2
@@ -95,11 +95,11 @@ func TestNoRoom(t *testing.T) {
 		t.Error(err)
 	}
 	if entries, err := d.ReadDir("/"); len(entries) > 0 || err != nil || r.Give() {
-		t.Errorf("%v is left, %v", entries, err)
+		t.Errorf("the directory contains %v (error %v), want it empty and nothing to free", entries, err)
 	}
 }
 
-// Where a file system compresses, zeros take no room.
+// The content of the filler file cannot be compressed, so it reserves space on a compressing file system too.
 func TestIsNotCompressible(t *testing.T) {
 	fsys := vfs.OS{FilePerm: 0o600, DirPerm: 0o700}
 	name := filepath.Join(t.TempDir(), "reserve")

@@ -25,8 +25,8 @@ const (
 	// of thousands of reads.
 	readCost = 1 << 10
 
-	// unreadableAfter is how long reads of the oldest segment must keep failing before the entries that they concern are
-	// given up. The log would otherwise grow without bound.
+	// unreadableAfter is how long reads of the oldest segment must keep failing before the unreadable entries are
+	// treated as damaged. The log would otherwise grow without bound.
 	unreadableAfter = time.Minute
 )
 
@@ -52,7 +52,7 @@ func (l *Log) oldestNeeded() uint64 {
 	return l.active().Number
 }
 
-// removeOld removes the oldest segment files, as far as the last durable record declares them obsolete.
+// removeOld removes the oldest segment files that the last durable record declares obsolete.
 func (l *Log) removeOld() {
 	for l.segments[0].Number < l.needed {
 		l.mu.Lock()
@@ -170,7 +170,8 @@ func (l *Log) cleanStep(budget int64) error {
 	return nil
 }
 
-// noteUnreadable notes a failed read of a group's entries. At the first it asks for a snapshot, which may make them needless.
+// noteUnreadable records a failed read of a group's entries. After the first failure it asks the group for a snapshot,
+// which may make the entries obsolete.
 func (l *Log) noteUnreadable(g *group) {
 	if !l.cleaning.failingSince.IsZero() {
 		return
@@ -188,7 +189,7 @@ type mover struct {
 	budget int64 // bytes that may still be added
 
 	givesUp bool     // an entry that cannot be read is written as a damaged one
-	lost    []string // the group of each such entry
+	lost    []string // the group of each entry that could not be read
 }
 
 // move copies a group's live entries and stable values from the old segment into the new record, until the
@@ -201,7 +202,7 @@ func (m *mover) move(f io.ReaderAt, g *group) error {
 	for _, r := range g.runs {
 		switch {
 		case r.in != m.from || m.budget <= 0:
-		case r.next() <= g.first: // deleted, but not durably
+		case r.next() <= g.first: // the entries are deleted, but the deletion is not durable yet
 			m.record = operation{kind: opBounds, bounds: g.bounds}.append(m.record, g.name)
 		default:
 			index := max(r.index, g.first)
@@ -240,8 +241,8 @@ func (m *mover) copyFrames(f io.ReaderAt, group string, frames []wal.Place) erro
 	return nil
 }
 
-// read appends frames of the old segment to the record. If the mover gives up, zeros stand for each that cannot be read:
-// they fail its checksum, and are no entry.
+// read appends frames of the old segment to the record. If m.givesUp is set, each unreadable frame is replaced by
+// zeros, which fail the frame's checksum and so count as a damaged entry.
 func (m *mover) read(f io.ReaderAt, group string, frames []wal.Place) error {
 	record, err := appendFrames(m.record, f, frames)
 	switch {

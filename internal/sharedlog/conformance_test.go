@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// owner is a store that closes its log.
+// owner is a group's store whose Close also closes the shared log.
 type owner struct {
 	*sharedlog.Store
 	log *sharedlog.Log

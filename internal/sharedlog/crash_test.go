@@ -15,9 +15,9 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-var crashSeeds = flag.Uint64("crash.seeds", 1, "how many histories TestCrashes plays")
+var crashSeeds = flag.Uint64("crash.seeds", 1, "number of random histories that TestCrashes runs")
 
-// content is everything that a group holds.
+// content is everything that one group has stored: its entries, its commit index and one stable value.
 type content struct {
 	first, commit uint64
 	entries       []string
@@ -50,14 +50,14 @@ func contentOf(l *Log, name string) (c content, err error) {
 	return c, err
 }
 
-// history is a random use of a log by one busy group and some quiet ones.
+// history makes random calls on a log, for one busy group and some quiet ones, and tracks their expected content.
 type history struct {
 	t   *testing.T
 	rng *rand.Rand
-	now [6]content   // what each group holds
-	may [6][]content // what it may hold instead after a crash
+	now [6]content   // the expected content of each group
+	may [6][]content // other content that each group may have after a crash
 
-	crashes         []*crashtest.Disk // not checked yet
+	crashes         []*crashtest.Disk // disk states after simulated crashes, not checked yet
 	states, cleaned int
 }
 
@@ -114,7 +114,8 @@ func (h *history) act(l *Log) {
 	}
 }
 
-// check compares a log with what the groups may hold, and returns what they do hold.
+// check fails the test unless each group has its expected content or one of the alternatives in may. It returns the
+// content found.
 func (h *history) check(l *Log, may [6][]content) (found [6]content) {
 	for i := range h.now {
 		c, err := contentOf(l, fmt.Sprint(i))
@@ -126,7 +127,7 @@ func (h *history) check(l *Log, may [6][]content) (found [6]content) {
 	return found
 }
 
-// checkCrashes opens the disks that crashes since the last call would have left.
+// checkCrashes opens and checks the log on each disk state that was recorded since its last call.
 func (h *history) checkCrashes() {
 	for _, d := range h.crashes {
 		l, err := Open("d", small(d))
@@ -139,18 +140,19 @@ func (h *history) checkCrashes() {
 
 func (h *history) some() crashtest.Choose { return crashtest.Some(h.rng.Uint64(), h.rng.Uint64()) }
 
-// live runs one process on a disk, of whose operations one in failEvery fails, and returns the disk of the next process.
+// live simulates one process that uses the log on d while one disk operation in failEvery fails. It returns the disk
+// that the next process finds.
 func (h *history) live(d *crashtest.Disk, failEvery int) *crashtest.Disk {
 	l, err := Open("d", small(d))
 	must(h.t, err)
-	h.now, h.may = h.check(l, h.may), [6][]content{} // what was read once must stay
+	h.now, h.may = h.check(l, h.may), [6][]content{} // content that was read once must never be lost
 	broken := false
 	d.Reached = h.some()
 	d.Before = func(op, path string) error {
 		if !isChange(op) {
 			return nil
 		}
-		if broken && op != "remove" { // of the temporary file whose flush has failed
+		if broken && op != "remove" { // the log may still remove the temporary file whose fsync failed
 			h.t.Errorf("%s of %s after a failed flush", op, path)
 		}
 		h.crashes = append(h.crashes, d.Crash(h.some()))
@@ -169,7 +171,7 @@ func (h *history) live(d *crashtest.Disk, failEvery int) *crashtest.Disk {
 	}
 	h.act(l)
 	if h.rng.IntN(2) == 0 {
-		_ = l.Close() // may meet a failure
+		_ = l.Close() // an injected disk failure may hit Close
 		h.checkCrashes()
 	}
 	if l.cleaning.of != nil {
@@ -182,8 +184,8 @@ func (h *history) live(d *crashtest.Disk, failEvery int) *crashtest.Disk {
 	return d.Restart()
 }
 
-// A crash before any operation of the file system, also while segments are emptied and after failed writes and flushes,
-// leaves all that was acknowledged, and the call under way either done or not done.
+// A crash before any file system operation loses no acknowledged write, and the call in progress is either complete or
+// absent. This includes crashes during cleaning and after failed writes and fsyncs.
 func TestCrashes(t *testing.T) {
 	states, cleaned := 0, 0
 	for seed := range *crashSeeds {

@@ -9,18 +9,19 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// This file confines damage to the groups whose live data it hits.
+// This file limits the effect of disk damage to the groups whose live data is damaged.
 //
-// A record with a wrong checksum is applied only if the checksums show where the damage is: within the content of
-// entries, however much, or in one bit anywhere. The heads of all its operations are then known, so no truncation or
-// removal is lost. An entry or a set of values that was hit is never used. If it is still live at the end of the log, its
-// group is damaged: the group's values become malformed. Cleaning carries that mark along like any values, it ends with
-// Remove, and earlier releases refuse the group too.
+// A record with a wrong checksum is applied only if the checksums show where the damage is: either in the content of
+// entries, to any extent, or in a single bit anywhere. The heads of all its operations are then known, so no truncation
+// or removal is lost. A damaged entry or set of values is never used. If it is still live at the end of the log, its
+// group is marked as damaged by making the group's stable values malformed. Cleaning copies that mark like any other
+// values, Remove deletes it, and earlier releases refuse such a group too.
 
 // ErrDamaged is wrapped by the error of opening a group that may have lost entries or values. It matches ErrCorrupt.
 var ErrDamaged = fmt.Errorf("%w in the data of this group", ErrCorrupt)
 
-// malformed makes stable values unreadable, after them or in their place: it is a varint without an end.
+// malformed is a byte that makes encoded stable values unreadable when it follows or replaces them, because it begins a
+// varint that never ends.
 const malformed = 0xff
 
 // isDamaged reports whether the group's values are malformed.
@@ -42,12 +43,12 @@ func (l *Log) IsDamaged(name string) bool {
 	return g != nil && g.isDamaged()
 }
 
-// part is an entry or the values of a group in the body of a record.
+// part is the position of one entry, or of one group's stable values, within the body of a record.
 type part struct {
 	group    string
 	index    uint64 // 0 for values
 	from, to int
-	syndrome uint32 // an entry's checksum as computed, xor as stored; 0 if it is intact
+	syndrome uint32 // the XOR of an entry's computed and stored checksums; 0 if it is intact
 }
 
 func (p part) isBad() bool { return p.syndrome != 0 }
@@ -93,8 +94,9 @@ func hitEntries(body []byte, sum uint32) (hit []part, ok bool) {
 	return hit, err == nil && crc32.Update(crc, castagnoli, body[from:]) == sum
 }
 
-// hitByBit flips back the one bit that explains a body's checksum, and returns the part that it is in, if any. Other
-// damage points at some bit by chance, so the body must then be well-formed, with all its entries intact.
+// hitByBit flips back the one bit that explains a body's checksum, and returns the part that it is in, if any. Larger
+// damage can look like one flipped bit by chance, so the repaired body must also be well-formed, with all its entries
+// intact.
 func hitByBit(body []byte, sum uint32) (hit []part, ok bool) {
 	bit := flippedBit(crc32.Checksum(body, castagnoli)^sum, len(body))
 	if bit < 0 {
@@ -128,7 +130,8 @@ type hitEntry struct {
 	at    uint32
 }
 
-// mend is the [wal.Mend] of the log.
+// mend decides whether a record with a wrong checksum can still be applied, and notes the damaged entries and values in
+// it; see [wal.Mend].
 func (l *Log) mend(file *wal.Segment, body []byte, sum uint32) bool {
 	hit, ok := hitEntries(body, sum)
 	if !ok {
@@ -156,7 +159,7 @@ func (l *Log) markDamaged() {
 		}
 		r := g.runs[g.find(e.index)]
 		if r.in.Segment != e.in || r.frames[e.index-r.index].At != e.at {
-			continue // replaced, or moved before it was hit
+			continue // the damaged copy is obsolete: the entry was replaced or moved
 		}
 		home := r.in
 		if g.home != nil && g.home.Number < home.Number {
@@ -167,7 +170,7 @@ func (l *Log) markDamaged() {
 	l.hit = nil
 }
 
-// reportDamage logs what Open has read past.
+// reportDamage logs a warning for each segment in which Open found and tolerated damage.
 func (l *Log) reportDamage() {
 	for _, s := range l.segments {
 		if s.IsMended {

@@ -12,8 +12,9 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// eventful returns the disk of a closed log with each history that a damaged record could falsify. Data that begins with
-// "LIVE" and the name of a group is what that group still needs, apart from entries of add.
+// eventful returns the disk of a closed log with every kind of change that a damaged record could undo: a replaced
+// vote, a truncation, a removed group, a recreated group and moved data. Data that a group still needs is "LIVE"
+// followed by the group's name; obsolete data is "DEAD".
 func eventful(t *testing.T) *crashtest.Disk {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -32,7 +33,7 @@ func eventful(t *testing.T) *crashtest.Disk {
 	))
 	l.waitIdle()
 	must(t, errors.Join(
-		l.roll(), cut.Set(key, []byte("LIVEc")), // values in a later segment than entries
+		l.roll(), cut.Set(key, []byte("LIVEc")), // the group's values are in a later segment than its entries
 		put(gone, 1, "DEAD"), gone.Set(key, []byte("DEAD")), gone.Close(), l.Remove("g"),
 		put(again, 1, "DEAD"), again.Close(), l.Remove("a"), put(storeOf(t, l, "a"), 1, "LIVEa"),
 		storeOf(t, l, "z").Set(key, []byte("LAST")), l.Close(),
@@ -40,7 +41,8 @@ func eventful(t *testing.T) *crashtest.Disk {
 	return d
 }
 
-// survivors opens a log, fails unless each group is as in want or damaged, and returns the damaged ones.
+// survivors opens the log on d and returns it with the names of its damaged groups. It fails the test if any other
+// group differs from want.
 func survivors(t *testing.T, d *crashtest.Disk, want map[string]content) (l *Log, damaged []string) {
 	t.Helper()
 	l = open(t, "d", small(d))
@@ -72,8 +74,8 @@ func contents(t *testing.T, d *crashtest.Disk) (all map[string]content, files []
 	return all, files
 }
 
-// A flipped bit, wherever it is, brings back no vote, entry or group, and costs at most the group whose data it hits.
-// That group stays refused through restarts and cleaning, until it is removed.
+// A flipped bit at any position revives no deleted vote, entry or group, and damages at most the group whose data
+// contains the bit. That group cannot be opened, even after restarts and cleaning, until it is removed.
 func TestFlippedBit(t *testing.T) {
 	good := eventful(t)
 	want, files := contents(t, good)
@@ -83,12 +85,12 @@ func TestFlippedBit(t *testing.T) {
 			d := good.Crash(crashtest.Everything)
 			overwrite(t, d, name, at, b^1<<(at%8))
 			if last := bytes.Index(whole, []byte("LAST")); last >= 0 && at > last-wal.HeadSize && at < last+wal.HeadSize {
-				continue // a damaged end fails Open
+				continue // Open refuses a log whose last record is damaged
 			}
 			l, damaged := survivors(t, d, want)
 			isLive, isDead := bytes.HasPrefix(whole[at:], []byte("LIVE")), bytes.HasPrefix(whole[at:], []byte("DEAD"))
 			if len(damaged) > 1 || isDead && damaged != nil || isLive && !slices.Equal(damaged, []string{string(whole[at+4])}) {
-				t.Fatalf("a bit of %s at %d costs %q", name, at, damaged)
+				t.Fatalf("a flipped bit in %s at offset %d damages the groups %q", name, at, damaged)
 			}
 			if damaged != nil || at%16 == 0 {
 				checkLasts(t, l, d, want, damaged)
@@ -97,7 +99,8 @@ func TestFlippedBit(t *testing.T) {
 	}
 }
 
-// checkLasts checks that the same groups are damaged after each step of cleaning and a power cut, and that Remove ends it.
+// checkLasts checks that the same groups are damaged after each step of cleaning and a power cut, and that Remove
+// clears the damage.
 func checkLasts(t *testing.T, l *Log, d *crashtest.Disk, want map[string]content, damaged []string) {
 	t.Helper()
 	for range 3 {
@@ -116,7 +119,8 @@ func checkLasts(t *testing.T, l *Log, d *crashtest.Disk, want map[string]content
 	}
 }
 
-// More damage than a bit is confined only within entries. Elsewhere it might hide whose record it was.
+// Damage of more than one bit is limited to one group only if it lies within an entry. Anywhere else it could hide
+// which group was changed, so Open refuses the whole log.
 func TestLargerDamage(t *testing.T) {
 	good := eventful(t)
 	want, files := contents(t, good)
@@ -125,16 +129,16 @@ func TestLargerDamage(t *testing.T) {
 		damaged []string // nil: the log is refused
 	}{{"LIVEc", []string{"c"}}, {"LIVEv", nil}, {"\x01\x01c", nil}} {
 		d := good.Crash(crashtest.Everything)
-		overwrite(t, d, files[0], bytes.Index(readFile(t, d, files[0]), []byte(c.find)), 1, 1, 'm') // or gives a truncation to m
+		overwrite(t, d, files[0], bytes.Index(readFile(t, d, files[0]), []byte(c.find)), 1, 1, 'm') // the last case changes the group of a truncation to m
 		if c.damaged == nil {
 			wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
 		} else if _, damaged := survivors(t, d, want); !slices.Equal(damaged, c.damaged) {
-			t.Errorf("damage in %q costs %q", c.find, damaged)
+			t.Errorf("overwriting %q damages the groups %q", c.find, damaged)
 		}
 	}
 }
 
-// The damaged original of an entry that was moved is dead, also if a crash has kept its segment.
+// Damage to the old copy of an entry that cleaning has moved is harmless, even if a crash has kept the old segment.
 func TestDamageOfMovedOriginal(t *testing.T) {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -148,7 +152,8 @@ func TestDamageOfMovedOriginal(t *testing.T) {
 	checkLog(t, storeOf(t, open(t, "d", small(d)), "quiet"), 1)
 }
 
-// A last record that a crash may have torn was never acknowledged, and costs its group nothing.
+// A last record that a crash may have torn was never acknowledged, so it is dropped and its group is not marked as
+// damaged.
 func TestTornEntryIsNoDamage(t *testing.T) {
 	d, last := written(t), wal.SegmentName("d", 3)
 	must(t, d.Remove(filepath.Join("d", wal.MarkName)))

@@ -39,7 +39,8 @@ func written(t testing.TB) *crashtest.Disk {
 	return d
 }
 
-// A damaged byte is refused unless it is padding or within an entry, and so is a missing or foreign segment.
+// Open refuses a log with a damaged byte, unless the byte is padding or within an entry. Open also refuses a log with a
+// missing segment, or with a segment of another log.
 func TestDamage(t *testing.T) {
 	good, other := written(t), written(t)
 	for number := range uint64(3) {
@@ -71,7 +72,7 @@ func TestDamage(t *testing.T) {
 	wantErr(t, errOf(open(t, "d", small(good)).Store("b")), ErrDamaged)
 }
 
-// A killed log knows its last record, whether a group or the cleaning has written it.
+// After the process is killed, Open detects the loss of the last record, whether a group or the cleaning wrote it.
 func TestEndIsKnownAfterKill(t *testing.T) {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -106,8 +107,8 @@ func TestDamagedEntryIsMoved(t *testing.T) {
 	checkLog(t, storeOf(t, l, "busy"), 40)
 }
 
-// A full disk takes votes and no-ops. It takes commands again after compaction, although every segment has live data
-// and votes have used up their reserve.
+// On a full disk the log still stores votes and no-ops. After compaction it stores commands again, although every
+// segment has live data and votes have used up their reserve.
 func TestFullDisk(t *testing.T) {
 	for room := 20 << 10; room < 100<<10; room += 19001 {
 		t.Run(fmt.Sprint(room), func(t *testing.T) {
@@ -126,7 +127,7 @@ func TestFullDisk(t *testing.T) {
 				}
 				wantErr(t, err, syscall.ENOSPC)
 				l.waitIdle()
-				taken := d.Room - 1 // by another program
+				taken := d.Room - 1 // another program takes the remaining space
 				d.Room = 1
 				quietLast++
 				must(t, errors.Join(quiet.SetUint64([]byte("term"), 1), quiet.StoreLog(&raft.Log{Index: quietLast, Type: raft.LogNoop})))
@@ -142,7 +143,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// A command that does not fit fails neither the vote that shares its flush nor smaller commands after it.
+// When a command does not fit on the disk, a vote in the same flush still succeeds, and so do later, smaller commands.
 func TestCommandThatDoesNotFit(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		d := crashtest.NewDisk()

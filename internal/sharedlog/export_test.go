@@ -1,4 +1,5 @@
 package sharedlog
 
-// QuickFS is for the tests that use package rafttest, which imports this one.
+// QuickFS exports quickFS to the external tests. They must be external because they use package rafttest, which imports
+// this package.
 type QuickFS = quickFS

@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// A record with any body and valid checksums is refused, or yields a log that can be read, emptied and opened again.
+// Given a record with an arbitrary body and valid checksums, Open either reports corruption or returns a log that can
+// be read, cleaned and reopened.
 func FuzzOperations(f *testing.F) {
 	frame, err := wal.AppendFrame(nil, &raft.Log{Index: 2}, newGroup("b").salt)
 	must(f, err)

@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// This file is the index in memory: where the live data of each group is. Log.mu guards all of it.
+// This file holds the in-memory index, which records where on the disk each group's live data is. Log.mu guards all of
+// it.
 
 // segment is a file of the log. Only the flusher changes its counters.
 type segment struct {
@@ -26,14 +27,14 @@ type group struct {
 	name string
 	salt uint64 // seeds the checksums of the group's entries
 
-	bounds       // as readers see them: first is ahead of the disk while the group is in Log.trimmed
+	bounds       // the bounds that readers see; first is not durable while the group is in Log.trimmed
 	runs   []run // where the entries are, sorted by index; changed only by durable operations
 
 	held int64 // the size of the entries in runs
 
 	values []byte   // the encoded stable values; replaced, never modified
-	home   *segment // holds the values; nil if there are none
-	open   bool     // a Store exists
+	home   *segment // the segment that holds the values; nil if there are none
+	open   bool     // the group has an open Store
 }
 
 // run holds the file positions, in ascending order, of consecutive log entries in one segment.

@@ -45,7 +45,7 @@ func entry(s *Store, index uint64, size int) *raft.Log {
 	return &raft.Log{Index: index, Term: 1, Data: bytes.Repeat(word, size/len(word)+1)[:size]}
 }
 
-// add stores the next entry.
+// add appends one entry with size bytes of data to a group's log.
 func add(s *Store, size int) error {
 	last, _ := s.LastIndex()
 	return s.StoreLog(entry(s, last+1, size))
@@ -57,7 +57,7 @@ func compact(s *Store) error {
 	return s.DeleteRange(1, last-1)
 }
 
-// churn writes about a segment of garbage n times, and waits for the cleaning.
+// churn writes and deletes about n segments' worth of entries, and waits until the log has finished cleaning.
 func churn(t testing.TB, s *Store, n int) {
 	t.Helper()
 	for range 4 * n {

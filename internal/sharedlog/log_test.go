@@ -55,7 +55,7 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// A log in use can be read, and is not changed by that.
+// A log that is in use can be opened read-only, and the reader changes nothing.
 func TestReadOnly(t *testing.T) {
 	dir := t.TempDir()
 	s := storeOf(t, open(t, dir, Options{SegmentSize: minSegmentSize}), "a")
@@ -74,7 +74,8 @@ func TestReadOnly(t *testing.T) {
 	checkLog(t, s, 3)
 }
 
-// A reader never takes the mark of a host that writes, truncates and cleans for a lost end.
+// While a host writes, truncates and cleans its log, a read-only Open either succeeds or returns ErrChanged. It never
+// reports that the log has lost its end.
 func TestReadOnlyWhileWriting(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, small(&quickFS{FS: wal.OS}))
@@ -132,7 +133,7 @@ func start(t *testing.T, call func() error) (isDone func() bool) {
 	}
 }
 
-// Writes that arrive during a flush share the next one. Reads and Stats do not wait, and Close does.
+// Writes that arrive during a flush share the next one. Reads and Stats do not wait for the flush, but Close does.
 func TestSharedFlush(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		fsys := &quickFS{FS: wal.OS}
@@ -161,7 +162,7 @@ func TestSharedFlush(t *testing.T) {
 	})
 }
 
-// A large call shares the disk with other groups, and a vote overtakes a backlog.
+// A large write does not hold up the writes of other groups, and a vote overtakes queued entries.
 func TestFairness(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		fsys := &quickFS{FS: wal.OS}

@@ -8,17 +8,18 @@ import (
 	"github.com/hashicorp/raft/internal/frames"
 )
 
-// This file lets the dials of groups outlast the transport's timeout, which a slow name server alone may exceed. Nothing
-// else takes longer for it: calls still fail after that timeout, and a new attempt begins beside the slow one, so a server
-// that returns is reached as soon.
+// This file lets a dial for groups take longer than the transport's timeout, which a slow name server alone may exceed.
+// Calls still fail after that timeout. A new dial then starts beside the slow one, so a server that comes back is
+// reached without extra delay.
 
 var errStillDialing = fmt.Errorf("no connection yet: %w", os.ErrDeadlineExceeded)
 
-// SetGroupDialTimeout bounds the dials of groups. It has no effect unless it is longer than the transport's timeout.
+// SetGroupDialTimeout sets how long dialing a connection for groups may take. It has no effect unless it is longer than
+// the transport's timeout.
 func (n *Transport) SetGroupDialTimeout(timeout time.Duration) { n.groupDial.Store(int64(timeout)) }
 
-// dialPatiently returns the result of the first attempt of dialGroups to end. Whenever the transport's timeout passes
-// without one it calls isWanted, and begins another attempt or gives up.
+// dialPatiently dials a connection for groups, and returns the result of the first attempt that ends. Each time the
+// transport's timeout passes without a result, it starts another attempt, or gives up if isWanted returns false.
 func (n *Transport) dialPatiently(id, addr string, isWanted func() bool) (*peerConn, error) {
 	timeout := time.Duration(n.groupDial.Load())
 	if n.timeout <= 0 || timeout <= n.timeout {

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/internal/race"
 )
 
-// slowNetwork takes a time for each dial.
+// slowNetwork is a Network that delays every dial by a configurable time.
 type slowNetwork struct {
 	Network
 	takes atomic.Int64
@@ -30,7 +30,7 @@ func (s *slowNetwork) Dial(addr string, timeout time.Duration) (net.Conn, error)
 func TestSlowDial(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		const timeout, patience = time.Second, 30 * time.Second
-		defer time.Sleep(patience) // the attempts that have lost
+		defer time.Sleep(patience) // let the abandoned dials finish
 		network := &pipenet.Network[string]{Buffered: true}
 		start := func(stream Network) *Transport {
 			n := new(Transport)
@@ -67,7 +67,7 @@ func TestSlowDial(t *testing.T) {
 		time.Sleep(timeout / 2)
 		slow.takes.Store(0)
 		if time.Sleep(timeout); !l.isConnected.Load() {
-			t.Error("a dial that hangs keeps a server that has returned from being reached")
+			t.Error("the server is back, but a hanging dial prevents a new connection to it")
 		}
 	})
 }

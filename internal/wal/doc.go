@@ -25,5 +25,6 @@
 // A segment gets its name only when its first record is durable, and each record is durable before the next is written.
 // So a crash can tear only the last record of the last segment. An invalid record is damage if a valid one follows it,
 // or if the next segment or the mark says that the segment ends later. The mark is the file [MarkName], which is
-// overwritten after the fsync of each record; see mark.go. Damage fails Open, unless the log can confine it (mend.go).
+// overwritten after the fsync of each record; see mark.go. Open fails on damage, unless the log can limit the damage to
+// some of its data (mend.go).
 package wal

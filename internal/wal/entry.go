@@ -15,11 +15,11 @@ import (
 // stands for an empty log, which may begin anywhere.
 func CheckFollows(logs []*raft.Log, next uint64) error {
 	if next > 0 && logs[0].Index != next {
-		return fmt.Errorf("entry %d does not follow the last one, %d; delete what is to be overwritten first", logs[0].Index, next-1)
+		return fmt.Errorf("entry %d does not follow the last entry, %d; to overwrite entries, delete them first", logs[0].Index, next-1)
 	}
 	for i, e := range logs {
 		if e.Index == 0 || e.Index == math.MaxUint64 || e.Index != logs[0].Index+uint64(i) {
-			return fmt.Errorf("entry %d is number %d of a batch that begins with %d", e.Index, i+1, logs[0].Index)
+			return fmt.Errorf("entry %d cannot be at position %d of a batch that begins with index %d: indexes must be consecutive, from 1 to 2^64-2", e.Index, i+1, logs[0].Index)
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ func FrameSum(content []byte, index, salt uint64) uint32 {
 	return crc32.Update(seed(salt, index), table, content)
 }
 
-// FrameSyndrome returns the checksum of a whole frame's content, xor the one that the frame holds: 0 if it is intact.
+// FrameSyndrome returns the XOR of a frame's computed and stored checksums, which is 0 if the frame is intact.
 func FrameSyndrome(frame []byte, index, salt uint64) uint32 {
 	return FrameSum(frame[FrameHead:], index, salt) ^ binary.LittleEndian.Uint32(frame[4:])
 }
@@ -117,7 +117,7 @@ func ParseEntry(b []byte, index uint64, e *raft.Log) error {
 	l := raft.Log{Index: index, Term: binary.LittleEndian.Uint64(b), Type: raft.LogType(b[8])}
 	b = b[9:]
 	n, k := binary.Uvarint(b)
-	if k <= 0 || n >= uint64(len(b)-k) { // a byte follows at least
+	if k <= 0 || n >= uint64(len(b)-k) { // at least one byte must follow the extensions
 		return ErrBadEntry
 	}
 	b = b[k:]

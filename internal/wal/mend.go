@@ -5,8 +5,8 @@ import (
 	"hash/crc32"
 )
 
-// This file reads past damage, for logs that set Config.Mend. It changes no file: each Open finds the damage again, until
-// the segment is removed.
+// This file lets Open tolerate some damage, for logs that set Config.Mend. No file is changed: each Open finds the
+// damage again, until the segment is removed.
 
 // Mend is called with the body of a record that was durable, the one at g.End, if the body's checksum is not sum. It may
 // change the body, and reports whether the record can be applied all the same.
@@ -34,8 +34,9 @@ func (d *Dir) parseHeader(b []byte) (h Header, isMended, ok bool) {
 	return h, isMended, ok
 }
 
-// mend reads the invalid record at g.End again, and returns it if its head has one flipped bit or Mend accepts its body.
-// A record that a crash may have torn is left alone: nobody has lost it. isSealed says that a crash cannot have.
+// mend reads the invalid record at g.End again, and returns it if its head has one flipped bit or Mend accepts its
+// body. A record that a crash may have torn is not mended, because it was never acknowledged. isSealed is true if the
+// record is known to have been written completely.
 func (r *scanner) mend(isSealed bool) (h Head, body []byte, err error) {
 	g, b := r.g, make([]byte, HeadSize)
 	if _, err := r.f.ReadAt(b, g.End); err != nil {
@@ -62,8 +63,8 @@ func (r *scanner) mend(isSealed bool) (h Head, body []byte, err error) {
 	return h, body, nil
 }
 
-// endsLog reports whether the record at g.End is the last one that the mark covers. A log with a damaged end is refused
-// whole, as one whose end is cut or zeroed: no later record shows that the damage ends there.
+// endsLog reports whether the record at g.End is the last one that the mark covers. Open refuses a log whose last
+// record is damaged, as it does a truncated log, because no later record shows where the damage ends.
 func (r *scanner) endsLog(h Head) bool {
 	g, m := r.g, r.g.dir.mark
 	return m.Number == g.Number && m.Salt == g.Salt && m.PrevEnd == uint64(g.End+h.Size())

@@ -15,7 +15,7 @@ import (
 type Apply func(g *Segment, h Head, body []byte) error
 
 // ErrMisplaced reports a record that verifies but contradicts itself or the records before it.
-var ErrMisplaced = errors.New("a record that does not belong there")
+var ErrMisplaced = errors.New("the record contradicts itself or the records before it")
 
 // replay passes the records of all segments to apply.
 func (d *Dir) replay(apply Apply) error {
@@ -137,7 +137,7 @@ func (r *scanner) checkTorn() error {
 			return fmt.Errorf("%s: reading %s: %w", g.dir.Name, g.Name, err)
 		}
 		if _, err := ParseHead(b, g.Salt, at); err == nil {
-			return fmt.Errorf("%w: %s at %d: what was written there is gone, but what follows it at %d is not", g.dir.ErrCorrupt, g.Name, g.End, at)
+			return fmt.Errorf("%w: %s: the record at offset %d is damaged or missing, although a valid record follows at offset %d", g.dir.ErrCorrupt, g.Name, g.End, at)
 		}
 		_, _ = r.buffered.Discard(Alignment) // cannot fail after Peek
 	}

@@ -48,9 +48,9 @@ func (q *Queue[T]) Next() *T {
 	return x
 }
 
-// Rest marks the connection's write loop as stopped, unless items are still queued. done means that the queue
+// StopIfEmpty marks the connection's write loop as stopped, unless items are still queued. done means that the queue
 // is empty and the loop must return; last means that End has also been called.
-func (q *Queue[T]) Rest() (done, last bool) {
+func (q *Queue[T]) StopIfEmpty() (done, last bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.waiting) > 0 {

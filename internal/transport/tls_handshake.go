@@ -1,0 +1,230 @@
+package transport
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft/internal/dial"
+)
+
+// This file performs the TLS handshakes. Whatever the user's tls.Config says, both ends require and verify a
+// certificate on every connection.
+
+const (
+	// tlsRecord is the first byte of a TLS connection. A plaintext connection begins with a type byte instead.
+	tlsRecord = 0x16
+
+	// farewell is the longest time that a refused connection stays open so that the peer can read the reason.
+	refusalLinger = time.Second
+)
+
+var (
+	errNoPeer = errors.New("the connection begins neither with TLS nor with a request")
+	errHungUp = errors.New("the server has hung up: it may not be configured for TLS")
+)
+
+// clientHandshake performs the client handshake and checks that the certificate names the server id. An empty id
+// accepts any server of the cluster; the IDs in its responses are still checked against its certificate.
+func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string) (net.Conn, *identity, error) {
+	users, err := l.currentConfig()
+	if err != nil {
+		return nil, nil, err
+	}
+	var peer *identity
+	c := users.Clone()
+	c.InsecureSkipVerify = true // VerifyConnection verifies instead, with a ServerID in place of the host name
+	c.VerifyPeerCertificate = nil
+	c.VerifyConnection = func(state tls.ConnectionState) error {
+		if err := verifyServer(users, state); err != nil {
+			return err
+		}
+		peer = &identity{Servers: l.serverIDs(state.PeerCertificates[0])}
+		if id != "" && !peer.Includes([]byte(id)) {
+			return fmt.Errorf("the certificate there is for %q, not for %q", peer.Servers, id)
+		}
+		return nil
+	}
+	c.ClientSessionCache = nil // a resumed session would skip verification against the current configuration
+	c.Renegotiation = tls.RenegotiateNever
+	c.DynamicRecordSizingDisabled = true // small records don't help: only whole messages are useful
+	conn := tls.Client(raw, c)
+	if err = conn.HandshakeContext(ctx); errors.Is(err, io.EOF) {
+		err = errHungUp // callers take io.EOF to mean that the peer does not support pre-vote
+	}
+	return conn, peer, err
+}
+
+// verifyServer verifies a server's certificate as crypto/tls does, except for the host name.
+func verifyServer(c *tls.Config, state tls.ConnectionState) error {
+	certs := state.PeerCertificates
+	options := x509.VerifyOptions{Roots: cmp.Or(c.RootCAs, c.ClientCAs), Intermediates: x509.NewCertPool()}
+	if c.Time != nil {
+		options.CurrentTime = c.Time()
+	}
+	raw := [][]byte{certs[0].Raw}
+	for _, cert := range certs[1:] {
+		options.Intermediates.AddCert(cert)
+		raw = append(raw, cert.Raw)
+	}
+	chains, err := certs[0].Verify(options)
+	if err != nil {
+		return &tls.CertificateVerificationError{UnverifiedCertificates: certs, Err: err}
+	}
+	if c.VerifyPeerCertificate != nil {
+		if err := c.VerifyPeerCertificate(raw, chains); err != nil {
+			return err
+		}
+	}
+	if c.VerifyConnection != nil {
+		state.VerifiedChains = chains
+		return c.VerifyConnection(state)
+	}
+	return nil
+}
+
+// accepted detects whether an incoming connection uses TLS, and authenticates it if so. It refuses a
+// plaintext connection unless AllowPlain is set.
+func (l *tlsLayer) accepted(raw net.Conn, timeout time.Duration) (net.Conn, *identity, error) {
+	conn, err := l.peek(raw, timeout)
+	if err != nil {
+		return nil, nil, err
+	}
+	switch first := conn.peeked[0]; {
+	case first == tlsRecord:
+		return l.serverHandshake(conn, timeout)
+	case l.allowPlain:
+		return conn, nil, nil
+	case first <= GroupsKind:
+		w := bufio.NewWriter(&deadlineWriter{raw, timeout})
+		_ = l.protocol.WriteResponse(w, Response{Error: ErrTLSOnly})
+		_ = w.Flush()
+		return nil, nil, ErrTLSOnly
+	default:
+		return nil, nil, errNoPeer
+	}
+}
+
+// serverHandshake performs the TLS handshake on an incoming connection, and returns the secured connection and
+// the server IDs in the client's certificate.
+func (l *tlsLayer) serverHandshake(raw net.Conn, timeout time.Duration) (net.Conn, *identity, error) {
+	users, err := l.currentConfig()
+	if err != nil {
+		return nil, nil, err
+	}
+	c := users.Clone()
+	c.ClientAuth = tls.RequireAndVerifyClientCert
+	c.ClientCAs = cmp.Or(c.ClientCAs, c.RootCAs)
+	c.GetConfigForClient = nil // its result would override these settings
+	c.SessionTicketsDisabled = true
+	c.DynamicRecordSizingDisabled = true
+	ctx, cancel := context.WithTimeout(l.open, timeout)
+	defer cancel()
+	conn := tls.Server(raw, c)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return nil, nil, err
+	}
+	return conn, &identity{Servers: l.serverIDs(conn.ConnectionState().PeerCertificates[0])}, nil
+}
+
+// peekedConn is a connection that first replays bytes already read from it.
+type peekedConn struct {
+	net.Conn
+	peeked []byte
+}
+
+func (c *peekedConn) Read(p []byte) (int, error) {
+	if len(c.peeked) == 0 {
+		return c.Conn.Read(p)
+	}
+	n := copy(p, c.peeked)
+	c.peeked = c.peeked[n:]
+	return n, nil
+}
+
+// peek reads the first bytes of an accepted connection. A TLS client sends them at once. With AllowPlain
+// there is no timeout, because a leader's plaintext connection may stay silent until there are entries to
+// replicate.
+func (l *tlsLayer) peek(raw net.Conn, timeout time.Duration) (*peekedConn, error) {
+	ctx := l.open
+	if !l.allowPlain {
+		within, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		ctx = within
+	}
+	defer context.AfterFunc(ctx, func() { raw.Close() })()
+	buf := make([]byte, 1<<10)
+	n, err := io.ReadAtLeast(raw, buf, 1)
+	return &peekedConn{raw, buf[:n]}, err
+}
+
+// dismiss closes a refused connection so that the peer can still read the reason. It discards input until the peer
+// closes or refusalLinger has passed, because closing with unread data would reset the connection. The write side
+// closes first, so that a peer that has pooled the connection does not wait for another response.
+func (l *tlsLayer) dismiss(conn net.Conn) {
+	if c, ok := conn.(interface{ CloseWrite() error }); ok {
+		_ = c.CloseWrite()
+	}
+	ctx, cancel := context.WithTimeout(l.open, refusalLinger)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	_, _ = io.Copy(io.Discard, conn)
+	conn.Close()
+}
+
+// isSilent reports whether a handshake failed because the peer went away, timed out or spoke another
+// protocol, rather than with a TLS error.
+func isSilent(err error) bool {
+	var op *net.OpError
+	return errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, context.Canceled) || errors.Is(err, errNoPeer) || dial.IsTimeout(err) ||
+		errors.As(err, &op) && op.Op != "remote error"
+}
+
+// begin registers a handshake in progress. If there are too many, it closes the connection of the oldest.
+func (l *tlsLayer) begin(g *greeting) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.greeting = append(l.greeting, g)
+	if len(l.greeting) > l.maxGreeting {
+		go l.greeting[0].conn.Close() // the Close of a user's StreamLayer may block
+		l.greeting = slices.Delete(l.greeting, 0, 1)
+	}
+}
+
+func (l *tlsLayer) end(g *greeting) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if i := slices.Index(l.greeting, g); i >= 0 {
+		l.greeting = slices.Delete(l.greeting, i, i+1)
+	}
+}
+
+// greet authenticates an accepted connection, and then serves or refuses it.
+func (n *Transport) greet(conn net.Conn) {
+	g := &greeting{conn}
+	n.tls.begin(g)
+	defer n.tls.end(g)
+	renewals := n.tls.renewals.Load()
+	secured, peer, err := n.tls.accepted(conn, n.stall)
+	if err == nil {
+		n.serve(secured, peer)
+		if n.tls.renewals.Load() != renewals {
+			secured.Close() // CloseStreams was called during the handshake
+		}
+		return
+	}
+	if isSilent(err) { // port scanners, and peers that have given up
+		n.logger.Debug("refused a connection", "remote-address", remoteAddress(conn), "error", err)
+	} else {
+		n.tls.refused.Failed(n.logger.Warn, "refused a connection", "remote-address", remoteAddress(conn), "error", err)
+	}
+	n.tls.dismiss(conn)
+}
