@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/crashtest"
 )
 
-// offline is the disk of a node that is not running. Every operation on any of its
-// stores asks before.
+// offline holds the stores of a node that is not running. Each store operation first calls the hook before, which may
+// fail it.
 type offline struct {
 	*InmemStore
 	files  *crashtest.Disk
@@ -28,7 +28,7 @@ func newOffline() *offline {
 	return d
 }
 
-// restart lets operations succeed again, on what is left of the files.
+// restart switches to the given files, and lets all operations succeed again.
 func (d *offline) restart(files *crashtest.Disk) {
 	d.before = func(op string) error { return nil }
 	d.files = files
@@ -72,7 +72,7 @@ func (d *offline) StoreLog(log *Log) error {
 	return d.InmemStore.StoreLog(log)
 }
 
-// DeleteRange is not atomic: it deletes entry by entry.
+// DeleteRange deletes entry by entry, so that a crash can interrupt it.
 func (d *offline) DeleteRange(min, max uint64) error {
 	for ; min <= max; min++ {
 		if err := d.before("DeleteRange"); err != nil {
@@ -99,8 +99,7 @@ func (d *offline) SetAll(values []StableValue) error {
 	return d.InmemStore.SetAll(values)
 }
 
-// entry makes an entry of a log: "cmd" is a command, "(a b-)" a configuration, "noop"
-// what it says.
+// entry builds a log entry from text: "(a b-)" is a configuration, "noop" is a no-op, and any other text is a command.
 func entry(index, term uint64, text string) *Log {
 	e := &Log{Index: index, Term: term, Type: LogCommand, Data: []byte(text)}
 	switch {
@@ -112,7 +111,7 @@ func entry(index, term uint64, text string) *Log {
 	return e
 }
 
-// write stores consecutive entries, and a term that fits them.
+// write stores consecutive entries of one term, and sets the current term to that term.
 func (d *offline) write(t *testing.T, first, term uint64, entries ...string) {
 	t.Helper()
 	for i, text := range entries {
@@ -137,11 +136,11 @@ func (d *offline) snapshot(t *testing.T, index, term uint64, configuration strin
 	}
 }
 
-// linesFSM keeps its commands. It is a BatchingFSM that must not be used as one.
+// linesFSM is an FSM that records its commands. It implements BatchingFSM, but panics if ApplyBatch is called.
 type linesFSM struct {
 	lines    []string
 	released int
-	failure  error // of Snapshot and Persist
+	failure  error // the error with which Persist fails
 }
 
 func (f *linesFSM) Apply(l *Log) interface{} {
@@ -152,7 +151,7 @@ func (f *linesFSM) Apply(l *Log) interface{} {
 	return nil
 }
 
-func (f *linesFSM) ApplyBatch([]*Log) []interface{} { panic("ApplyBatch") }
+func (f *linesFSM) ApplyBatch([]*Log) []interface{} { panic("linesFSM.ApplyBatch must not be called") }
 
 func (f *linesFSM) Snapshot() (FSMSnapshot, error) {
 	return linesSnapshot{f.lines, &f.released, f.failure}, nil
@@ -224,13 +223,12 @@ func TestBootstrapCluster(t *testing.T) {
 		}
 		err := BootstrapCluster(conf, d, d, d.snaps(t), addrTransport{}, members("A B"))
 		if err != ErrCantBootstrap {
-			t.Errorf("version %d: again: %v", version, err)
+			t.Errorf("version %d: a second bootstrap returned %v, want ErrCantBootstrap", version, err)
 		}
 	}
 }
 
-// A crash between the two writes does no harm: the bootstrap is repeated, before the node
-// runs or while it does.
+// A bootstrap that fails between writing the term and writing the first entry can be repeated.
 func TestBootstrapInterrupted(t *testing.T) {
 	d := newOffline()
 	d.before = failOn("StoreLog")
@@ -239,13 +237,13 @@ func TestBootstrapInterrupted(t *testing.T) {
 	}
 	d.before = failOn("nothing")
 	if term, err := d.GetUint64(keyCurrentTerm); term != bootstrapTerm || err != nil {
-		t.Fatalf("term %d, %v", term, err)
+		t.Fatalf("after the failed bootstrap the term is %d (error %v), want bootstrapTerm", term, err)
 	}
 	if err := BootstrapCluster(testConfig(), d, d, d.snaps(t), addrTransport{}, members("A")); err != nil {
 		t.Error(err)
 	}
 	if got, want := d.mustPlan(t), "term 1, last 1@1, snapshot 0, 1 entries, (A) of 1"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("the stores hold %s, want %s", got, want)
 	}
 }
 
@@ -301,17 +299,17 @@ func TestHasExistingState(t *testing.T) {
 		d := newOffline()
 		tt.make(t, d)
 		if got, err := HasExistingState(d, d, d.snaps(t)); got != tt.want || err != nil {
-			t.Errorf("%s: %v, %v", tt.what, got, err)
+			t.Errorf("stores with %s: HasExistingState returned %v, %v", tt.what, got, err)
 		}
 	}
 }
 
-// histories are states of a node's stores, with what recovery would start from and the
-// state of the FSM there.
+// histories lists states of a node's stores, each with the expected recovery plan and the commands that the FSM should
+// get.
 var histories = []struct {
 	name  string
 	make  func(t *testing.T, d *offline)
-	plan  string // or the error
+	plan  string // the expected plan, or the start of the expected error
 	lines string
 }{
 	{"log only", func(t *testing.T, d *offline) {
@@ -376,7 +374,7 @@ var histories = []struct {
 	}, "log at index 3 has term 1 after term 2", ""},
 }
 
-// damage changes the state of the snapshot whose name begins with prefix.
+// damage corrupts the data of the snapshot whose name begins with prefix.
 func (d *offline) damage(t *testing.T, prefix string) {
 	t.Helper()
 	entries, err := d.files.ReadDir("/data/node/snapshots")
@@ -400,7 +398,7 @@ func (d *offline) damage(t *testing.T, prefix string) {
 	}
 }
 
-// whole is all that a disk holds, for comparison.
+// whole returns the contents of all stores as text, for comparison.
 func (d *offline) whole(t *testing.T) string {
 	t.Helper()
 	var names []string
@@ -436,8 +434,8 @@ func TestPlanRecovery(t *testing.T) {
 	}
 }
 
-// GetConfiguration changes neither the stores nor its Config (A2), needs no FSM, and
-// does nothing to the transport: addrTransport panics if it does.
+// GetConfiguration changes neither the stores nor its Config, and needs no FSM. It also sends nothing, or addrTransport
+// would panic.
 func TestGetConfiguration(t *testing.T) {
 	for _, tt := range histories {
 		d := newOffline()
@@ -470,12 +468,12 @@ func TestGetConfigurationWithoutState(t *testing.T) {
 	d := newOffline()
 	c, err := GetConfiguration(testConfig(), nil, d, d, d.snaps(t), addrTransport{})
 	if err != nil || c.Servers != nil {
-		t.Errorf("got %v, %v", c, err)
+		t.Errorf("got configuration %v and error %v, want neither", c, err)
 	}
 }
 
-// With NoSnapshotRestoreOnStart a node starts from the newest snapshot unread, so that
-// is what counts here too.
+// With NoSnapshotRestoreOnStart, GetConfiguration uses the newest snapshot without verifying its data, as a starting
+// node does.
 func TestGetConfigurationOfUnreadSnapshot(t *testing.T) {
 	d, conf := newOffline(), testConfig()
 	conf.NoSnapshotRestoreOnStart = true
@@ -484,12 +482,12 @@ func TestGetConfigurationOfUnreadSnapshot(t *testing.T) {
 	d.damage(t, "1-3-")
 	c, err := GetConfiguration(conf, nil, d, d, d.snaps(t), addrTransport{})
 	if err != nil || memberText(c) != "a b" {
-		t.Errorf("got %v, %v", c, err)
+		t.Errorf("got configuration %v and error %v, want servers a and b", c, err)
 	}
 }
 
-// RecoverCluster starts from what the plan says, and leaves a snapshot and no log; or
-// it fails where the plan does, and changes nothing.
+// RecoverCluster turns the state that PlanRecovery describes into a snapshot and empties the log. Where PlanRecovery
+// fails, RecoverCluster fails too and changes nothing.
 func TestRecoverCluster(t *testing.T) {
 	for _, tt := range histories {
 		d, fsm := newOffline(), &linesFSM{}
@@ -512,13 +510,13 @@ func TestRecoverCluster(t *testing.T) {
 			continue
 		}
 		if fsm.released != 1 {
-			t.Errorf("%s: released %d times", tt.name, fsm.released)
+			t.Errorf("%s: the FSM's snapshot was released %d times, want once", tt.name, fsm.released)
 		}
 		d.checkRecovered(t, tt.name, plan, tt.lines)
 	}
 }
 
-// checkRecovered checks that the stores hold what was planned, as a snapshot.
+// checkRecovered checks that the stores hold the planned state as a snapshot, and an empty log.
 func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 	t.Helper()
 	words := strings.Split(plan, ", ")
@@ -537,8 +535,7 @@ func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 	}
 }
 
-// A server that has a term and nothing else gets a snapshot that followers without
-// the configuration will need.
+// Recovering a server that has only a term still writes a snapshot, from which followers will learn the configuration.
 func TestRecoverClusterOfATerm(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 3)
@@ -550,7 +547,8 @@ func TestRecoverClusterOfATerm(t *testing.T) {
 	}
 }
 
-// A damaged snapshot that has more than all else must go first: the server would not start beside it.
+// Recovery refuses to run if a damaged snapshot is newer than all other state, because the server would not start until
+// that snapshot is removed.
 func TestRecoverClusterBesideADamagedSnapshot(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1)
@@ -562,11 +560,11 @@ func TestRecoverClusterBesideADamagedSnapshot(t *testing.T) {
 	err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members("r"))
 	for _, err := range []error{planErr, err} {
 		if err == nil || !strings.HasPrefix(err.Error(), "snapshot 1-3-") {
-			t.Errorf("error %v", err)
+			t.Errorf("got error %v, want one that names the damaged snapshot", err)
 		}
 	}
 	if after := d.whole(t); after != before {
-		t.Errorf("changed\n%s to\n%s", before, after)
+		t.Errorf("the failed recovery changed the stores from\n%s to\n%s", before, after)
 	}
 }
 
@@ -584,12 +582,12 @@ func TestRecoverClusterRefuses(t *testing.T) {
 		{recover(testConfig(), "a"), "refused to recover cluster with no initial state, this is probably an operator error"},
 	} {
 		if tt.err == nil || tt.err.Error() != tt.want {
-			t.Errorf("%v, want %q", tt.err, tt.want)
+			t.Errorf("got error %v, want %q", tt.err, tt.want)
 		}
 	}
 }
 
-// An FSM that fails leaves everything as it was.
+// RecoverCluster leaves the stores unchanged if the FSM fails to persist its snapshot.
 func TestRecoverClusterFSMFails(t *testing.T) {
 	d, fsm := newOffline(), &linesFSM{failure: errInjected}
 	d.write(t, 1, 1, "(a)", "x")
@@ -597,15 +595,15 @@ func TestRecoverClusterFSMFails(t *testing.T) {
 	before := d.whole(t)
 	err := RecoverCluster(testConfig(), fsm, d, d, snaps, addrTransport{}, members("r"))
 	if want := "failed to persist snapshot: injected"; err == nil || err.Error() != want || !errors.Is(err, errInjected) {
-		t.Errorf("%v, want %q", err, want)
+		t.Errorf("got error %v, want %q", err, want)
 	}
 	if after := d.whole(t); after != before || fsm.released != 1 {
-		t.Errorf("released %d times, changed\n%s to\n%s", fsm.released, before, after)
+		t.Errorf("the snapshot was released %d times, and the stores went from\n%s to\n%s", fsm.released, before, after)
 	}
 }
 
-// Wherever a recovery stops, by a failure or a crash, the stores hold the old state or
-// the recovered one, whole in both cases, and repeating it completes it.
+// A recovery that an error or a crash interrupts at any operation leaves either the complete old state or the complete
+// recovered state. Repeating the recovery then succeeds.
 func TestRecoverClusterCrash(t *testing.T) {
 	const lines = "x y"
 	old := "term 3, last 9@3, snapshot 7, 2 entries, (a c) of 9"
@@ -641,7 +639,7 @@ func TestRecoverClusterCrash(t *testing.T) {
 				t.Fatalf("stopped at %d (%d) with %v: %s", limit, i, err, plan)
 			}
 			if first, _ := d.InmemStore.FirstIndex(); plan == old && first != 5 {
-				t.Fatalf("stopped at %d (%d): the log begins at %d and is needed", limit, i, first)
+				t.Fatalf("stopped at %d (%d): the log was compacted to %d although the old state still needs it", limit, i, first)
 			}
 			if err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members("r s-")); err != nil {
 				t.Fatalf("stopped at %d (%d), repeated: %v", limit, i, err)
@@ -650,17 +648,17 @@ func TestRecoverClusterCrash(t *testing.T) {
 		}
 	}
 	if !seen[old] || !seen[recovered] {
-		t.Errorf("saw only %v", seen)
+		t.Errorf("the interruptions did not leave both the old and the recovered state, only %v", seen)
 	}
 }
 
-// What a store fails to say is an error, with the operation that failed.
+// RecoverCluster returns each error of a store, and names the operation that failed.
 func TestRecoverClusterStoreErrors(t *testing.T) {
 	for failing, want := range map[string]string{
 		"GetUint64":         "failed to check for existing state: failed to read current term: injected",
 		"GetLog":            "failed to get log at index 7: injected",
 		"mkdir":             "failed to create snapshot: failed to make snapshot directory: injected",
-		"rename":            "failed to persist snapshot: injected", // Persist closes the sink
+		"rename":            "failed to persist snapshot: injected", // The rename happens when Persist closes the sink.
 		"FirstIndex":        "failed to get first log index: injected",
 		"DeleteRange":       "log compaction failed: injected",
 		"readdir snapshots": "failed to list snapshots: injected",
@@ -682,8 +680,8 @@ func TestRecoverClusterStoreErrors(t *testing.T) {
 	}
 }
 
-// Without an FSM the log gets an entry, and all else stays. Wherever that stops, by a failure or a crash, nothing is lost,
-// and repeating it completes it.
+// RecoverCluster with a nil FSM only appends a configuration entry. An error or a crash at any operation loses nothing,
+// and repeating the recovery succeeds.
 func TestRecoverClusterWithoutFSM(t *testing.T) {
 	recover := func(d *offline, snaps SnapshotStore) error {
 		return RecoverCluster(testConfig(), nil, d, d, snaps, addrTransport{}, members("a"))
@@ -696,7 +694,7 @@ func TestRecoverClusterWithoutFSM(t *testing.T) {
 			snaps, ops := d.snaps(t), 0
 			d.before = func(op string) error {
 				if op == "DeleteRange" {
-					return nil // stores on disk do it in one step
+					return nil // Real stores delete a range atomically.
 				}
 				if ops++; ops > limit {
 					return crashtest.ErrCrashed
@@ -717,7 +715,7 @@ func TestRecoverClusterWithoutFSM(t *testing.T) {
 			if finished && err != nil {
 				t.Fatalf("%s: %v", tt.name, err)
 			}
-			if !finished { // what a crash has left must still lead there
+			if !finished { // The interrupted recovery must have kept the history, and must be repeatable.
 				d.checkHistory(t, tt.name, tt.lines)
 				if err := recover(d, d.snaps(t)); err != nil {
 					t.Fatalf("%s, stopped at %d: %v", tt.name, limit, err)
@@ -739,7 +737,7 @@ func TestRecoverClusterWithoutFSM(t *testing.T) {
 	}
 }
 
-// checkHistory checks what an FSM gets of the stores.
+// checkHistory checks the commands that an FSM gets when the stores are replayed.
 func (d *offline) checkHistory(t *testing.T, name, lines string) {
 	t.Helper()
 	fsm := &linesFSM{}
@@ -748,7 +746,8 @@ func (d *offline) checkHistory(t *testing.T, name, lines string) {
 	}
 }
 
-// Two servers of a cluster that are both recovered never have the same entry in the same place.
+// Two servers of one cluster that are recovered separately write their new entries with different terms, so their logs
+// cannot be confused.
 func TestRecoverTwoServers(t *testing.T) {
 	var terms []uint64
 	for range 2 {
@@ -768,8 +767,8 @@ func TestRecoverTwoServers(t *testing.T) {
 	}
 }
 
-// A server that has lost its disk and waits for its vote is a full member when it is recovered. One whose FSM
-// has not got the newest snapshot needs that first, and more than one member needs an FSM.
+// Recovery without an FSM gives the vote back to a server that was waiting for it after losing its disk. Such a
+// recovery is refused for more than one member, and if the FSM has not restored the newest snapshot.
 func TestRecoverClusterWithoutFSMByItsNotes(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1, "(a b c)", "x")
@@ -777,13 +776,13 @@ func TestRecoverClusterWithoutFSMByItsNotes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, members("a b")); err == nil {
-		t.Error("two servers are recovered by one log")
+		t.Error("a recovery without an FSM accepted two members")
 	}
 	if err := RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, members("a")); err != nil {
 		t.Fatal(err)
 	}
 	if a, err := loadAdmission(d); err != nil || !a.isComplete(3) {
-		t.Errorf("it may not vote: %+v, %v", a, err)
+		t.Errorf("the recovered server still may not vote: %+v, %v", a, err)
 	}
 
 	d = newOffline()
@@ -799,18 +798,18 @@ func TestRecoverClusterWithoutFSMByItsNotes(t *testing.T) {
 	before := d.whole(t)
 	err = RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, members("a"))
 	if err == nil || !strings.Contains(err.Error(), "start the server once") || d.whole(t) != before {
-		t.Errorf("the FSM lacks a snapshot: %v", err)
+		t.Errorf("with an unrestored snapshot, recovery returned %v; want a refusal that changes nothing", err)
 	}
 }
 
-// A record that can't be read is not taken for one that does not exist.
+// RecoverCluster fails if it cannot read a record in the StableStore, instead of treating the record as absent.
 func TestRecoverClusterWithUnreadableRecords(t *testing.T) {
 	for _, key := range [][]byte{keyAdmission, keyUnrestored} {
 		d := newOffline()
 		d.write(t, 1, 1, "(a b c)", "x")
 		stable := failingStable{d, string(key), errInjected}
 		if err := RecoverCluster(testConfig(), nil, d, stable, d.snaps(t), addrTransport{}, members("a")); !errors.Is(err, errInjected) {
-			t.Errorf("%s: %v", key, err)
+			t.Errorf("unreadable key %s: got error %v, want the injected one", key, err)
 		}
 	}
 }

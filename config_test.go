@@ -31,7 +31,7 @@ func TestConfigGolden(t *testing.T) {
 	for i := range v.NumField() {
 		name := v.Type().Field(i).Name
 		if _, golden := g.DefaultConfig[name]; !golden && !v.Field(i).IsZero() {
-			t.Errorf("DefaultConfig().%s is %v; what hashicorp/raft does not have must be off", name, v.Field(i))
+			t.Errorf("DefaultConfig().%s is %v; fields that hashicorp/raft lacks must be zero by default", name, v.Field(i))
 		}
 	}
 	for _, tt := range g.Validate {
@@ -48,8 +48,7 @@ func TestConfigGolden(t *testing.T) {
 	}
 }
 
-// change applies a golden description such as "LocalID empty and HeartbeatTimeout=0
-// (why)".
+// change applies a description from the golden file, such as "LocalID empty and HeartbeatTimeout=0 (why)", to a Config.
 func change(t *testing.T, c *Config, description string) {
 	t.Helper()
 	description, _, _ = strings.Cut(description, " (")
@@ -80,7 +79,7 @@ func change(t *testing.T, c *Config, description string) {
 	}
 }
 
-// All mistakes are there, not only the first.
+// ValidateConfig reports all mistakes, not only the first.
 func TestValidateConfigReportsEverything(t *testing.T) {
 	err := ValidateConfig(&Config{})
 	var all interface{ Unwrap() []error }
@@ -92,7 +91,8 @@ func TestValidateConfigReportsEverything(t *testing.T) {
 	}
 }
 
-// What LeaseReads rests on is not for promises of days (R20).
+// With LeaseReads, ValidateConfig rejects timeouts of more than a day, because voters never promise a lease for that
+// long (R20).
 func TestValidateConfigLeaseReads(t *testing.T) {
 	c := DefaultConfig()
 	c.LocalID, c.LeaseReads = "x", true
@@ -101,7 +101,7 @@ func TestValidateConfigLeaseReads(t *testing.T) {
 	}
 	c.HeartbeatTimeout, c.ElectionTimeout = maxPromise+1, maxPromise+1
 	if err := ValidateConfig(c); err == nil || !strings.Contains(err.Error(), "LeaseReads") {
-		t.Errorf("with promises longer than a day: %v", err)
+		t.Errorf("timeouts of more than a day gave error %v, want one that names LeaseReads", err)
 	}
 	c.LeaseReads = false
 	if err := ValidateConfig(c); err != nil {
@@ -126,7 +126,7 @@ func TestConfigLogger(t *testing.T) {
 	c.logger().Info("quiet")
 	c.logger().Warn("loud")
 	if got := out.String(); strings.Contains(got, "quiet") || !strings.Contains(got, "raft: loud") {
-		t.Errorf("logged %q", got)
+		t.Errorf("the logger wrote %q, want only the warning", got)
 	}
 	c = &Config{}
 	c.logger()

@@ -10,11 +10,11 @@ import (
 // coordinated gives each simulated node a Coordinator of its own, whose ticks and batches are events of the world.
 type coordinated struct {
 	*world
-	isCrowded func() bool // whether other groups take all free election turns at this tick; may be nil
-	confirmed int         // batched heartbeats
+	isCrowded func() bool // reports whether other groups take all free election turns at this tick; may be nil
+	confirmed int         // number of batched heartbeats that followers have confirmed
 }
 
-// coordinate applies to the nodes that start afterwards.
+// coordinate gives a Coordinator to each node of w that starts from now on.
 func coordinate(w *world, timeout time.Duration) *coordinated {
 	c, plain := &coordinated{world: w}, w.conf
 	w.conf = func(id ServerID) *Config {
@@ -37,7 +37,7 @@ func hasCoordinator(n *simNode, c *Coordinator) bool {
 	return n.raft != nil && n.raft.group.coordinator == c
 }
 
-// on runs f in the process of a Coordinator after a delay, and then steps its node for what f has woken it for.
+// on runs f in a Coordinator's process after a delay, and then steps the node for each wakeup that f has caused.
 func (c *coordinated) on(n *simNode, coordinator *Coordinator, delay time.Duration, f func()) {
 	c.in(delay, func() {
 		if !hasCoordinator(n, coordinator) {
@@ -111,7 +111,7 @@ func TestSimGroups(t *testing.T) {
 	for seed := *simFirst; seed < *simFirst+seeds; seed++ {
 		s := newSim(t, seed, *simSteps)
 		if s.plan.mixed {
-			continue // hashicorp/raft knows no groups
+			continue // hashicorp/raft does not support groups.
 		}
 		if *simTrace {
 			s.trace = func(format string, args ...any) {
@@ -120,10 +120,10 @@ func TestSimGroups(t *testing.T) {
 		}
 		s.plan.pace *= time.Duration(1 + s.rng.IntN(100))
 		s.plan.faultGap *= time.Duration(1 + s.rng.IntN(10))
-		const timeout = 60 * time.Millisecond // the shortest lease once the faults are over
+		const timeout = 60 * time.Millisecond // This is the shortest LeaderLeaseTimeout after the faults have ended.
 		for _, sv := range s.servers {
 			sv.conf.LeaderLeaseTimeout = max(sv.conf.LeaderLeaseTimeout, timeout)
-			sv.conf.LeaseReads = sv.conf.LeaseReads && seed%4 == 0 // a leader with leases is never idle
+			sv.conf.LeaseReads = sv.conf.LeaseReads && seed%4 == 0 // A leader with lease reads is never idle, so most seeds turn them off.
 			sv.conf.SnapshotInterval *= 10
 		}
 		c := coordinate(s.world, timeout)

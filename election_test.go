@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// A vote counts for the campaign in which it was asked for, and for no later one.
+// A vote counts only for the campaign that requested it, not for a later one.
 func TestVoteOfAnEarlierCampaign(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -30,19 +30,19 @@ func TestVoteOfAnEarlierCampaign(t *testing.T) {
 	first := startCampaign()
 	term := n.raft.hard.term
 	if second := startCampaign(); second == first || n.raft.hard.term != term+1 {
-		t.Fatalf("the same campaign, or in term %d after %d", n.raft.hard.term, term)
+		t.Fatalf("bad setup: no new campaign has begun, or its term %d does not follow %d", n.raft.hard.term, term)
 	}
 	n.step(voteAnsweredEvent{first, "n2", &RequestVoteResponse{Term: term, Granted: true}, nil})
 	if n.raft.state != Candidate {
-		t.Fatalf("%v of term %d by a vote of term %d", n.raft.state, n.raft.hard.term, term)
+		t.Fatalf("the node became %v of term %d by a vote of term %d", n.raft.state, n.raft.hard.term, term)
 	}
 	if n.raft.campaign.granted["n2"] {
 		t.Error("the vote counts in the later campaign")
 	}
 }
 
-// A candidate whose disk takes longer for its vote than an election gives the voters all of
-// their time: else it would never be elected.
+// The election timeout starts when the vote requests are sent. Otherwise a candidate whose disk needs longer than the
+// timeout to store its own vote could never win.
 func TestElectionTimeBeginsWithTheQuestion(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -55,11 +55,11 @@ func TestElectionTimeBeginsWithTheQuestion(t *testing.T) {
 	s.now = s.now.Add(1900 * time.Millisecond)
 	do("release", "n1")
 	if left := n1.raft.election.at.Sub(s.now); n1.raft.state != Candidate || left < n1.raft.conf().ElectionTimeout {
-		t.Errorf("%v: the voters have %v", n1.raft.state, left)
+		t.Errorf("the node is %v and its election ends in %v, want a candidate with a full ElectionTimeout", n1.raft.state, left)
 	}
 }
 
-// A voter has heard from the cluster when it has given its vote, see Raft.LastContact.
+// Granting a vote updates Raft.LastContact.
 func TestVoteIsContact(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -81,7 +81,7 @@ func TestVoteIsContact(t *testing.T) {
 	check("the vote is on disk")
 }
 
-// codedTransport has a form of its own for addresses in messages.
+// codedTransport is a transport with its own encoding of addresses in messages.
 type codedTransport struct{ Transport }
 
 func (codedTransport) DecodePeer(b []byte) ServerAddress {
@@ -92,8 +92,8 @@ func (codedTransport) DecodePeer(b []byte) ServerAddress {
 	return ServerAddress(addr)
 }
 
-// Followers name the leader's address, and callers connect to it, so it is the one that the transport
-// makes of a message.
+// A sender's address is decoded by the transport's DecodePeer, because followers report the leader's address and
+// callers connect to it.
 func TestSender(t *testing.T) {
 	r := &shared{trans: codedTransport{}}
 	for _, tt := range []struct{ addr, legacy, want string }{
@@ -108,8 +108,8 @@ func TestSender(t *testing.T) {
 	}
 }
 
-// A leader that has appended its own removal and crashed may have the only log from which the
-// others can go on: it campaigns (§4.2.2 of the dissertation), without counting its own vote.
+// A leader that crashes after appending its own removal still campaigns, without counting its own vote. Its log may be
+// the only one that can win an election (§4.2.2 of the Raft dissertation).
 func TestLeaderThatRemovesItselfStillStands(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -134,12 +134,12 @@ func TestLeaderThatRemovesItselfStillStands(t *testing.T) {
 			}
 		}
 	}
-	t.Error("a hundred elections, and no leader")
+	t.Error("no leader was elected in a hundred elections")
 }
 
-// A server that was taken back to a version without pre-vote closes the connection on
-// one. That counts as a grant again once it campaigns without asking first: else neither is
-// elected when one needs the other's vote.
+// A server that is downgraded to a version without pre-vote closes the connection on a pre-vote request. Once that
+// server campaigns without a pre-vote, the closed connection counts as a grant again. Otherwise no candidate that needs
+// its vote could win.
 func TestServerForgetsPreVote(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -168,7 +168,7 @@ func TestServerForgetsPreVote(t *testing.T) {
 	}
 }
 
-// An answer shows it as well as a request.
+// A server that has answered a pre-vote request is known to support pre-vote.
 func TestAnswerShowsPreVote(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "prevote=on"})
@@ -176,11 +176,11 @@ func TestAnswerShowsPreVote(t *testing.T) {
 	s.timeout(s.node("n1"))
 	s.run(nil)
 	if r := s.node("n1").raft; r.preVoteUsers.isPreVoteUnknown(preVoteAnsweredEvent{from: "n2", err: io.EOF}) {
-		t.Error("n2 has answered a pre-vote, and is taken for a server that can't")
+		t.Error("n2 has answered a pre-vote, but counts as a server without pre-vote")
 	}
 }
 
-// One message with an absurd term does not take a node to where terms overflow (R17).
+// A message with an absurdly high term does not raise a node's term to where it could overflow (R17).
 func TestTermOverflow(t *testing.T) {
 	for _, msg := range [][]string{
 		{"beat", "term=18446744073709551615"},
@@ -200,14 +200,14 @@ func TestTermOverflow(t *testing.T) {
 			s.timeout(s.node("n1"))
 			s.run(nil)
 			if term := s.node("n1").raft.hard.term; term > math.MaxUint64/2 {
-				t.Errorf("the term %d was believed", term)
+				t.Errorf("the node adopted the absurd term %d", term)
 			}
 		})
 	}
 }
 
-// All followers notice the death of their leader at about the same time, some without its last entries. They rarely
-// split the votes or wait for a candidate that can't win, and never wait for a timeout (R21).
+// After the leader's process dies, the followers elect a new leader without waiting for a timeout (R21). They rarely
+// need a second attempt, although all notice the death at about the same time and some lack the last entries.
 func TestDeadLeaderIsReplacedAtOnce(t *testing.T) {
 	const seeds = 500
 	for _, size := range []int{3, 5, 7} {
@@ -227,8 +227,8 @@ func TestDeadLeaderIsReplacedAtOnce(t *testing.T) {
 	}
 }
 
-// replaceDeadLeader returns how long a cluster has had no leader after the first one's process has died,
-// and how many terms it took.
+// replaceDeadLeader kills a cluster's leader, and returns how much time and how many terms it takes to elect the next
+// one.
 func replaceDeadLeader(t *testing.T, size int, seed uint64) (took time.Duration, terms uint64) {
 	w := newWorld(t, seed)
 	upTo := func(d time.Duration) time.Duration { return time.Duration(w.rng.Int64N(int64(d))) }
@@ -266,8 +266,8 @@ func replaceDeadLeader(t *testing.T, size int, seed uint64) (took time.Duration,
 	return w.now.Sub(died), next.raft.hard.term - term
 }
 
-// No follower takes its leader's place because a connection has ended, or several have, while it lives and can be
-// asked: not though messages are lost and late, and followers restart (R21).
+// Closed connections never depose a leader that is alive and reachable, even if messages are lost or late and followers
+// restart (R21).
 func TestLivingLeaderStays(t *testing.T) {
 	w := newWorld(t, 1)
 	w.timers = true
@@ -303,10 +303,10 @@ func TestLivingLeaderStays(t *testing.T) {
 			}
 		}
 		if leader.raft.leading == nil || leader.raft.hard.term != term {
-			t.Fatalf("after %v and %d ends of connections %s does not lead any more", w.now.Sub(simEpoch), lost, leader.id)
+			t.Fatalf("after %v and %d closed connections, %s is no longer the leader", w.now.Sub(simEpoch), lost, leader.id)
 		}
 	}
-	t.Logf("%d ends of connections in %v", lost, w.now.Sub(simEpoch))
+	t.Logf("%d connections were closed in %v", lost, w.now.Sub(simEpoch))
 }
 
 var leaderHours = flag.Float64("leader.hours", 0.1, "how many hours of its time TestLivingLeaderStays takes")
@@ -323,7 +323,8 @@ func (w *world) awaitLeader() *simNode {
 	}
 }
 
-// captureLog returns the text that the nodes started from now on log at a level or above.
+// captureLog returns a buffer that collects the log lines, at the given level or above, of all nodes that start from
+// now on.
 func (w *world) captureLog(level hclog.Level) *strings.Builder {
 	log, conf := new(strings.Builder), w.conf
 	w.conf = func(id ServerID) *Config {
@@ -340,15 +341,15 @@ func (w *world) pass(d time.Duration) {
 	}
 }
 
-// A voter of hashicorp/raft follows a dead leader until its own timer fires, and logs each pre-vote that it refuses
-// meanwhile. It is asked once (R21).
+// A voter that refuses a pre-vote because it still follows the dead leader is asked only once (R21). A hashicorp/raft
+// voter does that until its own timer fires, and logs each refusal.
 func TestLoyalVoterIsAskedOnce(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1"} {
 		s.do(strings.Fields(line))
 	}
 	asked := 0
-	s.refuses = func(to ServerID, cmd interface{}) bool { // n3 answers by hand
+	s.refuses = func(to ServerID, cmd interface{}) bool { // The test answers in place of n3.
 		if to == "n3" {
 			asked++
 			s.node("n2").step(preVoteAnsweredEvent{s.node("n2").raft.election.failureDetector.poll, "n3", 3, &RequestPreVoteResponse{Term: 2}, nil})
@@ -362,8 +363,8 @@ func TestLoyalVoterIsAskedOnce(t *testing.T) {
 	}
 }
 
-// A leader that has moved leads from its new address, while the configuration still has the old one, where
-// nobody listens (R21).
+// A follower probes a leader that has moved at its new address. The old address in the configuration refuses
+// connections, and would make the leader seem dead (R21).
 func TestMovedLeaderIsNotGone(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "crash n1"} {
@@ -377,11 +378,11 @@ func TestMovedLeaderIsNotGone(t *testing.T) {
 	s.do([]string{"lost", "n2", "n1"})
 	s.do([]string{"run"})
 	if e := n2.raft.election; n2.raft.leader.id != "n1" || e.failureDetector != nil || e.trustedUntil.IsZero() {
-		t.Errorf("n2 has not asked n1 where it is:\n%s", s.log.String())
+		t.Errorf("n2 has not probed n1 at its new address:\n%s", s.log.String())
 	}
 }
 
-// deserted sends pre-votes, but nobody listens at one address.
+// deserted is an outbound whose pre-votes to one address fail with "connection refused".
 type deserted struct {
 	simOutbound
 	addr ServerAddress
@@ -395,7 +396,7 @@ func (o deserted) preVote(to Server, req *RequestPreVoteRequest, c *campaign) {
 	o.n.w.in(0, func() { o.n.step(preVoteAnsweredEvent{c, to.ID, req.Term, nil, syscall.ECONNREFUSED}) })
 }
 
-// staleConnection sends the first pre-vote to a server over a connection that has ended.
+// staleConnection is an outbound whose first pre-vote to one server may fail with "connection reset".
 type staleConnection struct {
 	simOutbound
 	to       ServerID
@@ -411,8 +412,8 @@ func (o *staleConnection) preVote(to Server, req *RequestPreVoteRequest, c *camp
 	o.n.w.in(0, func() { o.n.step(preVoteAnsweredEvent{c, to.ID, req.Term, nil, syscall.ECONNRESET}) })
 }
 
-// A voter that has refused, as it still followed the leader when it was asked, is not held up when it campaigns itself: it may
-// be of hashicorp/raft, and is not asked again.
+// A voter that refused a pre-vote because it still followed the dead leader gets no objection when it campaigns itself.
+// That voter may run hashicorp/raft, and is not asked a second time.
 func TestLoyalVoterMayStand(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1", "lost n2 n1"} {
@@ -448,12 +449,12 @@ func TestRefusedVotePutsNobodyOff(t *testing.T) {
 		s.now = s.now.Add(50 * time.Millisecond)
 	}
 	if r.hard.term != 5 || !r.election.at.Equal(due) {
-		t.Errorf("term %d, put off by %v", r.hard.term, r.election.at.Sub(due))
+		t.Errorf("the voter is in term %d and its campaign was delayed by %v, want term 5 and no delay", r.hard.term, r.election.at.Sub(due))
 	}
 }
 
-// Servers so far away that an answer takes longer than LeaderLeaseTimeout have a leader that lasts. Where it takes longer than
-// the other timeouts as well they have none, and the log says which settings are too short.
+// A cluster keeps its leader even if a round trip takes longer than LeaderLeaseTimeout. If a round trip also exceeds
+// the other timeouts, no leader lasts, and the log names the settings that are too short.
 func TestDistantServers(t *testing.T) {
 	for way, lasts := range map[time.Duration]bool{300 * time.Millisecond: true, 700 * time.Millisecond: false, 1500 * time.Millisecond: false} {
 		w := newWorld(t, 1)
@@ -479,8 +480,8 @@ func TestDistantServers(t *testing.T) {
 	}
 }
 
-// Asked by a server with a shorter log that has lost its leader, only the former leader campaigns early. A server that
-// has voted for another would depose the one whom it has just elected (R21).
+// When a server with a shorter log reports that it has lost its leader, only the former leader campaigns early. Any
+// other voter could depose the leader that it has just elected (R21).
 func TestOnlyAFormerLeaderHurries(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 3", "lead n1"} {
@@ -498,8 +499,8 @@ func TestOnlyAFormerLeaderHurries(t *testing.T) {
 	}
 }
 
-// Pre-votes that no election follows put off a server's own campaign only once (R34). A member that has moved sends
-// such requests, and so does a candidate that hears no answers.
+// Pre-vote requests that never lead to an election delay a server's own campaign only once (R34). A member that has
+// moved sends such requests, and so does a candidate that receives no answers.
 func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 	w := newWorld(t, 1)
 	w.timers = true
@@ -523,8 +524,8 @@ func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 	}
 }
 
-// A candidate that hears no answers asks for votes again and again. Its voters draw a new timeout with each vote, so
-// that one of them is soon the first to campaign, even if all had drawn long timeouts.
+// A voter draws a new election timeout with each vote. So if a candidate that receives no answers keeps requesting
+// votes, some voter soon campaigns first, even if all had drawn long timeouts.
 func TestVoteDrawsANewTimeout(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})

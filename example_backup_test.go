@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Any server makes a backup. The last one stays until the new one is whole.
+// This example writes a backup on any server. The previous backup is replaced only when the new one is complete.
 func ExampleRaft_Backup() {
 	var server *raft.Raft
 	nightly := func(ctx context.Context) error {

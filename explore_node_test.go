@@ -16,21 +16,21 @@ import (
 	"github.com/hashicorp/raft/internal/pace"
 )
 
-// This file is what nodes do in TestExplore: it has a node make a step, says in which state it is then, and
-// remembers that.
+// This file runs the single nodes of TestExplore. It steps a node, identifies the resulting state, and caches the step.
 
-// move is what happens next to a node: a message arrives, named by its number, or one of these.
+// move is the next event for a node. A value of 0 or more is the number of an arriving message, and the negative values
+// are the constants below.
 type move int32
 
 const (
 	timeOut move = -1 - iota
 	finishWrite
 	crashAndStart
-	changeMembers                              // the first planned change; the next ones are the numbers below
-	clientWrites  = changeMembers - maxChanges // likewise the first write
+	changeMembers                              // the first planned membership change; later changes count down from here
+	clientWrites  = changeMembers - maxChanges // the first client write; later writes count down from here
 )
 
-// maxChanges is how many changes of the membership a search can plan.
+// maxChanges is the largest number of membership changes that a search can plan.
 const maxChanges = 4
 
 func (m move) isChange() bool { return clientWrites < m && m <= changeMembers }
@@ -39,19 +39,19 @@ func (m move) isChange() bool { return clientWrites < m && m <= changeMembers }
 type message struct {
 	from, to int
 	cmd      interface{}
-	copy     int   // tells equal requests apart that wait for their answers
-	request  int32 // that this answers
+	copy     int   // distinguishes equal requests that are in flight at the same time
+	request  int32 // for an answer, the number of its request
 	resp     interface{}
 	err      error
 }
 
 func (m *message) isAnswer() bool { return m.resp != nil || m.err != nil }
 
-// nodeTable has the states that a server was found in, and what it does then.
+// nodeTable holds all states that one server has reached, and the steps from each state.
 type nodeTable struct {
 	states  []*nodeState
-	numbers map[string]int32        // of states, by their keys
-	live    map[int32]*exploredNode // by state: a node whose next step needs no history
+	numbers map[string]int32        // state numbers by exploredNode.key
+	live    map[int32]*exploredNode // for some states, a node that is in that state and can step without a replay
 }
 
 // nodeState is a state of one node, with the last step of a shortest history that leads there.
@@ -59,18 +59,18 @@ type nodeState struct {
 	parent              int32
 	via                 move
 	summary             int32
-	isWriting, isAsking bool // to its disk; for pre-votes
+	isWriting, isAsking bool // A disk write is in flight; a pre-vote request is unanswered.
 	steps               map[move]*nodeStep
 }
 
-// nodeStep is what a node does with a move.
+// nodeStep is the cached result of one move on one node.
 type nodeStep struct {
-	to, committed int32 // see exploredNode
+	to, committed int32 // the number of the resulting state, and the value of exploredNode.committed
 	sent          []int32
 	breach        error
 }
 
-// step returns what a node does with a move.
+// step returns the result of a move on node i in state at, from the cache if possible.
 func (x *explorer) step(i int, at int32, m move) *nodeStep {
 	t := x.tables[i]
 	from := t.states[at]
@@ -92,7 +92,8 @@ func (x *explorer) step(i int, at int32, m move) *nodeStep {
 	return st
 }
 
-// maxLive is how many nodes of each server are kept. One that was dropped is made again by its history.
+// maxLive limits the number of nodes that are kept in memory per server. A dropped node is rebuilt by replaying its
+// history.
 const maxLive = 5000
 
 func (x *explorer) history(i int, at int32) (moves []nodeMove) {
@@ -142,7 +143,8 @@ func (x *explorer) enter(n *exploredNode, parent int32, via move) int32 {
 	return at
 }
 
-// audit takes nodes to states by other histories than the search did, and looks whether they then go on alike.
+// audit brings nodes into known states by histories other than those of the search, and checks that the nodes then
+// behave the same.
 func (x *explorer) audit(count int) error {
 	rng := rand.New(rand.NewPCG(1, 1))
 	draw := func(s *nodeState) (move, *nodeStep) {
@@ -166,7 +168,7 @@ func (x *explorer) audit(count int) error {
 		history := append(x.history(i, from), nodeMove{i, via})
 		n := x.replay(i, history)
 		if x.summarize(n) != to.summary {
-			return fmt.Errorf("two histories of what was taken for one state lead to two:\n%s\nand\n%s", x.commands(x.history(i, st.to)), x.commands(history))
+			return fmt.Errorf("two histories that count as reaching the same state give different summaries:\n%s\nand\n%s", x.commands(x.history(i, st.to)), x.commands(history))
 		}
 		if len(to.steps) == 0 {
 			continue
@@ -174,21 +176,21 @@ func (x *explorer) audit(count int) error {
 		m, want := draw(to)
 		got := n.carryOut(m)
 		if at, ok := t.numbers[n.key()]; (got.breach == nil) != (want.breach == nil) || got.breach == nil && (!ok || at != want.to || !slices.Equal(got.sent, want.sent)) {
-			return fmt.Errorf("two histories of what was taken for one state go on in two ways:\n%s\nand\n%s\nwith\n%s",
+			return fmt.Errorf("two histories that count as reaching the same state react differently to a move:\n%s\nand\n%s\nwith\n%s",
 				x.commands(x.history(i, st.to)), x.commands(history), x.command(i, m))
 		}
 	}
 	return nil
 }
 
-// summary is what the rules between servers, and clients, see of a node.
+// summary is the part of a node's state that matters to clients and to the rules that involve several servers.
 type summary struct {
 	view    view
 	entries entries
 	disk    *simDisk
 	leader  serverRef
 	known   entryID
-	isOwing bool // an answer to a client
+	isOwing bool // A client still waits for an answer from the node.
 }
 
 // entries is a log without a snapshot.
@@ -209,7 +211,7 @@ func (x *explorer) summarize(n *exploredNode) int32 {
 	return x.summaries.number(s)
 }
 
-// numbering gives numbers to values, equal ones to equal ones.
+// numbering assigns a number to each distinct value. Deeply equal values get the same number.
 type numbering[T any] struct {
 	numbers map[string]int32
 	values  []*T
@@ -230,7 +232,7 @@ func (n *numbering[T]) number(v *T) int32 {
 	return id
 }
 
-// exploredNode is a node that is alone in its world: others are the messages that it gets.
+// exploredNode is a node that runs alone in its world. Other servers exist only as the messages that the node receives.
 type exploredNode struct {
 	*simNode
 	x     *explorer
@@ -239,34 +241,34 @@ type exploredNode struct {
 	book  *book
 	sends []*replicator
 
-	expected map[int32]interface{} // the events that answers become, by request
-	calls    []*logFuture          // of clients, without a result
-	known    entryID               // the last entry that it ever knew to be committed
-	replies  map[*batch][]move     // what made the replies that wait for the disk: they are closures
+	expected map[int32]interface{} // for each unanswered request, the event that will carry its answer
+	calls    []*logFuture          // the clients' calls that have not completed
+	known    entryID               // the last entry that the node ever knew to be committed
+	replies  map[*batch][]move     // the moves that queued each batch's replies; the replies are closures and cannot be compared
 
-	// Of the present move.
+	// The remaining fields describe the current move.
 	move      move
 	sent      []int32
-	committed int32 // its summary when it committed something as the leader, -1: it did not
+	committed int32 // the number of the node's summary when it committed entries as the leader, or -1
 }
 
 func nodeID(i int) ServerID { return ServerID(fmt.Sprintf("n%d", i+1)) }
 
-// unhurried takes time out of a node's decisions: whoever could have waited for something has. It is
-// called before each step.
+// unhurried makes a node's decisions independent of time, by letting every short wait expire. It is called before each
+// step.
 func unhurried(n *simNode) {
 	n.w.now = n.w.now.Add(time.Millisecond)
 	if c := *n.raft.config.Load(); c.CommitTimeout > 0 {
 		c.HeartbeatTimeout, c.CommitTimeout = 1, 0
 		n.raft.config.Store(&c)
 	}
-	n.raft.writer.since = n.w.now // no write stalls
+	n.raft.writer.since = n.w.now // No disk write ever counts as stalled.
 	if n.raft.leading != nil {
 		n.raft.leading.pace = pace.Pace{}
 	}
 }
 
-// settle does what needs no decision: the FSM's work, and what is tried again after a while.
+// settle runs the events that involve no choice, namely the FSM's work and delayed retries, until none is left.
 func (n *simNode) settle() {
 	for n.w.tick() {
 	}
@@ -277,14 +279,14 @@ func (n *simNode) settle() {
 	}
 }
 
-// write finishes the write under way on a disk that is held.
+// write lets a held disk finish the write in flight, and then holds the disk again.
 func (n *simNode) write() {
 	n.holdDisk = false
 	n.finishWrite(n.life)
 	n.holdDisk = true
 }
 
-// boot makes a node without any history.
+// boot creates and starts node i in its initial state.
 func (x *explorer) boot(i int) *exploredNode {
 	w := newWorld(x.t, 1)
 	w.window, w.before = 1, unhurried
@@ -293,7 +295,7 @@ func (x *explorer) boot(i int) *exploredNode {
 	w.conf = func(id ServerID) *Config {
 		c := conf(id)
 		c.PreVoteDisabled, c.ShutdownOnRemove = !x.preVote, false
-		c.ClusterIDDisabled = true // package clusterid explores its own histories
+		c.ClusterIDDisabled = true // Package clusterid has an exhaustive search of its own.
 		return c
 	}
 	n := &exploredNode{simNode: w.add(nodeID(i)), x: x, i: i, check: newChecker(), expected: map[int32]interface{}{}, replies: map[*batch][]move{}}
@@ -355,7 +357,7 @@ func (n *exploredNode) do(m move) {
 
 func writeName(m move) string { return fmt.Sprintf("w%d", clientWrites-m+1) }
 
-// take lets a message arrive.
+// take delivers a message to the node.
 func (n *exploredNode) take(m *message, id int32) {
 	if !m.isAnswer() {
 		n.receive(m.cmd, nil, func(resp interface{}, err error) {
@@ -381,11 +383,12 @@ func (n *exploredNode) take(m *message, id int32) {
 		e.resp, _ = m.resp.(*AppendEntriesResponse)
 		e.err = m.err
 		n.step(e)
-	case nil: // it was asked in an earlier life
+	case nil: // The request was sent before the node's last restart.
 	}
 }
 
-// What the node sends. Heartbeats are lost: they say no more than the first append.
+// The following methods implement outbound. Heartbeats are dropped, because they carry no more information than the
+// first append.
 
 func (n *exploredNode) preVote(to Server, req *RequestPreVoteRequest, c *campaign) {
 	n.request(to.ID, req, preVoteAnsweredEvent{campaign: c, from: to.ID, term: req.Term})
@@ -401,10 +404,10 @@ func (n *exploredNode) sendSnapshot(*outgoingSnapshot) { breakf("%s sends a snap
 func (n *exploredNode) timeoutNow(Server, *TimeoutNowRequest) {
 	breakf("%s transfers leadership", n.id)
 }
-func (n *exploredNode) forward(*forwardCall) { breakf("%s passes a call on", n.id) }
+func (n *exploredNode) forward(*forwardCall) { breakf("%s forwards a call", n.id) }
 
 func (n *exploredNode) identify(_ Server, req *ForwardRequest, _ *memberSearch) {
-	if req.Kind != ForwardMembership { // the answer to which changes nothing that the others notice
+	if req.Kind != ForwardMembership { // ForwardMembership requests are dropped, because their answers affect no other server.
 		breakf("%s searches for a member", n.id)
 	}
 }
@@ -428,7 +431,7 @@ func (n *exploredNode) request(to ServerID, cmd, event interface{}) {
 	n.sent = append(n.sent, id)
 }
 
-// sendEntries sends what waits in replicators, and reports whether there was anything.
+// sendEntries sends the requests that wait in the node's replicators, and reports whether there were any.
 func (n *exploredNode) sendEntries() (any bool) {
 	n.sends = slices.DeleteFunc(n.sends, func(ln *replicator) bool { return isClosed(ln.done) })
 	for _, ln := range n.sends {
@@ -446,7 +449,7 @@ func (n *exploredNode) sendEntries() (any bool) {
 	return any
 }
 
-// look holds the node to what concerns no other.
+// look checks the rules that involve only this node.
 func (n *exploredNode) look() {
 	v, b := n.view(), n.book
 	b.step(v)
@@ -462,14 +465,14 @@ func (n *exploredNode) look() {
 	if term, _ := v.log.term(v.commit); v.commit > n.known.index {
 		n.known = entryID{v.commit, term}
 	}
-	// What can't be contradicted any more would only make states differ.
+	// Votes of past terms can no longer conflict, so they are dropped to keep equivalent states equal.
 	maps.DeleteFunc(b.votes, func(term uint64, _ serverRef) bool { return term < b.term })
 	maps.DeleteFunc(b.decided, func(h hardState, _ bool) bool { return h.term < b.term || h.vote == (serverRef{}) })
 }
 
-// key names the node's state: everything on which its future depends.
+// key returns a hash of the node's state, which covers all data that its future behaviour depends on.
 func (n *exploredNode) key() string {
-	n.raft.leaderLost = "" // it says for how long, and nothing depends on it
+	n.raft.leaderLost = "" // This text contains a duration, and no decision depends on it.
 	w := walker{hidden: n.x.hidden, replies: n.replies}
 	for _, v := range []interface{}{n.raft, n.disk, n.expected, n.calls, n.known} {
 		w.walk(reflect.ValueOf(v))
@@ -478,17 +481,17 @@ func (n *exploredNode) key() string {
 	return string(sum[:16])
 }
 
-// walker writes down everything to which a value leads, whatever fields there are. Pointers are numbered
-// in the order in which they are met.
+// walker serializes all data that is reachable from a value, by reflection. Pointers are numbered in the order in which
+// they are met.
 type walker struct {
 	b       []byte
 	met     map[unsafe.Pointer]int
 	replies map[*batch][]move
-	hidden  string // a field that is left out by mistake, to see whether the audit notices
+	hidden  string // the name of a field to leave out, which TestExploreAudit uses to test the audit
 }
 
-// immaterial are the types that no decision depends on as long as time is left out: times, what only
-// watches, what only saves work, the surroundings, and calls for other leaders, which nobody makes here.
+// immaterial lists the types that the walker skips, because no decision in a search depends on them: times, monitoring,
+// optimizations, the test's own harness, and forwarding, which searches do not use.
 var immaterial = func() map[reflect.Type]bool {
 	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true}
 	for _, v := range []interface{}{
@@ -540,9 +543,9 @@ func (w *walker) walk(v reflect.Value) {
 	case t.Kind() == reflect.Interface:
 		w.walk(v.Elem())
 	case t.Kind() == reflect.Func, t.Kind() == reflect.Chan, t.Kind() == reflect.UnsafePointer:
-		// Replies apart, which walkPointer names, these lead to the surroundings.
+		// These kinds refer only to the harness. The exception is a batch's replies, which walkPointer handles.
 	default:
-		panic("nobody knows how to compare a " + t.String())
+		panic("walker cannot serialize a value of type " + t.String())
 	}
 }
 
@@ -567,7 +570,7 @@ func (w *walker) walkPointer(v reflect.Value) {
 	case v.IsNil():
 		w.int(0)
 		return
-	case v.Type() == reflect.TypeFor[*Log](): // shared or copied, it is the same entry
+	case v.Type() == reflect.TypeFor[*Log](): // Entries are compared by value, whether they are shared or copied.
 	case met > 0:
 		w.int(uint64(met) + 1)
 		return

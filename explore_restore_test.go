@@ -11,9 +11,10 @@ import (
 	"github.com/hashicorp/raft/internal/race"
 )
 
-// TestExploreRestore plays one restore on three servers with a fault at every step that the restore takes. Then each
-// majority in turn must commit a write while the third server is down. That may need a switchover, which gets a crash at
-// every step too. The simulator's checker watches throughout, and all three servers must agree in the end.
+// TestExploreRestore runs one restore on three servers, and injects a fault at each step of the restore in turn. Each
+// possible majority must then commit a write while the third server is down. If that needs a switchover
+// (fork_switchover.go), a crash is injected at each of its steps too. The simulator's checker runs throughout, and all
+// three servers must agree in the end.
 func TestExploreRestore(t *testing.T) {
 	for _, kind := range []string{"memory", "own state", "durable", "vault"} {
 		for _, isRefused := range []bool{false, true} {
@@ -30,11 +31,11 @@ func TestExploreRestore(t *testing.T) {
 	}
 }
 
-// restoreHistory describes one history. Server n1 restores.
+// restoreHistory describes one run of TestExploreRestore. The restore is always called on n1.
 type restoreHistory struct {
-	kind      string // of the FSMs
+	kind      string // the kind of FSM on all servers
 	isRefused bool
-	step      int    // of the restore, after which the fault strikes
+	step      int    // The fault strikes after this many steps of the restore.
 	fault     string // a key of restoreFaults
 	absent    int    // the server that is down afterwards
 	crashAt   int    // the step of a switchover after which that server crashes; 0 for none
@@ -52,7 +53,8 @@ var restoreFaults = map[string]func(s *sim){
 	"n2 or n3 is elected, briefly": func(s *sim) { s.takeOver(false) },
 }
 
-// takeOver cuts n1 off until another server leads, and if commits is set until that one has committed an entry.
+// takeOver partitions n1 until another server is the leader. If commits is set, the partition lasts until the new
+// leader has committed an entry.
 func (s *sim) takeOver(commits bool) {
 	for _, other := range []ServerID{"n2", "n3"} {
 		s.cut[link{"n1", other}], s.cut[link{other, "n1"}] = true, true

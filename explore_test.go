@@ -15,14 +15,14 @@ import (
 	"github.com/hashicorp/raft/internal/race"
 )
 
-// bounds say which clusters a search goes through.
+// bounds limit the cluster and the histories that a search explores.
 type bounds struct {
 	nodes   int
 	spares  int    // how many of the servers, the last ones, start empty and outside the configuration
-	terms   uint64 // the last one with an election; a cluster begins in term 1
-	writes  int    // by clients
-	crashes int    // each followed by a start
-	changes string // of the membership, in the order in which they are requested; see parseChanges
+	terms   uint64 // the highest term in which an election may happen; a cluster begins in term 1
+	writes  int    // number of client writes
+	crashes int    // number of crashes, each followed by a restart
+	changes string // the membership changes, in the order in which they are requested; see parseChanges
 	preVote bool
 	prompt  bool // disks finish each write before anything else happens
 }
@@ -44,9 +44,9 @@ func init() {
 	flag.IntVar(&exploreLimit, "explore.limit", 100_000_000, "give up after so many states; each takes up to 100 bytes")
 }
 
-// plannedChange is a change of the membership that a search requests.
+// plannedChange is a membership change that a search requests.
 type plannedChange struct {
-	leader  ServerID // receives the request while it leads; "any" for every server
+	leader  ServerID // the server that gets the request while it is the leader, or "any"
 	command string   // a key of membershipCommands
 	server  ServerID
 }
@@ -67,28 +67,29 @@ func parseChanges(t testing.TB, list string) (plan []plannedChange) {
 	return plan
 }
 
-// TestExplore takes a small cluster through every history within some bounds: messages arrive in any order
-// or never, disks write at any time, servers campaign, crash and start whenever they like. It fails
-// with a shortest history that breaks a rule, as a script for testdata/scripts, or with one after which no
-// leader can be elected, or a client can't get its answer.
+// TestExplore is a model checker that takes a small cluster through every history within given bounds. Messages arrive
+// in any order or never, and disk writes, elections, crashes and restarts happen at any time. The test fails if a
+// history breaks a safety rule, or reaches a state from which no leader can be elected or a client can get no answer.
+// It prints a shortest such history as a script for testdata/scripts.
 //
-// What a node does depends on its state and on what happens to it, and on nothing else. So each such step is
-// carried out once, by the code as it is shipped, and remembered. A cluster is three numbers for the states of
-// its nodes, and those of the messages under way: going through all of them is a matter of looking up.
+// A node's step depends only on the node's state and on the event. So the real code runs each distinct step once, and
+// the result is cached. A cluster's state is then just the numbers of its nodes' states and of the messages in flight,
+// and the search consists of table lookups.
 //
-// Two nodes are in the same state if all that their memory and disks hold is the same (walker). An audit takes
-// nodes there by other histories, and looks whether they then go on alike.
+// Two nodes are in the same state if their memory and disks have the same contents (see walker). An audit verifies this
+// by reaching states through other histories and checking that the nodes then behave alike.
 func TestExplore(t *testing.T) {
 	searches := []bounds{explored}
 	if explored.terms == 0 {
 		searches = []bounds{
 			{nodes: 3, terms: 2},
 			{nodes: 2, terms: 3, crashes: 1, changes: "any remove n2"},
-			// The only voter commits a change by its own copy (R24), and the next leader makes another (R5, R8).
+			// In this search a sole voter commits a membership change by itself (R24), and the next leader makes
+			// another change (R5, R8).
 			{nodes: 3, spares: 2, terms: 3, crashes: 1, changes: "n1 add n2, n2 add n3", prompt: true},
 		}
 		switch {
-		case race.Enabled: // there is one goroutine
+		case race.Enabled: // A search runs on one goroutine, so the race detector has little to find.
 			searches = searches[:1]
 		case !testing.Short():
 			searches[0] = bounds{nodes: 3, terms: 2, writes: 1, crashes: 1, prompt: true}
@@ -119,38 +120,38 @@ func TestExplore(t *testing.T) {
 	}
 }
 
-// The audit notices when something is missing in what tells states apart.
+// The audit fails if the comparison of states leaves out a field that matters, here the leader.
 func TestExploreAudit(t *testing.T) {
 	x := newExplorer(t, bounds{nodes: 3, terms: 2}, "leader")
 	err := x.run()
 	if audited := x.audit(1000); audited == nil {
-		t.Errorf("nobody notices that nodes with different leaders are taken for the same; the search says: %v", err)
+		t.Errorf("the audit missed that nodes with different leaders count as the same state; the search returned: %v", err)
 	}
 }
 
-// explorer is a search. A state of the cluster is written as the numbers of its nodes' states, what has been
-// used up of the bounds, and the messages under way, in order of their numbers.
+// explorer holds the state of one search. A cluster's state is encoded as a list of numbers: the state of each node,
+// the counts of writes, crashes and changes so far, and the sorted messages in flight.
 type explorer struct {
 	bounds
 	t      testing.TB
-	hidden string // see walker
+	hidden string // a field that comparisons of states leave out; see walker.hidden
 	plan   []plannedChange
 
-	// What nodes do.
-	tables     []*nodeTable // by server
+	// These fields cache the states and steps of single nodes.
+	tables     []*nodeTable // one table per server
 	messages   numbering[message]
 	summaries  numbering[summary]
 	carriedOut int
 	audited    int
 
-	// What the cluster does.
+	// These fields hold the graph of the cluster's states.
 	seed    maphash.Seed
-	numbers map[uint64]int32 // of states, by a hash: that of 100 million two are equal has a chance of 1 in 3000
+	numbers map[uint64]int32 // state numbers by hash; among 100 million states a collision has a chance of 1 in 3000
 	parents []int32
-	graph   []int32 // for each state its flags, as a negative number, and the states that may follow
+	graph   []int32 // for each state its flags, as a negative number, and then its successor states
 	depth   int
-	judged  map[[4]int32]bool // by summaries
-	late    []nodeMove        // see follow
+	judged  map[[4]int32]bool // the combinations of node summaries that check has already examined
+	late    []nodeMove        // the stale answers that the last call of follow delivered
 }
 
 func newExplorer(t testing.TB, b bounds, hidden string) *explorer {
@@ -165,12 +166,12 @@ func newExplorer(t testing.TB, b bounds, hidden string) *explorer {
 // members is how many servers the cluster begins with.
 func (x *explorer) members() int { return x.nodes - x.spares }
 
-// run goes through all states, in order of the moves that they take.
+// run explores all reachable states, breadth first.
 func (x *explorer) run() error {
 	root := make([]int32, x.nodes+1)
 	x.numbers, x.parents = map[uint64]int32{x.hash(root): 0}, []int32{-1}
 	var next, buf []int32
-	level := append([]int32{int32(len(root))}, root...) // states, each behind its length
+	level := append([]int32{int32(len(root))}, root...) // the states of one depth, each prefixed with its length
 	for at := int32(0); len(level) > 0; x.depth++ {
 		for rest := level; len(rest) > 0; at++ {
 			s := rest[1 : 1+rest[0]]
@@ -178,7 +179,7 @@ func (x *explorer) run() error {
 			x.graph = append(x.graph, -1-x.flags(s))
 			for _, m := range x.moves(s) {
 				if at == 0 && m.node > 0 && len(x.plan) == 0 {
-					continue // the servers are still alike
+					continue // All servers are alike at the start, so only the first needs to move.
 				}
 				st := x.step(m.node, s[m.node], m.move)
 				if st.breach != nil {
@@ -216,7 +217,7 @@ func (x *explorer) summaryOf(s []int32, i int) *summary {
 	return x.summaries.values[x.tables[i].states[s[i]].summary]
 }
 
-// What has been used up of the bounds, in one number.
+// The counts of writes, crashes and membership changes so far are packed into one number, in these units.
 const (
 	aWrite  = 1
 	aCrash  = 1 << 8
@@ -228,7 +229,7 @@ type nodeMove struct {
 	move move
 }
 
-// moves returns what can happen next.
+// moves returns all moves that are possible in the cluster state s.
 func (x *explorer) moves(s []int32) (all []nodeMove) {
 	used := s[x.nodes]
 	add := func(i int, m move, isPossible bool) {
@@ -246,7 +247,7 @@ func (x *explorer) moves(s []int32) (all []nodeMove) {
 		if n.isWriting && x.prompt {
 			return all
 		}
-		add(i, timeOut, v.state != Leader && v.term < x.terms && !n.isAsking) // else it could ask without end
+		add(i, timeOut, v.state != Leader && v.term < x.terms && !n.isAsking) // Without the isAsking condition, a node could send pre-votes without end.
 		add(i, clientWrites-move(used%256), v.state == Leader && int(used%256) < x.writes)
 		if k := int(used / aChange); k < len(x.plan) {
 			add(i, changeMembers-move(k), v.state == Leader && (x.plan[k].leader == "any" || x.plan[k].leader == v.id))
@@ -258,8 +259,8 @@ func (x *explorer) moves(s []int32) (all []nodeMove) {
 	return all
 }
 
-// follow returns the state after a step, in buf. Answers that come too late to matter arrive at once, which saves
-// many states: late has them.
+// follow returns the cluster's state after a step, using buf for the result. Stale answers are delivered immediately,
+// which saves many states, and are recorded in x.late.
 func (x *explorer) follow(buf, s []int32, m nodeMove, st *nodeStep) []int32 {
 	buf = append(append(buf[:0], s...), st.sent...)
 	buf[m.node] = st.to
@@ -291,7 +292,7 @@ func (x *explorer) follow(buf, s []int32, m nodeMove, st *nodeStep) []int32 {
 	return buf
 }
 
-// isLate reports whether an answer comes after the term, or the election, for which it was asked.
+// isLate reports whether an answer arrives after the end of the term or election of its request.
 func isLate(a *message, v *view) bool {
 	term, isVote := requestedTerm(a.cmd), false
 	switch m := a.cmd.(type) {
@@ -303,7 +304,7 @@ func isLate(a *message, v *view) bool {
 	return term < v.term || isVote && term == v.term && v.state != Candidate
 }
 
-// check judges a cluster, unless one that looks the same has been judged.
+// check runs the safety checks on a cluster state, unless a state with the same node summaries has been checked before.
 func (x *explorer) check(s []int32, committed int32) error {
 	key := [4]int32{3: committed}
 	for i := range x.nodes {
@@ -324,8 +325,7 @@ func (x *explorer) check(s []int32, committed int32) error {
 	return judge(nodes, leader)
 }
 
-// judge has the simulator's checker look at a cluster. leader is the one that has just committed entries, nil
-// if none has.
+// judge runs the simulator's checker on a cluster. leader is the server that has just committed entries, or nil.
 func judge(nodes []*summary, leader *view) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -358,7 +358,7 @@ func judge(nodes []*summary, leader *view) (err error) {
 	return nil
 }
 
-// learn records what a server of some term knows to be committed.
+// learn records that a server in the given term knows the entry id, and all entries before it, to be committed.
 func (c *checker) learn(id entryID, term uint64) {
 	var news []fact
 	for at := id; at.index > c.last(); {
@@ -377,11 +377,11 @@ func (c *checker) learn(id entryID, term uint64) {
 	}
 }
 
-// What can be said of a state.
+// These flags describe a state of the cluster.
 const (
 	hasLeader   = 1 << iota
-	hasAnswered // all clients
-	isLast      // the bounds may leave no election
+	hasAnswered // All clients have their answers.
+	isLast      // A server has reached the highest term, so the bounds may allow no further election.
 )
 
 func (x *explorer) flags(s []int32) int32 {
@@ -401,7 +401,8 @@ func (x *explorer) flags(s []int32) int32 {
 	return flags
 }
 
-// checkEnds looks whether from each state there is a way to a leader, and to where all clients have their answers.
+// checkEnds checks liveness: every state must be able to reach a state with a leader, and a state in which all clients
+// have their answers.
 func (x *explorer) checkEnds() error {
 	for _, end := range []struct {
 		flag, excuse int32
@@ -410,7 +411,7 @@ func (x *explorer) checkEnds() error {
 		reaches := make([]bool, len(x.parents))
 		for found := true; found; {
 			found = false
-			at, next := len(reaches)-1, false // whether one that follows reaches it
+			at, next := len(reaches)-1, false // next is true if a successor of state at can reach the goal.
 			for _, g := range slices.Backward(x.graph) {
 				if g >= 0 {
 					next = next || reaches[g]
@@ -435,7 +436,8 @@ func (x *explorer) checkEnds() error {
 	return nil
 }
 
-// checkPlanDone fails unless some history commits all planned changes: the bounds would be too narrow to test them.
+// checkPlanDone fails unless some history commits all planned changes. Otherwise the bounds are too narrow to test
+// those changes.
 func (x *explorer) checkPlanDone() error {
 	for _, n := range x.summaries.values {
 		changes := 0
@@ -451,7 +453,7 @@ func (x *explorer) checkPlanDone() error {
 	return fmt.Errorf("no history within the bounds commits all of %q; the longest is\n%s", x.changes, x.trace(int32(len(x.parents)-1)))
 }
 
-// wayTo returns the moves of a shortest way to a state, and the state.
+// wayTo returns the moves of a shortest path to a state, and the state itself.
 func (x *explorer) wayTo(to int32) (moves []nodeMove, s []int32) {
 	var way []int32
 	for ; to > 0; to = x.parents[to] {
@@ -473,13 +475,13 @@ func (x *explorer) wayTo(to int32) (moves []nodeMove, s []int32) {
 	return moves, s
 }
 
-// trace returns a shortest way to a state as a script, and further moves.
+// trace returns a script of a shortest path to a state, followed by the moves in further.
 func (x *explorer) trace(to int32, further ...nodeMove) string {
 	moves, _ := x.wayTo(to)
 	return x.opening() + x.commands(append(moves, further...))
 }
 
-// opening is how a script begins.
+// opening returns the first lines of a script, which set up the cluster.
 func (x *explorer) opening() string {
 	text := fmt.Sprintf("option unhurried=on\noption shutdownonremove=off\ncluster %d\n", x.members())
 	if x.preVote {
@@ -498,7 +500,7 @@ func (x *explorer) commands(moves []nodeMove) (text string) {
 	return text
 }
 
-// command is a move as scripts say it, see TestScripts.
+// command returns a move as a line of a script; see TestScripts.
 func (x *explorer) command(i int, m move) string {
 	id := nodeID(i)
 	switch {
@@ -523,8 +525,8 @@ func (x *explorer) command(i int, m move) string {
 	}
 }
 
-// The simulated cluster of scripts does what the search says: nodes that talk to each other get where those do
-// that are stepped alone.
+// A script that the search prints leads a whole simulated cluster to the same states that the search computed for each
+// node alone.
 func TestExploreScripts(t *testing.T) {
 	for _, b := range []bounds{{nodes: 3, terms: 2}, {nodes: 2, terms: 3, changes: "any remove n2", preVote: true}} {
 		x := newExplorer(t, b, "")

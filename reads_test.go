@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// do applies an event in words, and tells which reads completed.
+// do applies an event given as text, and returns the reads that completed. The events are:
 //
-//	read x 7    a read named x of what is committed through 7
+//	read x 7    a read named x begins at commit index 7
 //	round       a round of heartbeats starts
 //	confirm 3   a majority has answered round 3
 //	apply 9     the FSM has applied 9
@@ -38,7 +38,7 @@ func (s *reads) do(t *testing.T, event string, done *[]string, applied *uint64) 
 	case "fail":
 		s.fail(errors.New("lost"))
 	default:
-		t.Fatalf("no event: %q", event)
+		t.Fatalf("unknown event: %q", event)
 	}
 	if f[0] != "fail" {
 		s.complete(s.confirmed, *applied)
@@ -82,7 +82,7 @@ func TestReads(t *testing.T) {
 			{"apply 7", ""},
 			{"read x 5", "start a round"},
 			{"round", ""},
-			{"read y 6", ""}, // while the first round is under way
+			{"read y 6", ""}, // This read arrives while the first round is in flight.
 			{"read z 7", ""},
 			{"confirm 1", "x=5 start a round"},
 			{"round", ""},
@@ -92,7 +92,7 @@ func TestReads(t *testing.T) {
 			{"apply 7", ""},
 			{"read x 7", "start a round"},
 			{"round", ""},
-			{"round", ""}, // the first was not answered
+			{"round", ""}, // The first round got no answer.
 			{"confirm 2", "x=7"},
 		}},
 		{"a read waits for the FSM", []step{
@@ -135,14 +135,14 @@ func TestReads(t *testing.T) {
 	}
 }
 
-// Reads end with the leadership, whatever they wait for.
+// All pending reads fail with ErrLeadershipLost when the leadership ends.
 func TestReadsEndWithTheLeadership(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 3", "lead n1", "cut n1"} {
 		s.do(strings.Fields(line))
 	}
 	var ended []error
-	for range 2 { // the second one waits for the round of the first to end
+	for range 2 { // The second read waits for the first read's round of heartbeats to end.
 		s.node("n1").read(func(_ uint64, err error) { ended = append(ended, err) })
 	}
 	for _, line := range []string{"wait 1s", "lead n2", "heal", "beat n2", "run"} {
@@ -153,8 +153,8 @@ func TestReadsEndWithTheLeadership(t *testing.T) {
 	}
 }
 
-// Each row is how many seconds ago each voter was heard, and how long ago a
-// majority was. a is this node.
+// quorumContact returns the latest time at which a majority was in contact. Each row gives the seconds since each
+// voter's last contact, and the expected age of the result. Server a is the leader.
 func TestQuorumContact(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -182,22 +182,22 @@ func TestQuorumContact(t *testing.T) {
 			}
 			got := quorumContact(voters, tt.self, now, func(id ServerID) time.Time { return contact[id] })
 			if ago := now.Sub(got); ago != time.Duration(tt.want)*time.Second {
-				t.Errorf("%v ago, want %d s", ago, tt.want)
+				t.Errorf("a majority was in contact %v ago, want %d s", ago, tt.want)
 			}
 		})
 	}
 }
 
-// A voter that was never heard is as good as silent for ever.
+// A voter that has never answered counts as silent for ever.
 func TestQuorumContactNever(t *testing.T) {
 	now := time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)
 	got := quorumContact([]ServerID{"a", "b"}, "a", now, func(ServerID) time.Time { return time.Time{} })
 	if now.Sub(got) < 200*365*24*time.Hour {
-		t.Errorf("in contact as of %v", got)
+		t.Errorf("a majority counts as in contact at %v, although b has never answered", got)
 	}
 }
 
-// newLeaseStage returns a cluster with LeaseReads, which n1 leads.
+// newLeaseStage returns a cluster that has LeaseReads on and n1 as its leader.
 func newLeaseStage(t *testing.T, servers string) *stage {
 	s := newStage(t)
 	s.options["leases"] = "on"
@@ -206,10 +206,10 @@ func newLeaseStage(t *testing.T, servers string) *stage {
 	return s
 }
 
-// What a peer claims to promise makes a lease no longer than this leader's own timeout,
-// and a nonsensical promise makes none (R17). Scripts have the rest: lease_reads.txt.
+// A lease never lasts longer than the leader's own timeout, whatever a peer promises, and a promise of zero or less
+// gives no lease (R17). The script lease_reads.txt tests the other rules of leases.
 func TestPromiseOfAPeerIsBounded(t *testing.T) {
-	const most = 900 * time.Millisecond // HeartbeatTimeout less a tenth
+	const most = 900 * time.Millisecond // This is HeartbeatTimeout less a tenth for clock drift.
 	for _, tt := range []struct{ claimed, want time.Duration }{
 		{time.Second, most},
 		{2 * time.Second, most},
@@ -232,8 +232,8 @@ func TestPromiseOfAPeerIsBounded(t *testing.T) {
 	}
 }
 
-// A promise lasts from when it was asked for: the voter may have made it long before its
-// answer is heard (R6).
+// A lease promise is counted from the time when the heartbeat was sent, because the voter may have made it long before
+// its answer arrives (R6).
 func TestPromiseCountsFromTheQuestion(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n1").raft
@@ -247,35 +247,36 @@ func TestPromiseCountsFromTheQuestion(t *testing.T) {
 	}
 }
 
-// Until an entry of its own term is committed a leader knows nothing of what is (R5).
+// A leader has no lease until an entry of its own term is committed, because until then it does not know the commit
+// index (R5).
 func TestNoLeaseBeforeOwnEntry(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n1").raft
 	r.beginStep(s.now)
 	if r.leading.updateReadLease(); r.leading.readLease.IsZero() {
-		t.Fatal("no lease to begin with")
+		t.Fatal("bad setup: the leader has no lease")
 	}
 	r.leading.start = r.commit + 1
 	if r.leading.updateReadLease(); !r.leading.readLease.IsZero() {
-		t.Error("a lease before the first entry of the term is committed")
+		t.Error("the leader has a lease before the first entry of the term is committed")
 	}
 }
 
-// A server alone needs nobody's promise, and one whose vote is gone has none of its own.
+// A sole voter has a lease without any promise, and loses it as soon as a second voter is added.
 func TestLeaseOfOneVoter(t *testing.T) {
 	s := newLeaseStage(t, "1")
-	s.do([]string{"wait", "100ms", "n1"}) // to the next heartbeat
+	s.do([]string{"wait", "100ms", "n1"}) // The wait lasts until the next heartbeat.
 	if _, ok := s.node("n1").raft.leasedIndex(s.node("n1").clock); !ok {
 		t.Error("a single voter has no lease")
 	}
 	s.do([]string{"add", "n2"})
 	s.node("n1").change(AddVoter, "n2", 0)
 	if _, ok := s.node("n1").raft.leasedIndex(s.node("n1").clock); ok {
-		t.Error("it has one although another voter has promised nothing")
+		t.Error("the leader has a lease although the new voter has promised nothing")
 	}
 }
 
-// What was promised stays so when a new configuration makes promises shorter.
+// A voter keeps its earlier lease promise when a reloaded Config makes new promises shorter.
 func TestPromiseIsKept(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n2").raft
@@ -286,26 +287,26 @@ func TestPromiseIsKept(t *testing.T) {
 	r.config.Store(&c)
 	r.beginStep(s.now)
 	if got := r.promise(true); got != c.HeartbeatTimeout || !r.promised.until.Equal(end) {
-		t.Errorf("promised %v, nothing before %v, want %v", got, r.promised.until, end)
+		t.Errorf("the new promise lasts %v and the voter is bound until %v, want until %v", got, r.promised.until, end)
 	}
 }
 
-// Whoever has seen an entry applied elsewhere finds it in a read by the lease: a leader
-// publishes its commit index before it tells the others, in the middle of a step.
+// A leader publishes its commit index for lease reads before it tells the followers. Otherwise a client could see an
+// entry on a follower and then miss it in a lease read.
 func TestLeaseReadsWhatOthersAreTold(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	n1 := s.node("n1")
 	n1.apply("x")
 	r := n1.raft
-	r.leading.peer("n2").progress.Match, r.leading.peer("n3").progress.Match = 3, 3 // both have it
+	r.leading.peer("n2").progress.Match, r.leading.peer("n3").progress.Match = 3, 3 // Both followers have the entry.
 	r.leading.flushLeader()
 	if index, ok := r.leasedIndex(n1.clock); !ok || index != 3 || r.commit != 3 {
-		t.Errorf("reads at %d (%v) when %d is committed", index, ok, r.commit)
+		t.Errorf("a lease read gets index %d (has lease: %v) when %d is committed", index, ok, r.commit)
 	}
 }
 
-// A transfer waits for heartbeats to be answered that release the voters: an answer to
-// entries says nothing about promises.
+// A leadership transfer waits until the voters have answered the heartbeats that release them from their lease
+// promises. An answer to an append does not count.
 func TestTransferWaitsForRelease(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	s.do([]string{"wait", "100ms", "n1"})
@@ -327,8 +328,8 @@ func TestTransferWaitsForRelease(t *testing.T) {
 	}
 }
 
-// How long promises have been is forgotten when the last long one is over: it is how long
-// a server that starts again gives no vote.
+// The promise length on disk shrinks once the last long promise has expired. That length is how long a restarted server
+// refuses to vote.
 func TestLongestPromiseShrinks(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	n2 := s.node("n2")
@@ -355,7 +356,7 @@ func TestLongestPromiseShrinks(t *testing.T) {
 	check(time.Second)
 }
 
-// Calls of ReadIndex that have ended take no memory while the FSM is behind.
+// A ReadIndex call whose caller has given up is dropped, so that such calls do not pile up while the FSM lags.
 func TestAbandonedReadsAreForgotten(t *testing.T) {
 	var s reads
 	c := &readIndexCall{result: make(chan readIndexResult, 1)}
@@ -364,11 +365,11 @@ func TestAbandonedReadsAreForgotten(t *testing.T) {
 	s.confirm(1)
 	c.left.Store(true)
 	if s.complete(s.confirmed, 4); len(s.waiting) != 1 {
-		t.Errorf("%d reads wait, want the one whose caller does", len(s.waiting))
+		t.Errorf("%d reads wait, want only the one whose caller has not given up", len(s.waiting))
 	}
 }
 
-// Reads that come while a round is under way don't wake main, but it is woken for them when the round is over.
+// Reads that arrive during a round of heartbeats wake the main loop only when that round is over.
 func TestReadsWaitForTheRound(t *testing.T) {
 	w := newWakeups()
 	q := &readQueue{wake: func() { w.give(wakeForReads) }}
@@ -386,7 +387,7 @@ func TestReadsWaitForTheRound(t *testing.T) {
 		{"there is none any more", func() { q.gather(false) }, 0},
 	} {
 		if tt.do(); w.take() != tt.want {
-			t.Errorf("%s: want %b", tt.when, tt.want)
+			t.Errorf("%s: the main loop's wakeups differ from %b", tt.when, tt.want)
 		}
 	}
 }

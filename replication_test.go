@@ -12,8 +12,7 @@ import (
 	"github.com/hashicorp/raft/internal/race"
 )
 
-// What has been applied is no backlog any more: a leader that has written as much as it may
-// hold goes on.
+// Applied entries leave the backlog, so a leader that has reached its limit can accept proposals again.
 func TestBacklogShrinks(t *testing.T) {
 	var b backlog
 	b.add(3, 100)
@@ -28,24 +27,24 @@ func TestBacklogShrinks(t *testing.T) {
 	}
 }
 
-// A request names a commit index beyond what it vouches for only to a follower that checks that for itself (R3).
+// A request's commit index exceeds the request's last entry only if the follower is known to cap the index itself (R3).
 func TestRequestVouchesForItsCommitIndex(t *testing.T) {
 	for checks, want := range map[bool]uint64{false: 5, true: 9} {
 		q := &replicatorRequest{req: &AppendEntriesRequest{PrevLogEntry: 3}, commit: 9, checksCommit: checks}
 		q.carry([]*Log{{Index: 4}, {Index: 5}})
 		if got := q.req.LeaderCommitIndex; got != want {
-			t.Errorf("checked by the follower: %t: got %d, want %d", checks, got, want)
+			t.Errorf("follower caps the commit index: %t; the request has commit index %d, want %d", checks, got, want)
 		}
 	}
 }
 
-// An idle follower hears of the commit index when CommitTimeout is over.
+// An idle follower is told the new commit index after CommitTimeout.
 func TestIdleFollowerLearnsOfCommit(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
 	s.do([]string{"lead", "n1"})
 	n1, n2 := s.node("n1"), s.node("n2")
-	s.do([]string{"beat", "n1"}) // the next one is later than CommitTimeout
+	s.do([]string{"beat", "n1"}) // A heartbeat now puts the next one later than CommitTimeout.
 	s.run(nil)
 	n1.apply("x")
 	s.run(nil)
@@ -63,8 +62,8 @@ func TestIdleFollowerLearnsOfCommit(t *testing.T) {
 	}
 }
 
-// A leader waits for the answers of a slow follower, and does nothing until they come, when
-// the entries that this one needs next have been compacted meanwhile.
+// A leader does not spin while it waits for a slow follower's answers, even if the follower's next entries have been
+// compacted.
 func TestNothingIsDueBeforeASlowFollowerAnswers(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -77,22 +76,21 @@ func TestNothingIsDueBeforeASlowFollowerAnswers(t *testing.T) {
 	n1.apply("y")
 	s.run(nil)
 	p := r.leading.peer("n2")
-	p.progress.SentCommit = 0 // it has not heard of what it has acknowledged
+	p.progress.SentCommit = 0 // The follower has not been told that its entries are committed.
 	r.beginStep(s.now)
 	r.leading.flushPeer(p)
 	if p.commitAt.IsZero() || p.progress.Inflight == 0 {
-		t.Fatalf("it need not be told the commit index, or has answered: %v", &p.progress)
+		t.Fatalf("bad setup: the follower needs no commit index, or has no request in flight: %v", &p.progress)
 	}
-	r.log.floor.index = p.progress.Next // as after a snapshot and its compaction
+	r.log.floor.index = p.progress.Next // This simulates compaction after a snapshot.
 	r.beginStep(s.now.Add(time.Second))
 	r.leading.flushPeer(p)
 	if at := p.deadline(r.now); !at.IsZero() {
-		t.Errorf("something is due since %v, again and again", r.now.Sub(at))
+		t.Errorf("the peer's deadline passed %v ago and stays due, so the main loop would spin", r.now.Sub(at))
 	}
 }
 
-// A follower that lost its disk is found out and repaired, with and without a snapshot, and
-// a snapshot that does not help is not sent again and again.
+// countInstalls returns how many snapshots were sent to n3.
 func countInstalls(s *stage) int { return strings.Count(s.log.String(), "→n3 snapshot term") }
 
 func TestWipedFollowerIsRepaired(t *testing.T) {
@@ -112,7 +110,7 @@ func TestWipedFollowerIsRepaired(t *testing.T) {
 			s.run(nil)
 		}
 		do("wipe", "n3")
-		n1.apply("y") // the replicator notices that n3 is gone
+		n1.apply("y") // This write makes the replicator notice that n3 is down.
 		s.run(nil)
 		s.node("n3").start()
 		s.log.Reset()
@@ -148,7 +146,7 @@ func TestOldSnapshotBelowFloor(t *testing.T) {
 	if len(snaps) != 2 {
 		t.Fatal(len(snaps))
 	}
-	n1.disk.snaps = snaps[:1] // as if the newest could not be opened
+	n1.disk.snaps = snaps[:1] // This simulates a newest snapshot that cannot be opened.
 	do("heal")
 	s.log.Reset()
 	for range 3 {
@@ -175,8 +173,7 @@ func (t *hangingTransport) AppendEntries(_ ServerID, _ ServerAddress, req *Appen
 	return nil
 }
 
-// Heartbeats that hang on dead connections do not keep later ones from being sent for
-// longer than a HeartbeatTimeout.
+// Heartbeats that hang on dead connections delay later heartbeats by at most one HeartbeatTimeout.
 func TestHungBeatsDoNotMutePeer(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		trans := &hangingTransport{hang: time.Minute, calls: make(chan time.Time, 100)}
@@ -184,7 +181,7 @@ func TestHungBeatsDoNotMutePeer(t *testing.T) {
 		r.config.Store(DefaultConfig())
 		b := &heartbeatMailbox{peer: &peer{metrics: new(notes).newPeerMetrics("p")}}
 		start := time.Now()
-		for range 30 { // three seconds
+		for range 30 { // The loop covers three seconds.
 			if b.put(&heartbeat{req: &AppendEntriesRequest{Term: 1}}) {
 				r.workers.Go(func() { r.runHeartbeats(b) })
 			}
@@ -198,7 +195,7 @@ func TestHungBeatsDoNotMutePeer(t *testing.T) {
 		n, last := 0, start
 		for at := range trans.calls {
 			if gap := at.Sub(last); gap > DefaultConfig().HeartbeatTimeout+100*time.Millisecond {
-				t.Errorf("the peer was mute for %v", gap)
+				t.Errorf("the peer was sent no heartbeat for %v", gap)
 			}
 			n, last = n+1, at
 		}
@@ -222,7 +219,7 @@ func (p closingPipeline) Close() error {
 	return nil
 }
 
-// A pipeline is closed when nobody waits for its answers any more.
+// A replicator closes its pipeline only after it has stopped reading the pipeline's answers.
 func TestPipelineIsClosedLast(t *testing.T) {
 	r := &shared{events: make(chan interface{}), ended: make(chan struct{}), stopping: make(chan struct{})}
 	for range 1000 {
@@ -233,8 +230,8 @@ func TestPipelineIsClosedLast(t *testing.T) {
 	}
 }
 
-// However often a follower fails, it is soon tried again, as it may be back: after a heartbeat interval, or a
-// HeartbeatTimeout if it does not answer heartbeats either (L10).
+// The retry backoff for a failing follower is capped at one heartbeat interval, or at one HeartbeatTimeout if the
+// follower does not answer heartbeats either.
 func TestRetriesAreNeverRare(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -253,12 +250,13 @@ func TestRetriesAreNeverRare(t *testing.T) {
 			waits = append(waits, p.retryAt.Sub(l.now))
 		}
 		if slices.Max(waits) != tt.longest || waits[0] >= tt.longest {
-			t.Errorf("silent: %t: tried after %v, want %v at most", tt.silent, waits, tt.longest)
+			t.Errorf("silent: %t: the retry delays are %v, want %v at most", tt.silent, waits, tt.longest)
 		}
 	}
 }
 
-// After a pipeline has broken requests have few entries until one works: large ones may never get through a slow network.
+// After a pipeline has broken, requests stay small until one succeeds, because large ones may never get through a slow
+// network.
 func TestRequestsAreSmallAfterABreak(t *testing.T) {
 	s := staged(t, "cluster 2")
 	l := s.node("n1").raft.leading
@@ -276,12 +274,11 @@ func TestRequestsAreSmallAfterABreak(t *testing.T) {
 	}
 }
 
-// Only a heartbeat that changes nothing but the time of the last contact is answered
-// without main (R2).
+// A heartbeat bypasses the main loop only if it changes nothing but the time of the last contact (R2).
 func TestAnswerHeartbeat(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
-		node   string // n1 leads
+		node   string // the receiver of the heartbeat; n1 is the leader
 		change func(s *stage, r *node, req *AppendEntriesRequest)
 		want   bool
 	}{
@@ -334,7 +331,7 @@ func TestAnswerHeartbeat(t *testing.T) {
 			before, answer := n.raft.election.heard, make(chan RPCResponse, 1)
 			got := n.raft.answerHeartbeat(RPC{Command: req, RespChan: answer}, func() time.Time {
 				if n.raft.mu.TryLock() {
-					t.Error("main may be in a step meanwhile")
+					t.Error("answerHeartbeat does not hold the lock, so the main loop could step concurrently")
 				}
 				return s.now
 			})
@@ -343,13 +340,13 @@ func TestAnswerHeartbeat(t *testing.T) {
 			}
 			if !tt.want {
 				if !n.raft.election.heard.Equal(before) {
-					t.Error("it counts as contact")
+					t.Error("a heartbeat that was left to the main loop counts as contact")
 				}
 				return
 			}
 			resp := (<-answer).Response.(*AppendEntriesResponse)
 			if !resp.Success || resp.Term != req.Term || resp.LastLog != n.raft.log.last.index {
-				t.Errorf("answer %+v", resp)
+				t.Errorf("got answer %+v, want success with the request's term and the follower's last index", resp)
 			}
 			if !n.raft.election.heard.Equal(s.now) || !n.raft.api.LastContact().Equal(s.now) {
 				t.Errorf("heard of the leader at %v, published %v, want %v", n.raft.election.heard, n.raft.api.LastContact(), s.now)
@@ -358,7 +355,7 @@ func TestAnswerHeartbeat(t *testing.T) {
 	}
 }
 
-// watchedTransport notes what a node does with its handler.
+// watchedTransport keeps the heartbeat handler that a node sets, and reports each call of Consumer.
 type watchedTransport struct {
 	*InmemTransport
 	handler  func(RPC)
@@ -372,7 +369,7 @@ func (w *watchedTransport) Consumer() <-chan RPC {
 	return w.InmemTransport.Consumer()
 }
 
-// writerFunc is an io.Writer.
+// writerFunc adapts a function to io.Writer.
 type writerFunc func([]byte)
 
 func (f writerFunc) Write(p []byte) (int, error) {
@@ -380,8 +377,8 @@ func (f writerFunc) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// newWatchedNode returns a node at rest without a configuration. It calls out for each line
-// that it logs, and consumed whenever it asks for the transport's channel.
+// newWatchedNode returns a node that has no configuration and is not started. The node calls out for each line that it
+// logs, and calls consumed whenever it asks for the transport's channel.
 func newWatchedNode(t *testing.T, out func(), consumed func(*node)) (*node, *watchedTransport) {
 	conf := DefaultConfig()
 	conf.LocalID = "a"
@@ -394,13 +391,13 @@ func newWatchedNode(t *testing.T, out func(), consumed func(*node)) (*node, *wat
 	return r, trans
 }
 
-// Heartbeats are answered while main waits, and not while it is in a step.
+// Heartbeats can be answered while the main loop waits, but not while it is in a step.
 func TestHeartbeatsBetweenSteps(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		var r *node
 		steps, waits := 0, 0
 		r, _ = newWatchedNode(t, func() {
-			if r != nil { // it runs: it warns that it knows no peers
+			if r != nil { // Once the node runs, it logs a warning about missing peers from within a step.
 				steps++
 				if r.mu.TryLock() {
 					r.mu.Unlock()
@@ -410,7 +407,7 @@ func TestHeartbeatsBetweenSteps(t *testing.T) {
 		}, func(r *node) {
 			waits++
 			if !r.mu.TryLock() {
-				t.Error("no heartbeat can be answered while main waits")
+				t.Error("no heartbeat can be answered while the main loop waits")
 				return
 			}
 			r.mu.Unlock()
@@ -424,7 +421,7 @@ func TestHeartbeatsBetweenSteps(t *testing.T) {
 	})
 }
 
-// beat gives a heartbeat of b in term 7 to the handler, and returns the answer.
+// beat passes a heartbeat from server b in term 7 to the handler, and returns the answer.
 func (w *watchedTransport) beat() RPCResponse {
 	answer := make(chan RPCResponse, 1)
 	w.handler(heartbeatOfB(answer))
@@ -437,34 +434,34 @@ func heartbeatOfB(answer chan<- RPCResponse) RPC {
 	}}
 }
 
-// What the handler can't answer reaches main, until the node has ended.
+// The heartbeat handler passes heartbeats that it cannot answer to the main loop, and rejects them after shutdown.
 func TestHeartbeatHandler(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r, trans := newWatchedNode(t, func() {}, func(*node) {})
 		r.start()
-		for range 3 { // the first makes b the leader
+		for range 3 { // The first heartbeat makes the node follow b.
 			got := trans.beat()
 			if resp, ok := got.Response.(*AppendEntriesResponse); !ok || !resp.Success || resp.Term != 7 {
-				t.Errorf("%+v", got)
+				t.Errorf("got answer %+v, want success in term 7", got)
 			}
 		}
 		if _, id := r.api.LeaderWithID(); id != "b" {
-			t.Errorf("follows %q", id)
+			t.Errorf("the node follows %q, want b", id)
 		}
 		must(t, r.api.Shutdown().Error())
 		if got := trans.beat(); got.Error != ErrRaftShutdown {
-			t.Errorf("answered after the end: %+v", got)
+			t.Errorf("got %+v after shutdown, want ErrRaftShutdown", got)
 		}
 	})
 }
 
-// A node that has ended refuses heartbeats at once, whatever its observers do.
+// A node that has shut down refuses heartbeats immediately, even while a slow observer is still running.
 func TestHeartbeatWhileObserversEnd(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r, _ := newWatchedNode(t, func() {}, func(*node) {})
 		seen := false
 		r.api.RegisterObserver(NewObserver(make(chan Observation, 10), false, func(*Observation) bool {
-			time.Sleep(notifierTimeout / 2) // time passes when main waits, too
+			time.Sleep(notifierTimeout / 2) // The sleep lets the main loop reach its wait for this observer.
 			seen = true
 			if !r.mu.TryLock() {
 				t.Error("a heartbeat would wait for this observer")
@@ -481,8 +478,8 @@ func TestHeartbeatWhileObserversEnd(t *testing.T) {
 	})
 }
 
-// Contacts come from two sides, and the time of the last one does not go back. With the
-// race detector this is about r.heard and the published time, too.
+// The time of the leader's last contact never decreases, although both the main loop and the heartbeat handler update
+// it. With -race the test also checks that these updates are synchronized.
 func TestHeartbeatsBesideMain(t *testing.T) {
 	r, trans := newWatchedNode(t, func() {}, func(*node) {})
 	r.start()
@@ -491,7 +488,7 @@ func TestHeartbeatsBesideMain(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for range 10000 { // refused, as there is no such entry, and a contact
+		for range 10000 { // The main loop rejects each append for its missing previous entry, but counts it as contact.
 			answer := make(chan RPCResponse, 1)
 			r.submit(RPC{RespChan: answer, Command: &AppendEntriesRequest{
 				RPCHeader: RPCHeader{ProtocolVersionMax, []byte("b"), []byte("b")}, Term: 7, PrevLogEntry: 1, PrevLogTerm: 1,
@@ -507,23 +504,23 @@ func TestHeartbeatsBesideMain(t *testing.T) {
 		default:
 		}
 		answered := r.answerHeartbeat(heartbeatOfB(make(chan RPCResponse, 1)), func() time.Time {
-			time.Sleep(10 * time.Microsecond) // main comes to its next step, and has to wait
+			time.Sleep(10 * time.Microsecond) // During the sleep the main loop begins its next step and blocks on the lock.
 			last = time.Now()
 			return last
 		})
 		if !answered {
-			t.Fatal("the heartbeat is left to main")
+			t.Fatal("the heartbeat was not answered on the fast path")
 		}
 		r.mu.Lock()
 		if r.election.heard.Before(last) {
-			t.Errorf("heard of the leader %v earlier than before", last.Sub(r.election.heard))
+			t.Errorf("the time of the last contact went back by %v", last.Sub(r.election.heard))
 		}
 		r.mu.Unlock()
 		r.api.LastContact()
 	}
 }
 
-// oneAnswer is an answer by a pipeline.
+// oneAnswer is an AppendFuture with a fixed request and response.
 type oneAnswer struct {
 	future
 	req  *AppendEntriesRequest
@@ -534,7 +531,8 @@ func (a *oneAnswer) Start() time.Time                 { return time.Time{} }
 func (a *oneAnswer) Request() *AppendEntriesRequest   { return a.req }
 func (a *oneAnswer) Response() *AppendEntriesResponse { return a.resp }
 
-// An answer counts for the request that it names. One that comes before its turn ends the replicator.
+// A pipeline's answer counts only for the request that it belongs to. An answer that arrives out of order stops the
+// replicator.
 func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	for _, order := range [][]int{{0, 1}, {1, 0}} {
 		r := &shared{events: make(chan interface{}, 3), ended: make(chan struct{}), stopping: make(chan struct{})}
@@ -555,12 +553,12 @@ func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 		r.receive(ln, answers, sent)
 		first := (<-r.events).(appendAnsweredEvent)
 		if isInOrder := order[0] == 0; isInOrder != (first.err == nil) {
-			t.Errorf("answers in the order %v: %v", order, first.err)
+			t.Errorf("answers in the order %v gave error %v, want an error only if they are out of order", order, first.err)
 		}
 	}
 }
 
-// silentReplicators is an outbound whose first sessions lead nowhere, in silence.
+// silentReplicators is an outbound whose first replicators silently drop all requests, like dead connections.
 type silentReplicators struct {
 	simOutbound
 	dead, opened *int
@@ -572,18 +570,18 @@ func (o silentReplicators) openReplicator(ln *replicator) {
 	}
 }
 
-// Entries leave a connection that has died in silence when heartbeats show that the follower lives and has not got them. A
-// large request may need its time, and a slow disk proves nothing. Where new connections die as well they are opened more and
-// more rarely.
+// The leader resends entries on a new connection if heartbeats show that the follower is alive but has not received
+// them. A large request gets more time, and a slow disk causes no reconnect. If the new connections die too, the leader
+// backs off.
 func TestEntriesLeaveADeadConnection(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		size  int
-		disk  time.Duration // of the followers
-		dead  int           // sessions, beside those that are open
+		disk  time.Duration // duration of a write on the followers' disks
+		dead  int           // number of new sessions that die too; with -1 even the open ones stay alive
 		after time.Duration
-		most  time.Duration // until it is committed
-		opens int           // sessions to both followers, at most
+		most  time.Duration // the longest acceptable time until the entry is committed
+		opens int           // the most new sessions that may be opened to both followers together
 	}{
 		{"a small entry", 10, 0, 0, 0, time.Second, 2},
 		{"a large entry", 200 << 10, 0, 0, 10 * time.Second, 20 * time.Second, 2},
@@ -608,7 +606,7 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 			for done := false; !done; done, _ = call.completed() {
 				d.tick()
 				if d.now.Sub(began) > time.Minute {
-					t.Fatal("it is never committed")
+					t.Fatal("the entry was not committed within a minute")
 				}
 			}
 			if took := d.now.Sub(began); took < tt.after || took > tt.most || opened > tt.opens {
@@ -618,7 +616,8 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 	}
 }
 
-// A snapshot that took long, and was of no use twice, is not sent again at once; one for a server that is back is.
+// After two slow snapshot transfers have failed, the leader waits before the next one. The wait ends when a silent
+// follower answers again.
 func TestVainSnapshotsBecomeRare(t *testing.T) {
 	l := staged(t, "cluster 3").node("n1").raft.leading
 	p := l.peers[0]
@@ -626,13 +625,13 @@ func TestVainSnapshotsBecomeRare(t *testing.T) {
 		p.sending = &outgoingSnapshot{peer: p, leaderTerm: l.leaderTerm, to: p.server, sent: l.now.Add(-time.Minute)}
 		l.handleSnapshotSent(snapshotSentEvent{outgoing: p.sending, err: io.ErrUnexpectedEOF})
 		if wait := p.retryAt.Sub(l.now); wait < least || wait > least+l.conf().HeartbeatTimeout {
-			t.Errorf("it waits for %v, want %v", wait, least)
+			t.Errorf("the leader waits %v before the next snapshot, want %v", wait, least)
 		}
 	}
 	p.silent, p.heartbeats = true, &heartbeatMailbox{peer: p, leaderTerm: l.leaderTerm}
 	l.handleHeartbeatAnswered(heartbeatAnsweredEvent{mailbox: p.heartbeats, heartbeat: &heartbeat{sent: l.now},
 		resp: &AppendEntriesResponse{Term: l.term, Success: true, LastLog: l.log.last.index}})
 	if p.retryAt.After(l.now) {
-		t.Error("the server is back, and still has to wait")
+		t.Error("the follower answers again, but the leader still delays its snapshot")
 	}
 }

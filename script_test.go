@@ -17,52 +17,53 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the expected output in testdata/scripts")
 
-// TestScripts plays the scenarios in testdata/scripts. A scenario is a list of
-// commands, each followed by ---- and what the cluster did in response:
+// TestScripts runs the scenarios in testdata/scripts. A scenario is a list of commands. A line of ---- introduces the
+// expected output of the commands before it. The commands are:
 //
-//	cluster 3            n1, n2, n3 with empty logs but a configuration of them all
-//	add n4               a server without state; also: add n4 stopped
+//	cluster 3            bootstraps and starts the voters n1, n2 and n3
+//	add n4               starts a server without state; "add n4 stopped" only creates it
 //	option KEY=VALUE     before cluster: trailing, prevote, monotonic, maxappend, shutdownonremove, leases, clusterid, avoid (n1,n2), unhurried
-//	lead n1              n1 is elected, and all that hear it know what is committed; untold
+//	lead n1              elects n1 and spreads its commit index, without showing the messages
 //	timeout n1           n1's election timer fires
 //	beat n1              n1's heartbeat timer fires
-//	tick n1              n1 looks at its deadlines
-//	wait 2s [n1]         time passes; no timer fires [but n1's, every 50ms, and all flows]
+//	tick n1              n1 handles its expired deadlines
+//	wait 2s [n1]         time passes; no timer fires [except n1's, with a run every 50ms]
 //	apply n1 x           a client writes x through n1
 //	read n1              a client asks for a linearizable read
-//	propose n2 x         a client writes x through n2, whoever leads: one try of Propose
-//	ask n2               a client reads on n2, whoever leads
-//	leased n1            how long n1 may read by its lease, and what
-//	change n1 add n4     likewise add-nonvoter, demote, remove; a last number is prevIndex
-//	join n1 n4           a caller of AddServer on n1 / give-up n1 n4 has no more time
-//	transfer n1 n2       n1 is to hand its leadership to n2
+//	propose n2 x         a client makes one attempt of Propose on n2, which may be a follower
+//	ask n2               a client calls ReadIndex on n2, which may be a follower
+//	leased n1            shows the index and the remaining time of n1's read lease
+//	change n1 add n4     changes the membership (also add-nonvoter, demote, remove); a final number is prevIndex
+//	join n1 n4           a client calls AddServer on n1; "give-up n1 n4" lets that call time out
+//	transfer n1 n2       a client asks n1 to transfer its leadership to n2
 //	snapshot n1          n1 takes a snapshot
 //	restore n1 a,b       n1 restores a snapshot of a and b for the whole cluster
 //	cut n1 / heal        n1 is disconnected / everyone is connected
 //	cut n1 n2            messages from n1 to n2 are lost
-//	slow n1 n2 1s        messages from n1 to n2 take that long
+//	slow n1 n2 1s        messages from n1 to n2 take 1s
 //	hold n1 n2           the disks of n1 and n2 finish no write
-//	release n1 n2        they finish what they have
+//	release n1 n2        their disks and FSMs continue
 //	holdfsm n1           n1's FSM finishes nothing until released
-//	fail n1 store enospc n1's disk fails this kind of write from now on; eio, ok; delete, set, create, close
+//	fail n1 store enospc n1's disk fails this operation (also delete, set, create, close) with this error (also eio, ok)
 //	fail n1 set crash 2  n1 crashes instead of carrying out its second such write
 //	lost n2 n1           n2 notices that all connections from n1 have ended
-//	crash n1 / start n1  n1 loses what is not on its disk / boots from it
+//	crash n1 / start n1  n1 loses all state that is not on its disk / starts from its disk
 //	wipe n1              n1 crashes and loses its disk, too
-//	move n1 elsewhere    n1 crashes, and will be at another address
-//	replace n1 x y       n1 crashes, and has the log of another cluster, which was bootstrapped alike
-//	deliver n1 n2 MSG    a request made by hand: see handmade
-//	pass n1 n2 MSG       the message from n1 to n2 that reads so arrives, with option unhurried=on
-//	write n1             n1's disk finishes its write, likewise
-//	run [2]              let everything flow until nothing is due [or for so many events]
-//	beats on             show heartbeats
-//	status [n1]          one line a node
-//	members n1           the configuration of n1
-//	disk n1              what n1 would find after a crash
-//	results              what clients were told
+//	move n1 elsewhere    n1 crashes, and will restart at another address
+//	replace n1 x y       n1 crashes, and gets the log of another cluster with the same first entry
+//	deliver n1 n2 MSG    sends a handmade request; see stage.deliver
+//	pass n1 n2 MSG       delivers the waiting message with this text (option unhurried=on)
+//	write n1             n1's disk finishes its write (option unhurried=on)
+//	run [2]              runs all events that are due [or only this many]
+//	beats on             shows heartbeats in the output
+//	status [n1]          shows one line for each node [or only for n1]
+//	members n1           shows the configuration of n1
+//	disk n1              shows the contents of n1's disk
+//	results              shows the results of the clients' calls
 //
-// With option unhurried=on messages and disks wait for these two, whatever needs no decision happens at once, and
-// whoever could have waited for a timeout has. TestExplore tells what it finds in such scripts.
+// With option unhurried=on, messages wait for the command pass and disk writes wait for the command write. All other
+// work happens immediately, and short timeouts count as expired. TestExplore prints its counterexamples as such
+// scripts.
 //
 // Nodes are stepped by hand on one goroutine, so the same script always gives the same
 // output. After a change, run go test -run Scripts -rewrite and read the diff.
@@ -80,7 +81,7 @@ func TestScripts(t *testing.T) {
 				return
 			}
 			if !*rewrite {
-				t.Fatalf("output differs; got:\n%s", got)
+				t.Fatalf("the output differs from the script's expected output; got:\n%s", got)
 			}
 			must(t, os.WriteFile(file, []byte(got), 0o666))
 		})
@@ -98,7 +99,7 @@ func play(t *testing.T, script string) string {
 		case line == "":
 			inOutput = false
 			fmt.Fprintln(&out)
-		case inOutput: // the old expectation
+		case inOutput: // The line belongs to the old expected output, and is dropped.
 		case strings.HasPrefix(line, "#"):
 			fmt.Fprintln(&out, line)
 		case line == "----":
@@ -119,13 +120,13 @@ type stage struct {
 	log     strings.Builder
 	options map[string]string
 	slow    map[link]time.Duration
-	kept    map[string][]func() // messages that wait for pass
+	kept    map[string][]func() // messages that wait for the command pass
 	beats   bool
 	calls   []call
 	joins   map[string]*joinCall
 }
 
-// call is what a client waits for.
+// call is a client's call whose result the script has not shown yet.
 type call struct {
 	name   string
 	result func() (done bool, text string)
@@ -146,7 +147,7 @@ func newStage(t *testing.T) *stage {
 		c.MaxAppendEntries = int(s.number("maxappend", 4))
 		c.PreVoteDisabled = s.options["prevote"] != "on"
 		c.ShutdownOnRemove = s.options["shutdownonremove"] != "off"
-		c.ClusterIDDisabled = s.options["clusterid"] != "on" // its writes and messages would distract from other rules
+		c.ClusterIDDisabled = s.options["clusterid"] != "on" // The cluster ID's writes and messages would clutter scripts about other rules.
 		c.LeaseReads = s.options["leases"] == "on"
 		c.AvoidLeadership = slices.Contains(strings.Split(s.options["avoid"], ","), string(id))
 		return c
@@ -281,7 +282,7 @@ func (s *stage) do(args []string) {
 	}
 }
 
-// beUnhurried makes each step of TestExplore a command.
+// beUnhurried switches to the mode of TestExplore, in which each message and each disk write waits for a command.
 func (s *stage) beUnhurried() {
 	s.kept = map[string][]func(){}
 	s.before, s.window = unhurried, 1
@@ -291,7 +292,7 @@ func (s *stage) beUnhurried() {
 	}
 }
 
-// replace gives a server the disk of one with the same ID in another cluster.
+// replace gives a server the disk of a server with the same ID from another cluster.
 func (s *stage) replace(n *simNode, cmds []string) {
 	founding := *n.disk.entry(1)
 	n.crash()
@@ -305,10 +306,10 @@ func (s *stage) replace(n *simNode, cmds []string) {
 	must(s.t, n.disk.SetUint64(keyCurrentTerm, 2))
 }
 
-// lead elects a node the usual way, which needs no telling each time.
+// lead elects a node, and replaces the election's messages in the output with a one-line summary.
 func (s *stage) lead(n *simNode) {
 	told := s.log.String()
-	s.now = s.now.Add(2 * time.Second) // nobody remembers another leader
+	s.now = s.now.Add(2 * time.Second) // After this time no voter sticks to an earlier leader.
 	s.timeout(n)
 	s.run(nil)
 	s.wait([]string{"50ms", string(n.id)})
@@ -334,7 +335,7 @@ func (s *stage) wait(args []string) {
 	s.now = end
 }
 
-// run carries out what is due. Time does not pass.
+// run runs the events that are due, without advancing the clock.
 func (s *stage) run(args []string) {
 	events := 1 << 20
 	if len(args) > 0 {
@@ -374,7 +375,7 @@ func (s *stage) fail(args []string) {
 	}
 }
 
-// crashAt crashes a node when it is about to do the count-th write of a kind.
+// crashAt makes a node crash just before its count-th write of the given kind.
 func (s *stage) crashAt(n *simNode, kind, count string) {
 	left, err := strconv.Atoi(count)
 	must(s.t, err)
@@ -394,7 +395,7 @@ func (s *stage) crashAt(n *simNode, kind, count string) {
 
 var membershipCommands = map[string]ConfigurationChangeCommand{"add": AddVoter, "add-nonvoter": AddNonvoter, "demote": DemoteVoter, "remove": RemoveServer}
 
-// client makes a call and keeps it for results.
+// client makes a client's call, and records it for the command results.
 func (s *stage) client(args []string) {
 	n := s.node(args[1])
 	name := strings.Join(args, " ")
@@ -461,7 +462,7 @@ func (s *stage) client(args []string) {
 	}
 }
 
-// deliver sends a message made by hand, as from a server that breaks the rules:
+// deliver sends a handmade message, which may break the protocol's rules. Examples:
 //
 //	deliver n1 n2 vote term=2 last=1@1       deliver n1 n2 beat term=2 at=n3
 //	deliver n1 n2 vote term=2 last=1@1 transfer    deliver n1 n2 beat term=2 promise?
@@ -469,7 +470,7 @@ func (s *stage) client(args []string) {
 //	deliver n1 n2 snapshot term=2 last=3@1 a,b
 //	deliver n1 n2 stand-now
 //
-// at=n3 makes it come from n3's address, and at=nobody has it name nobody.
+// With at=n3 the message comes from n3's address. With at=nobody it has neither the ID nor the address of a sender.
 func (s *stage) deliver(from, to string, words []string) {
 	get := func(key string) (text string) {
 		for _, w := range words {
@@ -539,7 +540,7 @@ func (s *stage) leased(n *simNode) {
 	fmt.Fprintf(&s.log, "%s reads at %d for %v\n", n.id, index, n.raft.status().readLease.Sub(n.clock()))
 }
 
-// results tells once how each call ended.
+// results prints the outcome of each call, and forgets the calls that have completed.
 func (s *stage) results() {
 	s.calls = slices.DeleteFunc(s.calls, func(c call) bool {
 		done, text := c.result()

@@ -6,25 +6,25 @@ import (
 	"hash/fnv"
 )
 
-// checker holds a simulated cluster to the properties of Figure 3 of the paper and to
-// the rules of docs/architecture.md. It knows everything that ever was on a disk or
-// on the wire, and looks only at what a step has changed.
+// checker verifies a simulated cluster against the properties in Figure 3 of the Raft paper and the rules in
+// docs/architecture.md. It records every entry that was ever stored or sent, and examines only the changes of each
+// step.
 //
-// It panics with a breach when a property does not hold.
+// The checker panics with a breach when a property does not hold.
 type checker struct {
-	entries   [][]*fact // by index: one for each term that was seen there
-	committed []fact    // by index; [0] stands for the empty log
-	counted   []uint64  // by index: the term whose leader committed it
-	chain     []uint64  // by index: a hash of the commands up to there
+	entries   [][]*fact // for each index, one entry per term that was seen at that index
+	committed []fact    // the committed entries by index; element 0 stands for the empty log
+	counted   []uint64  // for each index, the term of the leader that committed it
+	chain     []uint64  // for each index, a hash of the commands up to that index
 	leaders   map[uint64]ServerID
 	books     map[ServerID]*book
-	commands  map[string]uint64 // where a command is committed
-	voters    []ServerID        // of the last entry that was committed by counting
+	commands  map[string]uint64 // the index at which each command was committed
+	voters    []ServerID        // the voters at the time of the latest commit
 	refused   map[string]bool   // commands whose callers were told that they have no effect
 
-	restoreNames map[string]string       // by the state that a client restores
-	restored     []string                // the names of those that have reached a disk
-	restores     map[entryID]restoreFact // by their snapshots' last entries
+	restoreNames map[string]string       // the name of each client's restore, keyed by the restored state
+	restored     []string                // the names of the restores that have reached a disk
+	restores     map[entryID]restoreFact // the restores, keyed by the last entry of their snapshots
 }
 
 // fact is an entry with the term of its predecessor.
@@ -33,26 +33,26 @@ type fact struct {
 	prev  uint64
 }
 
-// book is what the checker knows of one server.
+// book is the checker's record of one server.
 type book struct {
 	disk    *simDisk
-	term    uint64               // on its disk
-	votes   map[uint64]serverRef // that it has told others of, by term
-	decided map[hardState]bool   // that it has made up its mind for
-	kept    uint64               // its disk had the committed entries up to here
+	term    uint64               // the term on the server's disk
+	votes   map[uint64]serverRef // the votes that the server has sent, by term
+	decided map[hardState]bool   // the terms and votes that the server has had in memory, stored or not
+	kept    uint64               // The server's disk has held all committed entries up to this index.
 
-	// Of the present life.
-	seen     uint64 // term
+	// The remaining fields are reset when the server restarts.
+	seen     uint64 // the term in memory
 	vote     serverRef
 	commit   uint64
 	applied  uint64
 	snap     uint64
 	config   uint64 // index of the latest configuration
-	leads    uint64 // the term that it leads or led last
+	leads    uint64 // the last term in which the server was the leader
 	proceeds uint64 // commit index before the present step
 }
 
-// breach is a property that does not hold.
+// breach is the panic value that reports a violated property.
 type breach struct{ text string }
 
 func (b breach) Error() string { return b.text }
@@ -68,8 +68,7 @@ func newChecker() *checker {
 	}
 }
 
-// open begins the book of a server with an empty disk. A server that was removed and
-// wiped is another server.
+// open starts the record of a server with an empty disk. A server that was removed and wiped counts as a new server.
 func (c *checker) open(id ServerID, disk *simDisk) *book {
 	b := &book{disk: disk, votes: map[uint64]serverRef{}, decided: map[hardState]bool{}}
 	c.books[id] = b
@@ -77,13 +76,13 @@ func (c *checker) open(id ServerID, disk *simDisk) *book {
 	return b
 }
 
-// diskBook watches a disk.
+// diskBook checks each write to a server's disk.
 type diskBook struct {
 	*checker
 	*book
 }
 
-// setNumber holds the disk's term to R1.
+// setNumber checks that the term on disk never decreases (R1).
 func (d diskBook) setNumber(key string, v uint64) {
 	if key != string(keyCurrentTerm) {
 		return
@@ -94,25 +93,26 @@ func (d diskBook) setNumber(key string, v uint64) {
 	d.term = v
 }
 
-// closedSnapshot holds a snapshot to what a start relies on: its term is on disk before it, see historyFromSnapshots.
+// closedSnapshot checks that a snapshot's term is on disk before the snapshot is. Startup relies on that; see
+// historyFromSnapshots.
 func (d diskBook) closedSnapshot(id entryID, state []byte) {
 	if id.term > d.term {
-		breakf("snapshot %v was closed in term %d", id, d.term)
+		breakf("snapshot %v was closed while the term on disk was only %d", id, d.term)
 	}
 	d.noteRestore(id, state)
 }
 
-// storedEntry holds an entry on disk to R19 and to the Log Matching property.
+// storedEntry checks that an entry's term is on disk before the entry is (R19), and checks the Log Matching property.
 func (d diskBook) storedEntry(e *Log) {
 	if e.Term > d.term {
-		breakf("entry %v was stored in term %d", idOf(e), d.term)
+		breakf("entry %v was stored while the term on disk was only %d", idOf(e), d.term)
 	}
 	if prev, ok := d.disk.termBefore(e.Index); ok {
 		d.note(e, prev)
 	}
 }
 
-// termBefore returns the term of the entry below an index, by the log or a snapshot.
+// termBefore returns the term of the entry before an index, from the log or from a snapshot.
 func (d *simDisk) termBefore(index uint64) (uint64, bool) {
 	if index == 1 {
 		return 0, true
@@ -124,8 +124,8 @@ func (d *simDisk) termBefore(index uint64) (uint64, bool) {
 	return base.term, base.index == index-1 && !isVoid
 }
 
-// note records an entry, which must be the one that was recorded with this index and
-// term: two logs that both have it are equal up to it.
+// note records an entry and checks the Log Matching property: all entries with the same index and term must have the
+// same contents and the same predecessor.
 func (c *checker) note(e *Log, prev uint64) {
 	for uint64(len(c.entries)) <= e.Index {
 		c.entries = append(c.entries, nil)
@@ -136,7 +136,7 @@ func (c *checker) note(e *Log, prev uint64) {
 	f := c.find(entryID{e.Index, e.Term})
 	switch {
 	case f == nil:
-		delete(c.restores, idOf(e)) // it was rolled back
+		delete(c.restores, idOf(e)) // Any restore that had this index and term was rolled back.
 		c.entries[e.Index] = append(c.entries[e.Index], &fact{e, prev})
 	case f.entry != e && (f.entry.Type != e.Type || !bytes.Equal(f.entry.Data, e.Data)):
 		breakf("log matching: two entries %v: %v %q and %v %q", idOf(e), f.entry.Type, f.entry.Data, e.Type, e.Data)
@@ -171,29 +171,29 @@ type view struct {
 	vote    serverRef
 	log     interface{ term(uint64) (uint64, bool) }
 	last    uint64
-	durable uint64 // on disk, by the log or by the snapshot
+	durable uint64 // the last index on disk, in the log or in the snapshot
 	snap    entryID
 	commit  uint64
 	applied uint64
-	sum     uint64 // of the FSM
-	holds   uint64 // the last command that it has: more than applied if it has survived a crash
-	start   uint64 // of the leader's term, 0 if it is none
+	sum     uint64 // the FSM's state, a hash of its commands
+	holds   uint64 // index of the FSM's last command; above applied if the FSM has survived a crash
+	start   uint64 // first index of the leader's term; 0 if the server is not the leader
 
-	// forgetful is a server that installs any snapshot, and may lose entries by it.
-	// They may not be missed.
+	// forgetful is set for a server that installs any snapshot, and may lose entries by doing so. Committed entries
+	// must still remain on a majority of disks.
 	forgetful bool
 	config    configEntry
-	before    Configuration // the one before config
+	before    Configuration // the configuration that preceded config
 
-	// refused says that the FSM has refused a snapshot in this life: it goes back to the one on
-	// which the log stands.
+	// refused is set if the FSM has refused a snapshot since the server started. The FSM then rolls back to the
+	// snapshot that the log is based on.
 	refused bool
 
-	isTentative bool   // its snapshot may be that of a restore that is not committed
+	isTentative bool   // The server's snapshot may come from a restore that is not committed yet.
 	shown       uint64 // the index up to which WaitApplied returns
 }
 
-// view is what the checker sees of one of our nodes.
+// view returns the state of a node in the form that the checker examines.
 func (n *simNode) view() *view {
 	r := n.raft
 	v := &view{
@@ -209,7 +209,7 @@ func (n *simNode) view() *view {
 	return v
 }
 
-// boot begins a life of a server. vote is what it read from its disk.
+// boot checks a server that has just started. The term and vote in v are those that it read from its disk.
 func (c *checker) boot(v *view) {
 	b := c.books[v.id]
 	b.boot(v)
@@ -217,18 +217,18 @@ func (c *checker) boot(v *view) {
 	b.config = v.config.index
 }
 
-// boot begins a life, as far as it concerns no other server.
+// boot checks the term and vote that a restarted server has read, and resets the record of its volatile state.
 func (b *book) boot(v *view) {
 	if v.vote != (serverRef{}) && !b.decided[hardState{v.term, v.vote}] {
-		breakf("%s came back with a vote for %v in term %d that it had not decided on", v.id, v.vote, v.term)
+		breakf("%s restarted with a vote for %v in term %d that it never cast", v.id, v.vote, v.term)
 	}
 	if v.term < b.term {
-		breakf("%s came back with term %d, its disk had %d", v.id, v.term, b.term)
+		breakf("%s restarted with term %d, but its disk had %d", v.id, v.term, b.term)
 	}
 	b.seen, b.vote, b.commit, b.applied, b.snap, b.config, b.leads, b.proceeds = 0, serverRef{}, 0, 0, 0, 0, 0, 0
 }
 
-// step looks at a server after it has done something.
+// step checks a server after each of its steps.
 func (c *checker) step(v *view) {
 	b := c.books[v.id]
 	if v.isTentative {
@@ -270,7 +270,8 @@ func (c *checker) stepConfirmed(v *view, b *book) {
 	b.proceeds = b.commit
 }
 
-// stepTentative looks at a server whose commit index and state count for nothing yet.
+// stepTentative checks a server whose snapshot may be an uncommitted restore, and ignores its commit index and FSM
+// state.
 func (c *checker) stepTentative(v *view, b *book) {
 	if _, isRestore := c.restores[v.snap]; !isRestore && !c.isCommitted(v.snap) {
 		breakf("%s has a snapshot at %v, which is neither committed (last %d) nor a restore", v.id, v.snap, c.last())
@@ -285,7 +286,8 @@ func (c *checker) stepTentative(v *view, b *book) {
 	b.proceeds = v.commit
 }
 
-// step holds a server to what concerns no other: nothing goes back, and it votes once a term.
+// step checks the rules that involve only one server: its term, commit index and applied index never decrease, and it
+// votes once per term.
 func (b *book) step(v *view) {
 	if v.term < b.seen || v.commit < b.commit || v.applied < b.applied {
 		breakf("%s went back: term %d to %d, commit %d to %d, applied %d to %d",
@@ -300,7 +302,7 @@ func (b *book) step(v *view) {
 	b.seen, b.vote = v.term, v.vote
 }
 
-// rebased holds a log to R10 after its snapshot has changed.
+// rebased checks that a new snapshot is committed and that the log continues from it (R10).
 func (c *checker) rebased(v *view) {
 	if !c.isCommitted(v.snap) {
 		breakf("%s has a snapshot at %v, which is not committed (last %d)", v.id, v.snap, c.last())
@@ -315,12 +317,12 @@ func (c *checker) rebased(v *view) {
 	}
 }
 
-// advance holds a commit index that has grown to what others have committed (State
-// Machine Safety), or extends that.
+// advance checks a server's newly committed entries against those that other servers have committed (State Machine
+// Safety), and records the entries that it is the first to commit.
 func (c *checker) advance(v *view, b *book) {
 	for i := b.commit + 1; i <= min(v.commit, c.last()); i++ {
 		if term, ok := v.log.term(i); ok && term != c.termOf(i) {
-			breakf("%s committed %d@%d, but it is %d@%d", v.id, i, term, i, c.termOf(i))
+			breakf("%s committed %d@%d, but the cluster has committed %d@%d", v.id, i, term, i, c.termOf(i))
 		}
 	}
 	if v.commit <= c.last() {
@@ -348,10 +350,10 @@ func (c *checker) advance(v *view, b *book) {
 	c.quorum(v)
 }
 
-// countsOwnTerm holds a leader that has just committed to R5.
+// countsOwnTerm checks that the entry that a leader has just committed is from the leader's own term (R5).
 func (v *view) countsOwnTerm() {
 	if term, _ := v.log.term(v.commit); term != v.term {
-		breakf("%s committed %d@%d by counting, in term %d", v.id, v.commit, term, v.term)
+		breakf("%s committed %d@%d by counting replicas, but its own term is %d", v.id, v.commit, term, v.term)
 	}
 }
 
@@ -381,12 +383,11 @@ func chainHash(sum uint64, data []byte) uint64 {
 	return h.Sum64()
 }
 
-// quorum holds what has just been committed to R4: a majority of the voters has it on
-// disk.
+// quorum checks that a majority of the voters has a newly committed entry on disk (R4).
 func (c *checker) quorum(v *view) {
 	voters := v.config.config.voters()
 	if before := v.before.voters(); v.commit <= v.config.index && len(before) == 1 && before[0] == v.id {
-		voters = before // the only voter settles a change by itself, and all before it (R24)
+		voters = before // A sole voter commits a membership change, and all earlier entries, by itself (R24).
 	}
 	c.voters = voters
 	id := entryID{v.commit, v.term}
@@ -408,7 +409,7 @@ func (d *simDisk) covers(id entryID) bool {
 	return e != nil && e.Term == id.term && !isVoid || base.index >= id.index && base.term >= id.term || base.term > id.term
 }
 
-// keeps holds a server to what it had: a committed entry never leaves its disk.
+// keeps checks that a committed entry never disappears from a server's disk.
 func (c *checker) keeps(v *view, b *book) {
 	if v.durable < b.kept && v.forgetful {
 		b.kept = v.durable
@@ -434,7 +435,7 @@ func (c *checker) keepsOnDisk(v *view, b *book) {
 	}
 }
 
-// stillThere looks whether what is committed is still on a majority of disks.
+// stillThere checks that the last committed entry is still on a majority of disks.
 func (c *checker) stillThere() {
 	id := entryID{c.last(), c.termOf(c.last())}
 	n := 0
@@ -448,7 +449,7 @@ func (c *checker) stillThere() {
 	}
 }
 
-// claim holds whoever acts as leader of a term to Election Safety.
+// claim records that a server acts as the leader of a term, and checks that no other server does (Election Safety).
 func (c *checker) claim(id ServerID, term uint64) {
 	if other, ok := c.leaders[term]; ok && other != id {
 		breakf("%s and %s both lead term %d", other, id, term)
@@ -456,13 +457,13 @@ func (c *checker) claim(id ServerID, term uint64) {
 	c.leaders[term] = id
 }
 
-// elected holds a new leader to Leader Completeness.
+// elected checks that a new leader has all committed entries (Leader Completeness).
 func (c *checker) elected(v *view, b *book) {
 	c.claim(v.id, v.term)
 	b.leads = v.term
 	at := c.last()
 	for c.counted[at] > v.term {
-		at-- // by a later leader
+		at-- // Entries that a later leader committed are skipped.
 	}
 	if _, isRestore := c.restores[v.snap]; isRestore && v.snap.atLeast(entryID{at, c.termOf(at)}) {
 		return // the restore has replaced that entry
@@ -472,7 +473,8 @@ func (c *checker) elected(v *view, b *book) {
 	}
 }
 
-// changes holds a leader to R8.
+// changes checks that a leader appends a configuration only after the previous one and its own first entry are
+// committed (R8).
 func (c *checker) changes(v *view, b *book) {
 	if v.state == Leader && v.start > 0 && v.config.index > v.start && v.config.index > b.config {
 		if b.config > b.proceeds {
@@ -485,20 +487,20 @@ func (c *checker) changes(v *view, b *book) {
 	b.config = v.config.index
 }
 
-// hasApplied holds an FSM to State Machine Safety.
+// hasApplied checks that an FSM has applied exactly the committed commands (State Machine Safety).
 func (c *checker) hasApplied(v *view) {
 	if v.applied > min(v.commit, v.durable) {
-		breakf("%s applied %d, commit %d, durable %d", v.id, v.applied, v.commit, v.durable)
+		breakf("%s applied index %d, which is beyond its commit index %d or its durable index %d", v.id, v.applied, v.commit, v.durable)
 	}
 	if v.applied > c.last() {
 		breakf("%s applied %d, but only %d are committed", v.id, v.applied, c.last())
 	}
 	if v.sum != c.chain[max(v.applied, v.holds)] {
-		breakf("%s has another state than the cluster at %d", v.id, v.applied)
+		breakf("%s has a different FSM state than the cluster at index %d", v.id, v.applied)
 	}
 }
 
-// sends looks at a request as it leaves.
+// sends checks a request at the moment when it is sent.
 func (c *checker) sends(from ServerID, cmd interface{}) {
 	switch m := cmd.(type) {
 	case *AppendEntriesRequest:
@@ -517,7 +519,7 @@ func (c *checker) sends(from ServerID, cmd interface{}) {
 		b := c.books[from]
 		if b.term < m.Term || b.term == m.Term && (string(b.disk.values[string(keyLastVoteCand)]) != string(m.Addr) ||
 			b.disk.numbers[string(keyLastVoteTerm)] != m.Term) {
-			breakf("%s asks for votes in term %d before its own is on disk", from, m.Term)
+			breakf("%s asks for votes in term %d before its own vote is on disk", from, m.Term)
 		}
 		if last := (entryID{m.LastLogIndex, m.LastLogTerm}); last.index > 0 && !b.disk.covers(last) {
 			breakf("%s claims entry %v, which is not on its disk", from, last)
@@ -526,7 +528,7 @@ func (c *checker) sends(from ServerID, cmd interface{}) {
 	}
 }
 
-// votes holds a server to one vote a term, across crashes.
+// votes checks that a server votes for only one candidate per term, even across crashes.
 func (c *checker) votes(voter ServerID, term uint64, for_ serverRef) {
 	b := c.books[voter]
 	if v, ok := b.votes[term]; ok && !v.is(for_) {
@@ -535,7 +537,7 @@ func (c *checker) votes(voter ServerID, term uint64, for_ serverRef) {
 	b.votes[term] = for_
 }
 
-// answers looks at an answer as it leaves.
+// answers checks an answer at the moment when it is sent.
 func (c *checker) answers(from, to ServerID, cmd, resp interface{}) {
 	b := c.books[from]
 	switch m := resp.(type) {
@@ -544,7 +546,8 @@ func (c *checker) answers(from, to ServerID, cmd, resp interface{}) {
 			return
 		}
 		req := cmd.(*RequestVoteRequest)
-		// A later term on disk is as good: it will not vote in this one again. So is the candidate's former address.
+		// The vote must be on disk, possibly under the candidate's former address. A later term on disk also suffices,
+		// because the server then cannot vote in this term again.
 		if b.term < req.Term || b.term == req.Term && (b.disk.numbers[string(keyLastVoteTerm)] != req.Term ||
 			!isAddrOf(to, b.disk.values[string(keyLastVoteCand)])) {
 			breakf("%s granted a vote in term %d that is not on its disk", from, req.Term)
@@ -573,7 +576,7 @@ func (c *checker) answers(from, to ServerID, cmd, resp interface{}) {
 	}
 }
 
-// done looks at a write that has ended for its client.
+// done checks that the result that a client got for a write agrees with the committed log.
 func (c *checker) done(cmd string, id entryID, err error) {
 	at, ok := c.commands[cmd]
 	switch err {
@@ -589,8 +592,7 @@ func (c *checker) done(cmd string, id entryID, err error) {
 	}
 }
 
-// read looks at a read that was confirmed. since is what was committed when it was
-// asked for.
+// read checks that a successful read is linearizable. since is the commit index at the time when the read began.
 func (c *checker) read(server ServerID, index, since, applied uint64) {
 	if index < since || applied < index {
 		breakf("%s answered a read at %d, applied %d, when %d was committed", server, index, applied, since)

@@ -7,38 +7,38 @@ import (
 	"time"
 )
 
-// legacyPeer behaves like a server of hashicorp/raft v1.8.0, as far as other servers can
-// tell. It shares no code with this library's core, and takes other decisions:
+// legacyPeer models a server of hashicorp/raft v1.8.0, as far as other servers can observe it. The model shares no code
+// with this library's core, and behaves differently in these ways:
 //
-//   - its main loop does one thing at a time and waits for the disk within it; only
-//     heartbeats are answered beside it;
-//   - a vote is for an address, and a repeated request is granted unseen;
-//   - a follower commits up to the leader's commit index or its own last entry, whatever
-//     the request has verified;
-//   - a leader takes any answer for contact, steps down because of a higher term without
-//     taking it over, and walks back by what a refusal calls the last entry.
+//   - its main loop does one thing at a time and blocks on disk writes; only
+//     heartbeats are answered concurrently;
+//   - a vote is for an address, and a repeated request is granted without comparing logs;
+//   - a follower commits up to the leader's commit index or its own last entry, even if
+//     the request has not verified its log that far;
+//   - a leader counts any answer as contact, steps down on a higher term without
+//     adopting it, and after a rejection goes back to the follower's reported last index.
 //
-// Three of its faults would break a cluster without any help from us and are kept from
-// firing: it uses a monotonic store, which is emptied when a snapshot is installed; it
-// does not crash between the two writes of a vote; its disk does not fail.
+// Three bugs of hashicorp/raft would break a cluster regardless of this library, so the model avoids them. Its store is
+// monotonic and is emptied when a snapshot is installed, it never crashes between the two writes of a vote, and its
+// disk never fails.
 type legacyPeer struct {
 	w    *world
 	id   ServerID
 	conf *Config
 	disk *simDisk
-	life int // as of simNode
+	life int // Every start and crash raises this number, which cancels the events scheduled before.
 	up   bool
 
-	asleep  bool // paused
-	busy    bool // main waits for the disk
+	asleep  bool // The process is paused.
+	busy    bool // The main loop is waiting for the disk.
 	spent   time.Duration
 	inbox   []func()
-	replies []func() // go out when main is free again
+	replies []func() // messages that are sent once the main loop is free again
 
 	state     RaftState
 	term      uint64
 	leader    serverRef
-	end       entryID // of the log
+	end       entryID // the last entry of the log
 	snap      entryID
 	commit    uint64
 	applied   uint64
@@ -47,12 +47,12 @@ type legacyPeer struct {
 	fsm       *simFSM
 	handled   entryID // the last entry that its FSM goroutine has seen
 	contact   time.Time
-	asked     bool // by TimeoutNow, to campaign
-	round     int  // counts timers and campaigns: what an earlier one started is void
+	asked     bool // A TimeoutNow request has told the server to campaign.
+	round     int  // Every role change and campaign raises this number, which cancels earlier timers.
 	lead      *legacyLead
 
-	looked  func(*legacyPeer) // called when it has done something
-	patient func() bool       // whether it must not campaign
+	looked  func(*legacyPeer) // called after each step
+	patient func() bool       // reports whether the server must not campaign yet
 }
 
 func (p *legacyPeer) start() {
@@ -97,7 +97,7 @@ func (p *legacyPeer) resume() {
 	}
 }
 
-// main runs f on the main loop: now, or when that is free.
+// main runs f on the modelled main loop, as soon as that loop is free.
 func (p *legacyPeer) main(f func()) {
 	p.inbox = append(p.inbox, f)
 	p.drain()
@@ -137,7 +137,7 @@ func (p *legacyPeer) look() {
 	}
 }
 
-// after runs f in this life.
+// after runs f after the delay d, unless the server has crashed by then.
 func (p *legacyPeer) after(d time.Duration, f func()) {
 	life := p.life
 	p.w.in(d, func() {
@@ -147,7 +147,8 @@ func (p *legacyPeer) after(d time.Duration, f func()) {
 	})
 }
 
-// timer runs f on main unless another round has begun by then.
+// timer runs f on the main loop after the delay d, unless the server has changed its role or begun a new campaign by
+// then.
 func (p *legacyPeer) timer(d time.Duration, f func()) {
 	round := p.round
 	p.after(d, func() {
@@ -241,7 +242,7 @@ func (p *legacyPeer) startCampaign() {
 			grant()
 		}
 	})
-	if p.newest.config.isVoter(p.id) { // TimeoutNow is obeyed by others, too
+	if p.newest.config.isVoter(p.id) { // A non-voter can be a candidate too, after TimeoutNow.
 		grant()
 	}
 }
@@ -251,7 +252,7 @@ func (p *legacyPeer) elect() {
 	_ = p.disk.SetUint64(keyLastVoteTerm, p.term)
 	_ = p.disk.Set(keyLastVoteCand, []byte(addrOf(p.id)))
 	p.synced()
-	p.round++ // pre-votes are over
+	p.round++ // Pre-votes that arrive from now on are ignored.
 	p.timer(p.random(p.conf.ElectionTimeout), func() {
 		p.asked = false
 		p.startCampaign()
@@ -274,12 +275,13 @@ func (p *legacyPeer) elect() {
 			grant()
 		}
 	})
-	if p.newest.config.isVoter(p.id) { // TimeoutNow is obeyed by others, too
+	if p.newest.config.isVoter(p.id) { // A non-voter can be a candidate too, after TimeoutNow.
 		grant()
 	}
 }
 
-// ask sends a request to all other voters once the disk is done; answered runs on main.
+// ask sends a request to all other voters once the current disk write is done. The callback answered runs on the main
+// loop.
 func (p *legacyPeer) ask(req interface{}, answered func(interface{}, error)) {
 	p.replies = append(p.replies, func() {
 		for _, s := range p.newest.config.Servers {
@@ -330,7 +332,7 @@ func (p *legacyPeer) receive(cmd interface{}, payload []byte, reply func(interfa
 		}
 	}
 	if m, ok := cmd.(*AppendEntriesRequest); ok && isHeartbeat(m) && p.busy && !p.asleep {
-		p.handleAppend(m, reply) // the fast path
+		p.handleAppend(m, reply) // Heartbeats take the fast path, past the busy main loop.
 		p.look()
 		return
 	}
@@ -381,7 +383,7 @@ func (p *legacyPeer) handleVote(req *RequestVoteRequest, answer func(interface{}
 	}
 	cand := p.disk.values[string(keyLastVoteCand)]
 	if p.disk.numbers[string(keyLastVoteTerm)] == req.Term && cand != nil {
-		resp.Granted = bytes.Equal(cand, req.Addr) // a repeat is granted unseen
+		resp.Granted = bytes.Equal(cand, req.Addr) // A repeated request is granted without comparing logs.
 		return
 	}
 	if !(entryID{req.LastLogIndex, req.LastLogTerm}).atLeast(p.last()) {
@@ -422,7 +424,7 @@ func (p *legacyPeer) handleAppend(req *AppendEntriesRequest, answer func(interfa
 	p.contact = p.w.now
 }
 
-// term returns the term of an entry that it has.
+// termOf returns the term of the entry at an index, and whether the server has that entry.
 func (p *legacyPeer) termOf(index uint64) (uint64, bool) {
 	if index == p.last().index {
 		return p.last().term, true
@@ -433,13 +435,13 @@ func (p *legacyPeer) termOf(index uint64) (uint64, bool) {
 	return 0, false
 }
 
-// store skips what it has, deletes what conflicts and stores the rest.
+// store appends a leader's entries. It skips entries that the log already has, and truncates conflicting ones.
 func (p *legacyPeer) store(entries []*Log) bool {
 	for i, e := range entries {
 		if e.Index <= p.end.index {
 			have := p.disk.entry(e.Index)
 			if have == nil {
-				return false // compacted
+				return false // The entry has been compacted.
 			}
 			if have.Term == e.Term {
 				continue
@@ -464,7 +466,7 @@ func (p *legacyPeer) store(entries []*Log) bool {
 	return true
 }
 
-// learn takes note of an entry's configuration.
+// learn adopts the configuration in an entry, if the entry has one.
 func (p *legacyPeer) learn(e *Log) {
 	if e.Type == LogConfiguration {
 		p.committed = p.newest
@@ -472,7 +474,7 @@ func (p *legacyPeer) learn(e *Log) {
 	}
 }
 
-// commitTo applies what is committed, at once.
+// commitTo raises the commit index and applies the newly committed entries immediately.
 func (p *legacyPeer) commitTo(index uint64) {
 	if index <= p.commit {
 		return
@@ -481,7 +483,7 @@ func (p *legacyPeer) commitTo(index uint64) {
 	if p.newest.index <= index {
 		p.committed = p.newest
 	}
-	p.look() // before it is applied
+	p.look() // The checker must see the commit before the entries are applied.
 	for i := p.applied + 1; i <= p.commit; i++ {
 		e := p.disk.entry(i)
 		if e == nil {
@@ -549,12 +551,12 @@ func (p *legacyPeer) takeSnapshot() {
 	p.synced()
 }
 
-// view is what the checker sees.
+// view returns the state of the server in the form that the checker examines.
 func (p *legacyPeer) view() *view {
 	v := &view{
 		id: p.id, state: p.state, term: p.term, log: legacyTerms{p},
 		last: p.last().index, durable: p.last().index, snap: p.snap,
-		// It forgets the commit index when it restarts, and its FSM is restored.
+		// A restart resets the commit index but restores the FSM, so the applied index may be the higher one.
 		commit: max(p.commit, p.applied), applied: p.applied, sum: p.fsm.sum, holds: p.fsm.last, config: p.newest,
 		forgetful: true,
 	}
@@ -573,7 +575,7 @@ func (t legacyTerms) term(index uint64) (uint64, bool) {
 	return t.termOf(index)
 }
 
-// legacyLead is its leadership.
+// legacyLead is the state that a legacyPeer has only while it is the leader.
 type legacyLead struct {
 	term      uint64
 	start     uint64
@@ -583,7 +585,7 @@ type legacyLead struct {
 	transfer  *legacyTransfer
 }
 
-// legacyFuture is a write or a change that a client waits for.
+// legacyFuture is a write or a membership change that a client waits for.
 type legacyFuture struct {
 	log    Log
 	change membershipChange
@@ -596,16 +598,16 @@ type legacyTransfer struct {
 	done func(error)
 }
 
-// legacyFollower is a replication goroutine and a heartbeat goroutine.
+// legacyFollower models the replication and heartbeat goroutines that a leader runs for one follower.
 type legacyFollower struct {
 	server   Server
 	lead     *legacyLead
-	next     uint64 // as acknowledged
-	ahead    uint64 // the pipeline has sent up to here
+	next     uint64 // the index after the last acknowledged entry
+	ahead    uint64 // the last index that the pipeline has sent
 	match    uint64
 	contact  time.Time
 	failures int
-	session  int // counts pipelines and RPC mode
+	session  int // Every new pipeline raises this number, so that answers to earlier ones are ignored.
 	piped    bool
 	busy     bool
 	dead     bool
@@ -643,7 +645,7 @@ func (p *legacyPeer) followConfiguration() {
 	l := p.lead
 	for _, f := range l.followers {
 		if _, ok := p.newest.config.find(f.server.ID); !ok {
-			f.dead = true // after what it can do at best
+			f.dead = true // Replication to a removed server stops.
 		}
 	}
 	l.followers = slices.DeleteFunc(l.followers, func(f *legacyFollower) bool { return f.dead })
@@ -697,7 +699,7 @@ func (p *legacyPeer) follower(id ServerID) *legacyFollower {
 	return nil
 }
 
-// Calls of clients.
+// The following methods are the calls that clients make.
 
 func (p *legacyPeer) apply(cmd string, done func(entryID, error)) {
 	p.main(func() {
@@ -792,7 +794,7 @@ func (p *legacyPeer) dispatch(f *legacyFuture) {
 	})
 }
 
-// advance commits what a majority has.
+// advance commits the entries that a majority of the voters has.
 func (p *legacyPeer) advance() {
 	l := p.lead
 	if l == nil {
@@ -840,7 +842,7 @@ func (p *legacyPeer) beatLoop(f *legacyFollower) {
 		}
 		over = true
 		if err == nil {
-			f.contact = p.w.now // whatever it says
+			f.contact = p.w.now // Any answer counts as contact, even a rejection.
 		}
 		p.after(p.random(p.conf.HeartbeatTimeout/10), func() { p.beatLoop(f) })
 	}
@@ -876,8 +878,7 @@ func (p *legacyPeer) replicate(f *legacyFollower) {
 	}
 }
 
-// request builds the request that starts with an entry; nil if the log lacks what it
-// needs.
+// request builds an AppendEntries request that starts at index next. It returns nil if the log lacks a required entry.
 func (p *legacyPeer) request(f *legacyFollower, next uint64) *AppendEntriesRequest {
 	req := &AppendEntriesRequest{RPCHeader: p.header(), Term: f.lead.term, Leader: []byte(addrOf(p.id)),
 		PrevLogEntry: next - 1, Entries: []*Log{}, LeaderCommitIndex: p.commit}
@@ -902,7 +903,7 @@ func (p *legacyPeer) request(f *legacyFollower, next uint64) *AppendEntriesReque
 	return req
 }
 
-// sendNext is RPC mode: one request at a time until the follower has all.
+// sendNext replicates without a pipeline, one request at a time, until the follower accepts a request.
 func (p *legacyPeer) sendNext(f *legacyFollower) {
 	if f.dead {
 		return
@@ -964,7 +965,7 @@ func (p *legacyPeer) pipeline(f *legacyFollower) {
 			p.deposed(f)
 			return
 		}
-		f.contact = p.w.now // even if it failed
+		f.contact = p.w.now // Even a failed request counts as contact.
 		if err != nil || !ok || !r.Success {
 			f.piped = false
 			return
@@ -981,7 +982,7 @@ func (p *legacyPeer) acked(f *legacyFollower, req *AppendEntriesRequest) {
 	}
 }
 
-// deposed steps down without taking the newer term over.
+// deposed makes the leader step down without adopting the newer term.
 func (p *legacyPeer) deposed(f *legacyFollower) {
 	lead := f.lead
 	p.main(func() {

@@ -13,9 +13,10 @@ import (
 // This file adds Raft.Restore to the simulator: the client that calls it, the checker's view of it (R39), and a
 // snapshot store like Vault's.
 
-// restore has a client restore a state that no other client restores. The FSM refuses some.
+// restore has a client restore a new, unique state. The FSM refuses one restore in six.
 func (s *sim) restore(sv *simServer) {
-	// The gap is small, as with hashicorp/raft, so that the histories of a fork use the same indexes.
+	// The restore skips only a few indexes, as in hashicorp/raft, so that both branches of a forked history use the
+	// same indexes.
 	s.restoreWith(sv, 2+s.rng.Uint64N(40), s.rng.IntN(6) == 0, s.rng.IntN(2) == 0)
 	if s.rng.IntN(2) == 0 {
 		s.cutShort(sv)
@@ -58,7 +59,8 @@ func (s *sim) restoreWith(sv *simServer, gap uint64, isRefused, savesOld bool) {
 	sv.node.step(u)
 }
 
-// cutShort takes the leadership from a server that restores, so that few others or none get its snapshot.
+// cutShort crashes or partitions a leader in the middle of its restore, so that few or no other servers get the
+// snapshot.
 func (s *sim) cutShort(sv *simServer) {
 	s.in(s.around(2*s.plan.sync+2*s.plan.apply+s.plan.latency), func() {
 		switch {
@@ -74,7 +76,7 @@ func (s *sim) cutShort(sv *simServer) {
 	})
 }
 
-// countForks counts how a server deals with a state that a leader contradicts.
+// countForks counts the tentative states that a server gives up and its switchovers, and fails on an unfounded dispute.
 func (s *sim) countForks(sv *simServer, r *node) {
 	if r.forks.yields() && sv.yieldedIn != r.hard.term {
 		s.count("tentative state given up")
@@ -89,8 +91,8 @@ func (s *sim) countForks(sv *simServer, r *node) {
 	}
 }
 
-// endDisputes ends the disputes that a stranger has begun in a leader's name. A leader that has compacted the disputed
-// entry cannot.
+// endDisputes ends the disputes that forged requests have caused. A leader that has compacted the disputed entry cannot
+// end them itself.
 func (s *sim) endDisputes() {
 	for _, sv := range s.servers {
 		if sv.node != nil && s.up(sv) && sv.node.raft.forks.dispute != nil {
@@ -99,7 +101,8 @@ func (s *sim) endDisputes() {
 	}
 }
 
-// noteRestore records a stored snapshot that has the state of a user's restore, unless a committed history has led to it.
+// noteRestore records the first stored snapshot that has the state of a client's restore. Later snapshots of that state
+// are ignored.
 func (c *checker) noteRestore(id entryID, state []byte) {
 	if name, ok := c.restoreNames[string(state)]; ok && len(state) == stateSize && !slices.Contains(c.restored, name) {
 		c.restored = append(c.restored, name)
@@ -113,8 +116,8 @@ type restoreFact struct {
 	sum  uint64
 }
 
-// extendByRestore records a restore that the leader of a term has committed. It is a write that replaces the state, and
-// must follow all that was committed before.
+// extendByRestore records a restore that the leader of a term has committed. The restore counts as a write that
+// replaces the state, so its index must be above all committed entries.
 func (c *checker) extendByRestore(id entryID, term uint64) {
 	r, last := c.restores[id], entryID{c.last(), c.termOf(c.last())}
 	if last.index >= id.index || last.term > id.term {
@@ -134,14 +137,15 @@ func (c *checker) isCommitted(id entryID) bool {
 	return id.index <= c.last() && c.termOf(id.index) == id.term
 }
 
-// shows holds the state of an FSM that a client or a snapshot sees to R39: it is the committed one.
+// shows checks that the FSM state that a client or a snapshot sees is the committed state (R39).
 func (c *checker) shows(id ServerID, index, sum uint64) {
 	if index > c.last() || sum != c.chain[index] {
 		breakf("%s shows a state at %d that is not the committed one (last %d)", id, index, c.last())
 	}
 }
 
-// usableSnapshot returns the last entry of the snapshot that a start would choose, and whether it would discard the log.
+// usableSnapshot returns the last entry of the snapshot that the server would start from, and whether that start would
+// discard the log.
 func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
 	var meta *SnapshotMeta
 	if record := d.values[string(keyUnrestored)]; bytes.Contains(record, []byte(refusedPrefix)) ||
@@ -160,8 +164,9 @@ func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
 	return entryID{meta.Index, meta.Term}, isVoid
 }
 
-// simVault is an FSM and a SnapshotStore like Vault's. The state is a file, and the only snapshot that is listed. The
-// FSM's own snapshots copy nothing. A received one is a second file, which Restore moves over the first.
+// simVault is an FSM and a SnapshotStore like those of HashiCorp Vault. The state is a file, which the store lists as
+// its only snapshot, so taking a snapshot copies nothing. A received snapshot is a second file, which Restore moves
+// over the first.
 type simVault struct {
 	*simFSM
 	*simDisk
@@ -255,7 +260,7 @@ func (s *vaultSink) Close() error {
 	return err
 }
 
-// vaultSnapshot only records the position of entries that the FSM has not seen.
+// vaultSnapshot copies no state. It only advances the listed snapshot's index past entries that never reach the FSM.
 type vaultSnapshot struct{}
 
 func (vaultSnapshot) Release() {}

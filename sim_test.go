@@ -33,13 +33,11 @@ var (
 	simForks = flag.Bool("sim.restores", false, "let clients restore snapshots in every seed, not in one of three")
 )
 
-// TestSim plays clusters under faults, a different one with each seed: its size, its
-// settings, what clients want of it and what goes wrong. After every step a checker
-// looks whether a property of Raft has been broken (sim_check_test.go). In the end the
-// faults stop; then the cluster must elect, commit and agree within a minute of its
-// time.
+// TestSim runs simulated clusters under faults. Each seed determines the cluster's size and settings, the clients'
+// calls and the faults. After every step a checker verifies Raft's safety properties (sim_check_test.go). At the end
+// the faults stop, and the cluster must elect a leader, commit and agree within a minute of simulated time.
 //
-// A seed always plays the same:
+// A seed always gives the same history, so a failure can be replayed:
 //
 //	go test -run TestSim/seed=17 -sim.trace .
 func TestSim(t *testing.T) {
@@ -60,7 +58,7 @@ func TestSim(t *testing.T) {
 		if seeds >= enoughSeeds && !t.Failed() {
 			for _, kind := range simKinds {
 				if total[kind] == 0 {
-					t.Errorf("no seed had any %s", kind)
+					t.Errorf("no seed produced an event of the kind %q", kind)
 				}
 			}
 		}
@@ -87,7 +85,7 @@ func TestSim(t *testing.T) {
 	}
 }
 
-// enoughSeeds are so many that every kind of event occurs.
+// A run of at least enoughSeeds seeds must produce every kind of event in simKinds.
 const enoughSeeds = 30
 
 func defaultSeeds() int {
@@ -101,7 +99,7 @@ func defaultSeeds() int {
 	return n
 }
 
-// The same seed gives the same history, to the byte.
+// Two runs with the same seed produce exactly the same trace.
 func TestSimReplays(t *testing.T) {
 	for seed := uint64(1); seed <= 12; seed++ {
 		var hashes [2]uint64
@@ -118,12 +116,12 @@ func TestSimReplays(t *testing.T) {
 			hashes[i] = h.Sum64()
 		}
 		if hashes[0] != hashes[1] {
-			t.Errorf("seed %d went two ways", seed)
+			t.Errorf("seed %d produced two different traces", seed)
 		}
 	}
 }
 
-// simKinds is what every run over the default seeds has to have had some of.
+// simKinds lists the kinds of events that must occur at least once in a run over the default seeds.
 var simKinds = []string{
 	"election", "legacy leader", "truncation", "snapshot", "snapshot install", "torn snapshot",
 	"write", "read", "lease read", "unknown outcome", "refused write",
@@ -148,7 +146,7 @@ func countsString(counts map[string]int) string {
 type sim struct {
 	*world
 	seed    uint64
-	limit   int // steps
+	limit   int // Faults end after this many steps.
 	steps   int
 	begin   time.Time
 	plan    simPlan
@@ -160,66 +158,66 @@ type sim struct {
 	writes  int
 	moves   int
 	loss    float64 // share of messages that are lost
-	slow    float64 // share of messages that take long
-	late    float64 // share of votes that come when the candidate may campaign again already
+	slow    float64 // share of messages that are delayed
+	late    float64 // share of votes that are delayed, often until the candidate's next election
 }
 
-// simServer is a server of either kind.
+// simServer is a simulated server that runs either this library or the model of hashicorp/raft.
 type simServer struct {
 	id   ServerID
 	conf *Config
-	node *simNode    // ours
-	peer *legacyPeer // or not
+	node *simNode    // set if the server runs this library
+	peer *legacyPeer // set if the server runs the model of hashicorp/raft
 
-	idle    bool     // without state, not started yet
-	forgets struct { // what had been on its disk when it was wiped
+	idle    bool     // The server has no state and has not been started yet.
+	forgets struct { // the term and last entry that the server had when its disk was wiped
 		term uint64
 		last entryID
 	}
 
-	// Of the disk.
-	crashIn int // at this operation
-	errorIn int // an I/O error at this one
+	// These fields inject faults into the disk and the FSM.
+	crashIn int // The server crashes at the nth disk operation from now.
+	errorIn int // The nth disk operation from now fails with an I/O error.
 	full    map[string]bool
-	badFSM  int           // so many restores fail
-	fsm     FSM           // of this life, or of all if it is durable
-	onDisk  bool          // it is a DurableFSM
-	isVault bool          // it is a simVault
-	slow    time.Duration // each write takes so much longer
+	badFSM  int           // number of upcoming restores that fail
+	fsm     FSM           // the current FSM; a durable one is kept across restarts
+	onDisk  bool          // The FSM is a DurableFSM.
+	isVault bool          // The FSM is a simVault.
+	slow    time.Duration // extra delay of each disk write
 
-	// What it was before the step.
+	// These fields hold the server's state before the current step, to detect changes.
 	last     uint64
 	led      bool
 	inOutage bool
 
 	yieldedIn  uint64
 	switchover *switchover
-	isAccosted bool // a stranger has contradicted its log in the leader's name
+	isAccosted bool // A forged request in the leader's name has contradicted the server's log.
 	leaderGone bool
-	left       int       // how many servers it has asked to campaign because its disk stalls
-	yielded    time.Time // when it may do so again because it avoids leadership
+	left       int       // number of servers that this leader has asked to take over because its disk stalls
+	yielded    time.Time // earliest time of the server's next transfer due to AvoidLeadership
 }
 
-// simCall is what a client waits for.
+// simCall is a client's call that has not completed yet.
 type simCall struct {
 	what   string
 	server *simServer
-	done   func() bool // looks; true when it is over
+	done   func() bool // polls the call, and returns true once it has completed
 }
 
-// simPlan is what a seed is about.
+// simPlan holds the parameters of a run, which are drawn from the seed.
 type simPlan struct {
 	size      int
 	mixed     bool          // some servers are legacyPeers
-	pace      time.Duration // between the actions of clients
-	faultGap  time.Duration // between faults
+	pace      time.Duration // mean time between the clients' actions
+	faultGap  time.Duration // mean time between faults
 	restores  bool          // clients restore snapshots
 	odd       bool          // servers have different timeouts
-	leases    bool          // leaders read by promises, and clocks differ
-	avoid     int           // how many of four servers avoid leadership
+	leases    bool          // leaders serve lease reads, and clocks drift
+	avoid     int           // On average this many servers out of four set AvoidLeadership.
 	duplicate float64
 	latency   time.Duration
-	sync      time.Duration // of a disk
+	sync      time.Duration // mean duration of a disk write
 	apply     time.Duration
 }
 
@@ -251,13 +249,13 @@ func newSim(t testing.TB, seed uint64, steps int) *sim {
 	return s
 }
 
-// drawPlan draws the cluster and its faults.
+// drawPlan chooses the cluster's size, settings and fault rates at random.
 func (s *sim) drawPlan() {
 	r := s.rng
 	p := &s.plan
 	p.size = []int{1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5}[r.IntN(11)]
 	p.restores = s.seed%3 == 0 || *simForks
-	p.mixed = r.IntN(4) == 0 && !p.restores // hashicorp/raft takes a restore for committed at once
+	p.mixed = r.IntN(4) == 0 && !p.restores // hashicorp/raft treats a restore as committed at once.
 	p.odd = r.IntN(5) == 0
 	p.leases = r.IntN(2) == 0
 	p.avoid = []int{0, 0, 1, 2, 4}[r.IntN(5)]
@@ -340,7 +338,7 @@ func (s *sim) count(kind string) { s.counts[kind]++ }
 
 func (s *sim) elapsed() time.Duration { return s.now.Sub(s.begin) }
 
-// around draws a time around d, rarely a much longer one.
+// around returns a random duration near d, or rarely a much longer one.
 func (s *sim) around(d time.Duration) time.Duration {
 	if d == 0 {
 		return 0
@@ -363,8 +361,8 @@ func (s *sim) drawDelay(from, to ServerID) time.Duration {
 	return s.around(s.plan.latency)
 }
 
-// drawLinger makes votes late. They hardly ever are by themselves: a message takes much less time than passes
-// between two elections.
+// drawLinger returns an extra delay for some votes. Without it votes would hardly ever arrive late, because a message
+// takes much less time than an election timeout.
 func (s *sim) drawLinger(resp interface{}) time.Duration {
 	if _, ok := resp.(*RequestVoteResponse); !ok || s.healed || s.rng.Float64() >= s.late {
 		return 0
@@ -387,7 +385,7 @@ func (s *sim) traceTo(w io.Writer) {
 	}
 }
 
-// catchBreach is deferred, and turns a breach or another panic into an error.
+// catchBreach turns a panic, such as the checker's breach, into an error. It must be deferred.
 func catchBreach(err *error) {
 	switch p := recover().(type) {
 	case nil:
@@ -398,7 +396,7 @@ func catchBreach(err *error) {
 	}
 }
 
-// play plays the seed and returns what is wrong.
+// play runs the simulation, and returns an error if a property is violated or the cluster does not converge.
 func (s *sim) play() (err error) {
 	defer catchBreach(&err)
 	s.tracef("# %+v\n", s.plan)
@@ -411,7 +409,7 @@ func (s *sim) play() (err error) {
 	return s.converge()
 }
 
-// boot starts a cluster of the first servers.
+// boot bootstraps and starts the first plan.size servers. The other servers get empty disks and stay down.
 func (s *sim) boot() {
 	var c Configuration
 	for _, sv := range s.servers[:s.plan.size] {
@@ -493,14 +491,14 @@ func (s *sim) start(sv *simServer) {
 	if err := sv.node.start(); err != nil {
 		breakf("%s does not start: %v", sv.id, err)
 	}
-	if !s.up(sv) { // its disk has crashed it again
+	if !s.up(sv) { // An injected disk fault has crashed the server again.
 		return
 	}
 	sv.led, sv.last = false, sv.node.raft.log.last.index
 	s.check.boot(sv.node.view())
 }
 
-// crash ends a server without warning.
+// crash stops a server abruptly.
 func (s *sim) crash(sv *simServer) {
 	if !s.up(sv) {
 		return
@@ -516,7 +514,7 @@ func (s *sim) crash(sv *simServer) {
 	}
 }
 
-// restartIn starts a server again after a while.
+// restartIn restarts a server after the delay d.
 func (s *sim) restartIn(sv *simServer, d time.Duration) {
 	s.in(d, func() {
 		if !sv.idle {
@@ -525,7 +523,7 @@ func (s *sim) restartIn(sv *simServer, d time.Duration) {
 	})
 }
 
-// forget drops the calls to a server: their clients never learn what became of them.
+// forget drops the pending calls to a server, so their clients never learn the outcome.
 func (s *sim) forget(sv *simServer) {
 	kept := s.calls[:0]
 	for _, c := range s.calls {
@@ -536,8 +534,8 @@ func (s *sim) forget(sv *simServer) {
 	s.calls = kept
 }
 
-// beforeStep keeps a server that was wiped from campaigning before it has again what it
-// once had: it may remember a configuration in which it was the only voter.
+// beforeStep keeps a wiped server from campaigning until it has regained the entries that it lost. Otherwise the server
+// could act on an old configuration in which it was the only voter.
 func (s *sim) beforeStep(n *simNode) {
 	s.steps++
 	if r := n.raft; r.state == Follower && !r.log.last.atLeast(s.server(n.id).forgets.last) {
@@ -545,7 +543,7 @@ func (s *sim) beforeStep(n *simNode) {
 	}
 }
 
-// afterStep has the checker look at a node, and counts what it did.
+// afterStep runs the checker on a node, and counts the events of the node's last step.
 func (s *sim) afterStep(n *simNode) {
 	sv, r := s.server(n.id), n.raft
 	s.check.step(n.view())
@@ -572,24 +570,24 @@ func (s *sim) afterStep(n *simNode) {
 	s.pollCalls(sv)
 }
 
-// checkFailureDetector looks whether a follower that takes its leader for gone is right.
+// checkFailureDetector fails if a follower declares its leader dead while that leader is up and still leads the term.
 func (s *sim) checkFailureDetector(sv *simServer, r *node) {
 	if sv.leaderGone && r.state == Candidate {
 		s.count("fast failover")
 	}
 	d := r.election.failureDetector
 	if d != nil && d.gone && !sv.leaderGone {
-		leader := s.server(r.leader.id) // nil: it has been silent for so long that nobody is known to lead
+		leader := s.server(r.leader.id) // The result is nil if the follower has already forgotten its silent leader.
 		if leader != nil && s.up(leader) {
 			if v := s.viewOf(leader); v.state == Leader && v.term == r.hard.term {
-				breakf("%s takes %s for gone, which leads term %d", sv.id, leader.id, v.term)
+				breakf("%s considers %s dead, but that server still leads term %d", sv.id, leader.id, v.term)
 			}
 		}
 	}
 	sv.leaderGone = d != nil && d.gone
 }
 
-// checkOwnTransfer looks whether a leader that transfers leadership by itself has a reason.
+// checkOwnTransfer fails if a leader starts an automatic leadership transfer without a valid reason.
 func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 	left := 0
 	if r.leading != nil {
@@ -618,7 +616,7 @@ func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 	sv.left, sv.yielded = left, r.election.yieldAt
 }
 
-// legacyStepped does so for a legacyPeer.
+// legacyStepped runs the checker on a legacyPeer, and counts the events of the peer's last step.
 func (s *sim) legacyStepped(p *legacyPeer) {
 	s.steps++
 	sv := s.server(p.id)
@@ -632,10 +630,9 @@ func (s *sim) legacyStepped(p *legacyPeer) {
 	s.pollCalls(sv)
 }
 
-// checkLeases looks whether whoever leads by a lease may: it must know everything that is
-// committed, and no other server may lead in a later term, whether it has committed
-// anything yet or not. The server may have been paused since its last step. term is that
-// of the server that has just made a step, and leads says that it leads.
+// checkLeases checks every server that could serve a lease read now, even a paused one. Such a server must know all
+// committed entries, and no other server may have been elected in a later term. The arguments are the role and the term
+// of the server that has just made a step.
 func (s *sim) checkLeases(leads bool, term uint64) {
 	if !s.plan.leases {
 		return
@@ -656,13 +653,13 @@ func (s *sim) checkLeases(leads bool, term uint64) {
 	}
 }
 
-// nodeEnded is told of a node that has shut itself down: it owes nobody anything.
+// nodeEnded checks that a node that has shut itself down has answered all calls, and schedules its restart.
 func (s *sim) nodeEnded(n *simNode) {
 	sv := s.server(n.id)
 	s.pollCalls(sv)
 	for _, c := range s.calls {
 		if c.server == sv {
-			breakf("%s has ended and left %s without an answer", n.id, c.what)
+			breakf("%s has shut down and left %s without an answer", n.id, c.what)
 		}
 	}
 	s.restartIn(sv, s.around(200*time.Millisecond))
@@ -673,7 +670,7 @@ func (s *sim) seeRequest(from, to ServerID, cmd interface{}) {
 	m, ok := cmd.(*InstallSnapshotRequest)
 	if n := s.nodes[from]; ok && n != nil && n.raft.leading != nil && s.ordered(from, to) {
 		if p := n.raft.leading.peer(to); p != nil && p.progress.Match >= m.LastLogIndex && p.offerAt.IsZero() {
-			breakf("%s sends %s a snapshot at %d, which has the log up to %d", from, to, m.LastLogIndex, p.progress.Match)
+			breakf("%s sends %s a snapshot at %d, although that follower has the log up to %d", from, to, m.LastLogIndex, p.progress.Match)
 		}
 	}
 }
@@ -685,14 +682,14 @@ func (s *sim) seeAnswer(from, to ServerID, cmd, resp interface{}) {
 	}
 }
 
-// forgotten keeps requests from a server that was wiped and would contradict what it
-// once promised: without its disk it can't know, and no protocol stands that.
+// forgotten reports whether to drop a request because it could make a wiped server contradict its earlier votes or
+// acknowledgements. The server cannot remember those without its disk, and no protocol is safe against that.
 func (s *sim) forgotten(to ServerID, cmd interface{}) bool {
 	sv := s.server(to)
 	had := sv.forgets
 	switch m := cmd.(type) {
 	case *TimeoutNowRequest:
-		return sv.peer != nil && sv.peer.patient() // it obeys anybody at any time
+		return sv.peer != nil && sv.peer.patient() // hashicorp/raft obeys TimeoutNow from any sender at any time.
 	case *AppendEntriesRequest:
 		return m.Term < had.term
 	case *InstallSnapshotRequest:
@@ -730,8 +727,8 @@ func (s *sim) heal() {
 	}
 }
 
-// converge waits until the cluster has committed a new write, everyone has it and all
-// calls are answered.
+// converge runs the cluster until it has committed a new write, all members have that write, and all calls are
+// answered.
 func (s *sim) converge() error {
 	deadline := s.now.Add(time.Minute)
 	var probe *simCall
@@ -785,7 +782,7 @@ func (s *sim) converge() error {
 	return errors.New(b.String())
 }
 
-// countFound counts the members that have moved and are reached.
+// countFound counts the members whose new address has reached the leader's configuration.
 func (s *sim) countFound() {
 	for _, member := range s.viewOf(s.leader()).config.config.Servers {
 		if member.Address != addrOf(member.ID) {
@@ -794,7 +791,7 @@ func (s *sim) countFound() {
 	}
 }
 
-// bestLog is the view of the server that would win an election against all others.
+// bestLog returns the view of the server with the most up-to-date log.
 func (s *sim) bestLog() *view {
 	best, found := entryID{}, s.viewOf(s.servers[0])
 	for _, sv := range s.servers {
@@ -806,8 +803,9 @@ func (s *sim) bestLog() *view {
 	return found
 }
 
-// returnMoved has servers come back where the newest configuration that names them has them, as an operator would do who
-// sees that the others don't recognize them: what they have is no longer in any log, and the configuration has changed.
+// returnMoved restarts each moved server at the address that the newest configuration lists for it. An operator would
+// do the same if the cluster could not recognize a moved server, which happens when no log has that server's entries
+// any more and the configuration has changed.
 func (s *sim) returnMoved() {
 	newest := map[ServerID]uint64{}
 	addresses := map[ServerID]ServerAddress{}
@@ -848,9 +846,9 @@ func (s *sim) stuckByLegacy() bool {
 	return false
 }
 
-// partsAtSnapshot reports whether a server of hashicorp/raft has other entries than its leader directly above its
-// snapshot. The last entry that they have in common is one that it doesn't know any more, so it refuses whatever comes.
-// A leader of hashicorp/raft sends it a snapshot only when its own log no longer reaches back.
+// partsAtSnapshot reports whether the log of a hashicorp/raft follower diverges from its hashicorp/raft leader's
+// directly after the follower's snapshot. The follower has then compacted the last common entry, and rejects every
+// append. It stays stuck, because such a leader sends a snapshot only when its own log is compacted that far.
 func (s *sim) partsAtSnapshot(v *view) bool {
 	lead := s.leader()
 	if lead == nil || lead.peer == nil || v.snap.index == 0 {
@@ -905,7 +903,7 @@ func (s *sim) agreed() bool {
 		}
 		v := s.viewOf(m)
 		if member.Suffrage == Staging && sv.peer == nil {
-			return false // it gets its vote
+			return false // The server is yet to be promoted to voter.
 		}
 		if v.last != lead.last || v.durable != v.last || v.commit != v.last || v.applied != v.last || v.config.index != lead.config.index {
 			return false
@@ -914,16 +912,16 @@ func (s *sim) agreed() bool {
 	return true
 }
 
-// What follows is what clients do with a simulated cluster, and the FSM that they talk to.
+// The following types and methods simulate the clients and the FSMs that they write to.
 
 // simFSM is an FSM whose state is a hash of all commands.
 type simFSM struct {
 	simState
-	durable bool        // it survives crashes, and a snapshot that it refuses changes nothing
-	fail    func() bool // whether a restore is to fail
-	shown   func()      // called for each snapshot
+	durable bool        // The state survives crashes, and a refused snapshot leaves it unchanged.
+	fail    func() bool // reports whether the current restore should fail
+	shown   func()      // called whenever a snapshot is taken
 
-	refused bool // a snapshot, at least once
+	refused bool // The FSM has refused a snapshot at least once.
 }
 
 func (f *simFSM) Apply(e *Log) interface{} {
@@ -945,11 +943,11 @@ func (f *simFSM) Restore(rc io.ReadCloser) error {
 	b, err := io.ReadAll(rc)
 	if err == nil && len(b) != stateSize {
 		f.refused = !f.durable
-		err = fmt.Errorf("sim: %d bytes of state", len(b))
+		err = fmt.Errorf("sim: the snapshot has the wrong size, %d bytes", len(b))
 	}
 	if err == nil && f.fail != nil && f.fail() {
 		if !f.durable {
-			f.simState, f.refused = simState{sum: 1}, true // of no use
+			f.simState, f.refused = simState{sum: 1}, true // The failed restore leaves a garbage state.
 		}
 		err = errors.New("sim: restore failed")
 	}
@@ -992,11 +990,11 @@ func (f simBatchFSM) ApplyBatch(entries []*Log) []interface{} {
 	return responses
 }
 
-// simDiskFSM is a DurableFSM, which flushes now and then.
+// simDiskFSM is a DurableFSM that flushes its state at random moments.
 type simDiskFSM struct {
 	*simFSM
 	rng     *rand.Rand
-	rarely  int // it flushes one of so many entries
+	rarely  int // The FSM flushes after one in this many entries, on average.
 	last    entryID
 	flushed struct {
 		state simState
@@ -1006,7 +1004,7 @@ type simDiskFSM struct {
 
 func (f *simDiskFSM) flush() { f.flushed.state, f.flushed.last = f.simState, f.last }
 
-// reopen is what it does when its server starts again after a crash.
+// reopen resets the FSM to its last flushed state, as a restart after a crash does.
 func (f *simDiskFSM) reopen() { f.simState, f.last, f.refused = f.flushed.state, f.flushed.last, false }
 
 func (f *simDiskFSM) Apply(e *Log) interface{} {
@@ -1026,7 +1024,7 @@ func (f *simDiskFSM) LastDurable() (index, term uint64, err error) {
 	return f.flushed.last.index, f.flushed.last.term, nil
 }
 
-// RestoreAt leaves the old state or none if it fails.
+// RestoreAt restores a snapshot. If that fails, the FSM either keeps its old state or becomes empty.
 func (f *simDiskFSM) RestoreAt(rc io.ReadCloser, index, term uint64) error {
 	err := f.simFSM.Restore(rc)
 	switch {
@@ -1037,7 +1035,7 @@ func (f *simDiskFSM) RestoreAt(rc io.ReadCloser, index, term uint64) error {
 		f.simState, f.last, f.refused = simState{}, entryID{}, true
 		f.flush()
 	default:
-		f.refused = f.refused || f.flushed.last == (entryID{}) // it says that it has nothing
+		f.refused = f.refused || f.flushed.last == (entryID{}) // An FSM that has never flushed reports an empty state.
 	}
 	return err
 }
@@ -1068,7 +1066,7 @@ func (s *sim) makeFSM(n *simNode) FSM {
 		return sv.fsm
 	}
 	f := &simFSM{durable: sv.conf.NoSnapshotRestoreOnStart || sv.onDisk, fail: func() bool {
-		if n.raft == nil || sv.badFSM == 0 { // it must come up
+		if n.raft == nil || sv.badFSM == 0 { // A restore during startup never fails, or the server could not start.
 			return false
 		}
 		sv.badFSM--
@@ -1091,7 +1089,7 @@ func (s *sim) makeFSM(n *simNode) FSM {
 	return sv.fsm
 }
 
-// act is the next action of a client.
+// act makes one random client call and schedules the next.
 func (s *sim) act() {
 	if s.healed {
 		return
@@ -1109,7 +1107,7 @@ func (s *sim) act() {
 		return
 	}
 	if s.pauses[sv.id] {
-		s.write(sv, func(error) {}) // other calls would not reach it
+		s.write(sv, func(error) {}) // A paused server gets only writes, because the other calls cannot be queued.
 		return
 	}
 	switch draw := s.rng.IntN(100); {
@@ -1134,7 +1132,7 @@ func (s *sim) act() {
 	}
 }
 
-// anyLeader returns a server that takes itself for the leader, or just any.
+// anyLeader usually returns a server that believes it is the leader, and otherwise a random server.
 func (s *sim) anyLeader() *simServer {
 	var leaders []*simServer
 	for _, sv := range s.servers {
@@ -1148,14 +1146,14 @@ func (s *sim) anyLeader() *simServer {
 	return leaders[s.rng.IntN(len(leaders))]
 }
 
-// call keeps what a client waits for.
+// call registers a pending client call.
 func (s *sim) call(sv *simServer, what string, done func() bool) *simCall {
 	c := &simCall{what: what, server: sv, done: done}
 	s.calls = append(s.calls, c)
 	return c
 }
 
-// pollCalls looks which calls to a server are over.
+// pollCalls removes the completed calls to a server from the list of pending calls.
 func (s *sim) pollCalls(sv *simServer) {
 	for i := 0; i < len(s.calls); {
 		c := s.calls[i]
@@ -1163,7 +1161,7 @@ func (s *sim) pollCalls(sv *simServer) {
 			i++
 			continue
 		}
-		// done may have changed the list
+		// The call is looked up again, because done may have changed the list.
 		for j, o := range s.calls {
 			if o == c {
 				s.calls = append(s.calls[:j], s.calls[j+1:]...)
@@ -1174,7 +1172,7 @@ func (s *sim) pollCalls(sv *simServer) {
 	}
 }
 
-// write has a client write a command that nobody else writes.
+// write has a client apply a new, unique command, and passes the result to then.
 func (s *sim) write(sv *simServer, then func(error)) *simCall {
 	if !s.up(sv) {
 		return nil
@@ -1211,7 +1209,7 @@ func (s *sim) write(sv *simServer, then func(error)) *simCall {
 	})
 	r := sv.node.raft
 	r.proposals.put(f, time.Nanosecond)
-	if s.rng.IntN(4) > 0 || s.healed { // else it waits for the next one
+	if s.rng.IntN(4) > 0 || s.healed { // One proposal in four is delayed, so that it can share a batch with the next.
 		if sv.node.woke(wakeForProposals) {
 			sv.node.step(proposalsEvent{})
 		}
@@ -1225,7 +1223,7 @@ func (s *sim) write(sv *simServer, then func(error)) *simCall {
 	return c
 }
 
-// callAnywhere has a client write or read on a server, whoever leads.
+// callAnywhere has a client call Propose or ReadIndex on a server, which need not be the leader.
 func (s *sim) callAnywhere(sv *simServer) {
 	if !s.up(sv) || sv.peer != nil || s.pauses[sv.id] {
 		return
@@ -1233,12 +1231,12 @@ func (s *sim) callAnywhere(sv *simServer) {
 	if s.rng.IntN(3) == 0 {
 		life, since, r := sv.node.life, s.check.last(), sv.node.ask()
 		if sv.node.life != life {
-			return // it has crashed
+			return // The server has crashed during the call.
 		}
 		s.call(sv, "a read anywhere", func() bool {
 			if isClosed(r.over) && r.err == nil {
 				s.count("read anywhere")
-				s.check.read(sv.id, r.index, since, r.index) // its caller waits for the FSM
+				s.check.read(sv.id, r.index, since, r.index) // The caller of ReadIndex would wait until the FSM has applied r.index.
 			}
 			return isClosed(r.over) || s.waitsInVain(sv)
 		})
@@ -1274,7 +1272,8 @@ func (s *sim) callAnywhere(sv *simServer) {
 	}
 }
 
-// waitsInVain reports whether a server is no member, when all is well: no leader will ever tell it anything.
+// waitsInVain reports whether the faults have ended and the server is not a member. No leader will contact such a
+// server, so its calls cannot complete.
 func (s *sim) waitsInVain(sv *simServer) bool {
 	if !s.healed || s.leader() == nil {
 		return false
@@ -1283,10 +1282,10 @@ func (s *sim) waitsInVain(sv *simServer) bool {
 	return !member
 }
 
-// read has a client read.
+// read has a client make a linearizable read, and checks the result.
 func (s *sim) read(sv *simServer) {
 	if sv.peer != nil {
-		return // its reads are not linearizable
+		return // Reads of hashicorp/raft are not linearizable.
 	}
 	n, since, over := sv.node, s.check.last(), false
 	r := n.raft
@@ -1300,7 +1299,7 @@ func (s *sim) read(sv *simServer) {
 	})
 }
 
-// change asks for a change of the membership.
+// change has a client request a random membership change.
 func (s *sim) change(sv *simServer) {
 	v := s.viewOf(sv)
 	c, ok := s.drawChange(v)
@@ -1338,7 +1337,7 @@ func (s *sim) change(sv *simServer) {
 	sv.node.step(&membershipCall{change: c, future: f, timeout: s.around(200 * time.Millisecond)})
 }
 
-// join has a caller of AddServer wait for a while.
+// join simulates a call of AddServer with a deadline of about two seconds.
 func (s *sim) join(sv *simServer, id ServerID) {
 	s.tracef("# %s: join %s\n", sv.id, id)
 	j := &joinCall{server: Server{Staging, id, s.addrOf(id)}, result: make(chan error, 1)}
@@ -1362,7 +1361,7 @@ func (s *sim) join(sv *simServer, id ServerID) {
 	})
 }
 
-// drawChange draws a change that leaves some voters.
+// drawChange returns a random membership change that leaves at least one voter.
 func (s *sim) drawChange(v *view) (membershipChange, bool) {
 	target := s.servers[s.rng.IntN(len(s.servers))]
 	c := membershipChange{server: target.id, address: s.addrOf(target.id)}
@@ -1393,7 +1392,7 @@ func (s *sim) drawChange(v *view) (membershipChange, bool) {
 	return c, true
 }
 
-// changed sees to what follows a change. A server that was removed may lose its disk.
+// changed counts a successful membership change, and sometimes wipes the disk of a removed server.
 func (s *sim) changed(c membershipChange, id entryID) {
 	s.count("change")
 	switch c.command {
@@ -1407,7 +1406,7 @@ func (s *sim) changed(c membershipChange, id entryID) {
 	}
 }
 
-// memberAgain reports whether some log adds a server that was removed at an index.
+// memberAgain reports whether any server has a configuration after the index since that contains sv.
 func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 	for _, o := range s.servers {
 		var latest configEntry
@@ -1417,7 +1416,7 @@ func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 		case o.node.raft != nil:
 			latest = o.node.raft.configs.latest()
 		default:
-			return true // nobody knows
+			return true // The log of a server that is down is unknown, so assume that it does.
 		}
 		if _, ok := latest.config.find(sv.id); ok && latest.index > since {
 			return true
@@ -1426,7 +1425,7 @@ func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 	return false
 }
 
-// wipe takes a server's disk from it, and may start it again at once.
+// wipe crashes a server, replaces its disk with an empty one, and restarts it after a random delay.
 func (s *sim) wipe(sv *simServer) {
 	s.count("wipe")
 	s.tracef("# wipe %s\n", sv.id)
@@ -1438,7 +1437,7 @@ func (s *sim) wipe(sv *simServer) {
 	}
 	promise := disk.numbers[string(keyLeasePromise)]
 	s.furnish(sv)
-	if promise > 0 { // whoever wipes a server waits as long
+	if promise > 0 { // The lease promise is kept, as if the operator had waited for it to expire.
 		s.diskOf(sv).numbers[string(keyLeasePromise)] = promise
 	}
 	sv.idle = true
@@ -1473,7 +1472,7 @@ func (s *sim) transfer(sv *simServer) {
 	sv.node.step(transferCall{id: &to.id, address: s.addrOf(to.id), future: f})
 }
 
-// snapshot asks a server to take one.
+// snapshot asks a server to take a snapshot.
 func (s *sim) snapshot(sv *simServer) {
 	if sv.peer != nil {
 		sv.peer.main(sv.peer.takeSnapshot)
@@ -1504,7 +1503,7 @@ func (s *sim) forgetTail(sv *simServer) {
 	s.count("entries from the store")
 }
 
-// lastID is the last entry on a disk, in the log or in a snapshot.
+// lastID returns the last entry on a disk, whether in the log or in a snapshot.
 func (d *simDisk) lastID() (last entryID) {
 	last, _ = d.usableSnapshot()
 	if n := len(d.entries); n > 0 && idOf(d.entries[n-1]).atLeast(last) {
@@ -1513,14 +1512,14 @@ func (d *simDisk) lastID() (last entryID) {
 	return last
 }
 
-// What follows is what goes wrong in a simulated cluster.
+// The following variables and methods inject faults into a simulated cluster.
 
 var (
 	nullLogger = hclog.NewNullLogger()
 	errCrashed = errors.New("sim: crashed")
 )
 
-// disturb is the next fault.
+// disturb injects one random fault and schedules the next.
 func (s *sim) disturb() {
 	if s.healed {
 		return
@@ -1585,7 +1584,8 @@ func (s *sim) disturb() {
 	}
 }
 
-// move has a server come back at another address. One that knows of no election is not recognized.
+// move restarts a server at another address. A server that has never seen a leader's commit is not moved, because the
+// cluster could not recognize it.
 func (s *sim) move(sv *simServer) {
 	if s.plan.mixed || !s.up(sv) || sv.node.raft.commit < 2 {
 		return
@@ -1606,7 +1606,7 @@ func (s *sim) addrOf(id ServerID) ServerAddress {
 	return addrOf(id)
 }
 
-// while draws how long a fault lasts: usually about as long as an election takes.
+// while returns a random duration for a fault, usually about as long as an election.
 func (s *sim) while() time.Duration {
 	d := time.Duration(5+s.rng.IntN(300)) * time.Millisecond
 	if s.rng.IntN(6) == 0 {
@@ -1649,7 +1649,7 @@ func (s *sim) split() {
 	s.sever(func(from, to ServerID) bool { return side[from] != side[to] })
 }
 
-// deafen cuts one direction, to all or to one.
+// deafen cuts the incoming or the outgoing links of a server, either to all other servers or to a single one.
 func (s *sim) deafen(sv *simServer) {
 	s.count("one-way partition")
 	in := s.rng.IntN(2) == 0
@@ -1695,10 +1695,10 @@ func (s *sim) hang(sv *simServer, d time.Duration) {
 	s.in(d, sv.node.release)
 }
 
-// hangAll hangs all disks, as if they were one.
+// hangAll hangs the disks of all servers at once, as a fault of shared storage would.
 func (s *sim) hangAll() {
 	if s.rng.IntN(2) == 0 {
-		return // it stops everything
+		return // This fault stalls the whole cluster, so it is made rarer than the others.
 	}
 	s.count("hung disks")
 	d := s.while()
@@ -1716,11 +1716,11 @@ func (s *sim) holdFSM(sv *simServer) {
 	s.in(s.while(), sv.node.release)
 }
 
-// accost sends a server what somebody may send who reaches its port: in his own name, in nobody's or in a
-// member's, but no well-formed lie in the name of a leader that lives.
+// accost sends a server a forged request, as anyone who can reach its port could. The request has a stranger's ID, no
+// ID or a member's ID. It is never a plausible request in the name of a live leader, which no server could detect.
 func (s *sim) accost(sv *simServer) {
 	if sv.peer != nil || !s.up(sv) {
-		return // hashicorp/raft believes it
+		return // hashicorp/raft would believe the forged request.
 	}
 	s.count("stranger")
 	r := sv.node.raft
@@ -1732,7 +1732,7 @@ func (s *sim) accost(sv *simServer) {
 	own := r.hard.term
 	terms := []uint64{own, own + 1, own + 1 + s.rng.Uint64N(termStep), own + termStep, maxPlausible, maxAnswered, math.MaxUint64}
 	if slices.ContainsFunc(s.servers, func(sv *simServer) bool { return sv.peer != nil }) {
-		terms = terms[:2] // a leader of hashicorp/raft does not take over the terms of non-voters, and catches up one by one
+		terms = terms[:2] // Only small terms are used, because a hashicorp/raft leader ignores the terms of non-voters and catches up one term at a time.
 	}
 	term := terms[s.rng.IntN(len(terms))]
 	var cmd interface{}
@@ -1746,11 +1746,11 @@ func (s *sim) accost(sv *simServer) {
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: max(term, own+1), Leader: h.Addr, Lease: true}
 	case 3:
 		cmd = &TimeoutNowRequest{RPCHeader: h}
-	default: // what the leader would never say, in its name
+	default: // The request has the leader's name, and contents that the leader would never send.
 		from, sv.isAccosted = r.leader.id, true
 		h.ID, h.Addr = []byte(from), []byte(r.leader.addr)
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: own, Leader: h.Addr, PrevLogEntry: 1, PrevLogTerm: own, LeaderCommitIndex: 1}
-		if sv.node.disk.trials && s.rng.IntN(3) > 0 { // else it may cost the base of the log
+		if sv.node.disk.trials && s.rng.IntN(3) > 0 { // Without trials, a refused snapshot could displace the snapshot that the log is based on.
 			payload = []byte("this is no snapshot")
 			cmd = &InstallSnapshotRequest{RPCHeader: h, SnapshotVersion: 1, Term: own, Leader: h.Addr, LastLogIndex: r.log.last.index + s.rng.Uint64N(1<<40), LastLogTerm: own,
 				Configuration: EncodeConfiguration(r.configs.latest().config), Size: int64(len(payload))}
@@ -1761,7 +1761,7 @@ func (s *sim) accost(sv *simServer) {
 	s.in(s.plan.latency, x.arrive)
 }
 
-// fill makes a kind of write fail for a while with an error that passes.
+// fill makes one kind of disk write fail with ENOSPC for a while.
 func (s *sim) fill(sv *simServer) {
 	op := []string{"store", "store", "delete", "create", "close"}[s.rng.IntN(5)]
 	s.tracef("# fill the disk of %s for %s\n", sv.id, op)
@@ -1769,13 +1769,13 @@ func (s *sim) fill(sv *simServer) {
 	s.in(s.while(), func() { delete(sv.full, op) })
 }
 
-// diskFault is asked before each write to a disk.
+// diskFault is called before each disk write, and injects a pending crash or error.
 func (s *sim) diskFault(sv *simServer, op string) error {
 	if sv.node.raft == nil {
 		if sv.node.life == 0 {
-			return nil // it is being bootstrapped
+			return nil // The server is being bootstrapped.
 		}
-		return errCrashed // in the middle of a batch
+		return errCrashed // The server has crashed earlier in this batch.
 	}
 	if sv.crashIn > 0 {
 		if sv.crashIn--; sv.crashIn == 0 {

@@ -15,14 +15,13 @@ import (
 	"github.com/hashicorp/raft/internal/race"
 )
 
-// tapedStore is a log store and stable store that writes down what is written to
-// it, and fails from a certain write on.
+// tapedStore is a LogStore and StableStore that records its writes, and can fail all writes from a chosen one on.
 type tapedStore struct {
 	InmemStore
 	monotonic bool
 	tape      []string
-	err       error          // of the writes that fail
-	left      int            // writes until they fail, if err is set
+	err       error          // the error that failing writes return
+	left      int            // number of writes that still succeed if err is set
 	during    func(w string) // called within each write, if set
 }
 
@@ -74,8 +73,7 @@ func (s *tapedStore) rewind() (tape string) {
 	return tape
 }
 
-// writerRig is main's part in the life of a writer; the goroutine's part is done by
-// hand.
+// writerRig drives a writer as the main loop would. Tests do the work of the writer's goroutine by hand.
 type writerRig struct {
 	w     writer
 	log   raftLog
@@ -120,7 +118,7 @@ func (r *writerRig) say(name string) {
 	})
 }
 
-// written does the write of the batch in flight, and what main does then.
+// written writes the batch in flight, and then handles the result as the main loop would.
 func (r *writerRig) written() *batch {
 	b := <-r.w.work
 	r.w.write(b)
@@ -135,8 +133,8 @@ func (r *writerRig) written() *batch {
 	return b
 }
 
-// do applies an event in words and tells what followed: what was written, what was
-// promised, and through where the log is durable now.
+// do applies an event given as text. It returns a description of the effects: the writes, the replies that were
+// released, and the new durable index.
 func (r *writerRig) do(t *testing.T, event string) string {
 	t.Helper()
 	durable := r.log.durable
@@ -165,10 +163,10 @@ func (r *writerRig) do(t *testing.T, event string) string {
 			return "nothing to write"
 		}
 		r.written()
-	case "finish": // the write that is under way ends
+	case "finish": // The write in flight completes.
 		r.written()
 	default:
-		t.Fatalf("no event: %q", event)
+		t.Fatalf("unknown event: %q", event)
 	}
 	var got []string
 	if tape := r.store.rewind(); tape != "" {
@@ -203,7 +201,7 @@ func TestWriter(t *testing.T) {
 			{"add 1@1", ""},
 			{"flush", ""},
 			{"add 2@1", ""},
-			{"flush", ""}, // the writer is busy
+			{"flush", ""}, // The writer is still busy, so this flush starts nothing.
 			{"add 3@1", ""},
 			{"term 2", ""},
 			{"add 4@2", ""},
@@ -221,7 +219,7 @@ func TestWriter(t *testing.T) {
 			{"vote 1 a", ""},
 			{"say a", ""},
 			{"flush", ""},
-			{"say b", ""}, // what it waits for is in flight
+			{"say b", ""}, // Reply b waits for the batch in flight.
 			{"add 1@1", ""},
 			{"say c", ""},
 			{"finish", "term 1 vote addr-a, said a, b"},
@@ -230,7 +228,7 @@ func TestWriter(t *testing.T) {
 			{"say e", "said e"},
 		}},
 
-		// Truncation.
+		// These cases test truncation.
 		{"pending entries that are truncated never reach the disk", "1@1", false, []step{
 			{"add 2@1 3@1 4@1", ""},
 			{"cut 3", ""},
@@ -242,7 +240,7 @@ func TestWriter(t *testing.T) {
 			{"flush", ""},
 			{"cut 2", ""},
 			{"add 2@2", ""},
-			{"finish", "store [2@1 3@1]"}, // of no use any more
+			{"finish", "store [2@1 3@1]"}, // These entries are already truncated, so the durable index stays.
 			{"write", "delete 2..3; store [2@2], durable 2"},
 		}},
 		{"part of what is in flight is kept", "", false, []step{
@@ -284,7 +282,7 @@ func TestWriter(t *testing.T) {
 			{"write", "store [1@1], said a, durable 1"},
 		}},
 
-		// Reset.
+		// These cases test resetting the log to a snapshot.
 		{"a reset drops what is pending, and the suffix", "1@1 2@1 3@1 4@1", false, []step{
 			{"add 5@1", ""},
 			{"say a", ""},
@@ -365,8 +363,8 @@ func TestWriter(t *testing.T) {
 	}
 }
 
-// A batch holds 4 MiB at most, and one entry at least. The hard state goes with the
-// first, and a promise with the last entry that it waits for.
+// A batch holds at most 4 MiB, but at least one entry. Term and vote go into the first batch, and each reply waits only
+// for the batch with its last entry.
 func TestWriterSplits(t *testing.T) {
 	sized := func(first, n uint64, size int) (entries []*Log) {
 		for i := range n {
@@ -400,13 +398,13 @@ func TestWriterSplits(t *testing.T) {
 	}
 }
 
-// What is left of a split batch can be truncated like anything that is pending.
+// The entries that remain after a batch is split can be truncated like any other pending entries.
 func TestWriterTruncatesWhatWasSplitOff(t *testing.T) {
 	r := newWriterRig(t, "", false)
 	for i := range uint64(6) {
 		r.add([]*Log{{Index: i + 1, Term: 1, Data: make([]byte, 2<<20-64)}})
 	}
-	r.do(t, "flush") // 1 and 2
+	r.do(t, "flush") // This batch takes entries 1 and 2.
 	r.cut(5)
 	r.add(parseEntries(t, "5@2"))
 	r.do(t, "finish")
@@ -418,13 +416,13 @@ func TestWriterTruncatesWhatWasSplitOff(t *testing.T) {
 	}
 }
 
-// How long promises to a leader may be is written once, and a voter that starts again counts
-// on it (R20): it reaches the disk whatever becomes of the entries beside it.
+// The length of a voter's lease promises reaches the disk even if its batch is split or the log store fails. The length
+// is written only once, and a restarted voter relies on it (R20).
 func TestWriterKeepsPromiseLength(t *testing.T) {
 	large := func(index uint64) *Log { return &Log{Index: index, Term: 1, Data: make([]byte, maxBatchBytes-1000)} }
 	b := &batch{stableWrites: stableWrites{longest: time.Second, hard: &hardState{term: 1}}, entries: []*Log{large(1), large(2)}}
 	if first, rest := b.split(); first.longest != time.Second || first.hard == nil || rest.urgent() {
-		t.Errorf("split into %v and %v: what is for the StableStore goes first, all of it", first, rest)
+		t.Errorf("split into %v and %v: want all StableStore writes in the first batch", first, rest)
 	}
 	w := newWriter(nil, nil, nil)
 	w.setLongest(time.Second)
@@ -435,13 +433,13 @@ func TestWriterKeepsPromiseLength(t *testing.T) {
 	}
 }
 
-// A promise for entries that were truncated, or dropped by a reset, does not wait for
-// those that take their place.
+// A reply that waited for entries that were then truncated, or dropped by a reset, does not wait for the entries that
+// replace them.
 func TestWriterClampsPromises(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		drop  func(*writerRig)
-		first uint64 // entry that is added then
+		first uint64 // index of the first entry that is added after the drop
 		want  string
 	}{
 		{"some entries", func(r *writerRig) { r.cut(3) }, 3, "store [1@1 2@1], said a, durable 2"},
@@ -461,13 +459,13 @@ func TestWriterClampsPromises(t *testing.T) {
 			add(tt.first, 2)
 			r.say("b")
 			if got := r.do(t, "write"); got != tt.want {
-				t.Errorf("%q, want %q", got, tt.want)
+				t.Errorf("the write gave %q, want %q", got, tt.want)
 			}
 		})
 	}
 }
 
-// The hard state is durable when the writer has nothing of it left to do.
+// hardDurable is true exactly when no write of term or vote is pending or in flight.
 func TestWriterHardDurable(t *testing.T) {
 	r := newWriterRig(t, "", false)
 	for _, s := range []struct {
@@ -503,7 +501,7 @@ func TestWriterAge(t *testing.T) {
 	}
 }
 
-// stagingStore is a CommitTrackingLogStore that tapes what is staged.
+// stagingStore is a CommitTrackingLogStore that records each staged commit index.
 type stagingStore struct{ *tapedStore }
 
 func (s stagingStore) StageCommitIndex(index uint64) error {
@@ -511,7 +509,7 @@ func (s stagingStore) StageCommitIndex(index uint64) error {
 }
 func (s stagingStore) GetCommitIndex() (uint64, error) { return 0, nil }
 
-// The commit index that is stored with entries is never above them.
+// The commit index that is stored with a batch never exceeds the batch's last index.
 func TestWriterStagesCommit(t *testing.T) {
 	r := newWriterRig(t, "1@1", false)
 	r.w = newWriter(r.store, r.store, stagingStore{r.store})
@@ -527,17 +525,17 @@ func TestWriterStagesCommit(t *testing.T) {
 		r.w.flush(time.Time{}, tt.commit)
 		r.written()
 		if got := r.store.rewind(); got != tt.want {
-			t.Errorf("%q, want %q", got, tt.want)
+			t.Errorf("wrote %q, want %q", got, tt.want)
 		}
 	}
 }
 
-// A batch that fails does nothing more, and says what failed (R16).
+// A batch stops at its first failed write, and reports which operation failed (R16).
 func TestWriterFailure(t *testing.T) {
 	full := errors.New("no space left on device")
 	for _, tt := range []struct {
 		name   string
-		works  int // so many writes work
+		works  int // number of writes that succeed before the failure
 		err    error
 		tape   string
 		failed string
@@ -560,19 +558,19 @@ func TestWriterFailure(t *testing.T) {
 			r.w.flush(time.Time{}, 0)
 			b := r.written()
 			if b.err == nil || !errors.Is(b.err, tt.err) || strings.TrimSpace(fmt.Sprint(b.err.Op, " ", idle(b.err.Index))) != tt.failed {
-				t.Errorf("error %+v, want one of %s", b.err, tt.failed)
+				t.Errorf("got error %+v, want a failure of the operation %s", b.err, tt.failed)
 			}
 			if got := r.store.rewind(); got != tt.tape || b.fatal != tt.fatal {
 				t.Errorf("wrote %q, fatal %t", got, b.fatal)
 			}
 			if r.log.durable != 1 || fmt.Sprint(r.said) != "[a failed]" {
-				t.Errorf("durable %d, said %v", r.log.durable, r.said)
+				t.Errorf("the durable index is %d and the replies are %v, want 1 and a failed reply", r.log.durable, r.said)
 			}
 		})
 	}
 }
 
-// idle prints an index, nothing for 0.
+// idle formats an index, and returns the empty string for 0.
 func idle(index uint64) string {
 	if index == 0 {
 		return ""
@@ -580,8 +578,7 @@ func idle(index uint64) string {
 	return fmt.Sprint(index)
 }
 
-// After a failure the log writes that wait are dropped with their promises; the
-// hard state is not.
+// After a failure the writer drops its pending entries and fails their replies, but still writes the term and vote.
 func TestWriterFail(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1", false)
 	r.cut(2)
@@ -592,26 +589,26 @@ func TestWriterFail(t *testing.T) {
 		p.f(errBroken)
 	}
 	if got := fmt.Sprint(r.said); got != "[a failed]" {
-		t.Errorf("said %s", got)
+		t.Errorf("the replies are %s, want one failed reply", got)
 	}
 	r.said = nil
 	if got := r.do(t, "write"); got != "term 7" {
-		t.Errorf("then wrote %q", got)
+		t.Errorf("after the failure the writer wrote %q, want only the term", got)
 	}
 }
 
-// A probe is stored and deleted again, after what is not durable.
+// A probe of the store first truncates the entries that are not durable, then stores a test entry and deletes it again.
 func TestWriterProbe(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1 3@1", false)
 	r.log.durable = 1
 	r.w.pending.truncate = 2
 	r.w.pending.probe = &Log{Index: 2, Term: 1}
 	if got, want := r.do(t, "write"), "delete 2..3; store [2@1]; delete 2..2"; got != want {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("wrote %q, want %q", got, want)
 	}
 }
 
-// Compaction deletes in chunks, as large as fit into a few milliseconds.
+// Compaction deletes in chunks, and adapts the chunk size so that a chunk takes a few milliseconds.
 func TestWriterCompactsInChunks(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
@@ -619,31 +616,31 @@ func TestWriterCompactsInChunks(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.w.raiseCompact(900)
-		r.w.raiseCompact(700) // asks for nothing new
+		r.w.raiseCompact(700) // A lower target is ignored.
 		for _, tt := range []struct {
 			takes time.Duration
 			want  string
 			more  bool
 		}{
 			{0, "delete 1..64", true},
-			{3 * time.Millisecond, "delete 65..192", true},   // fast: the chunk has doubled
-			{20 * time.Millisecond, "delete 193..320", true}, // neither
-			{10 * time.Millisecond, "delete 321..384", true}, // slow: halved
-			{0, "delete 385..512", true},                     // no less than 64; it is tried whether more take longer
+			{3 * time.Millisecond, "delete 65..192", true},   // The last delete was fast, so the chunk size has doubled.
+			{20 * time.Millisecond, "delete 193..320", true}, // The last delete was neither fast nor slow, so the size stays.
+			{10 * time.Millisecond, "delete 321..384", true}, // The last delete was slow, so the size has halved.
+			{0, "delete 385..512", true},                     // The size cannot fall below 64, so the writer tries a larger chunk.
 			{0, "delete 513..768", true},
-			{0, "delete 769..900", false}, // not past the target
+			{0, "delete 769..900", false}, // Compaction stops at the target.
 			{0, "", false},
 		} {
 			r.store.during = func(string) { time.Sleep(tt.takes) }
 			more, err := r.w.compactChunk(r.w.compact.Load())
 			if got := r.store.rewind(); got != tt.want || more != tt.more || err != nil {
-				t.Fatalf("%q, more %t, error %v; want %q, more %t", got, more, err, tt.want, tt.more)
+				t.Fatalf("wrote %q, more %t, error %v; want %q, more %t", got, more, err, tt.want, tt.more)
 			}
 		}
 	})
 }
 
-// runWriter runs the goroutine until it has reported n times.
+// runWriter runs the writer's goroutine until it has reported n events.
 func runWriter(r *writerRig, n int) (reports []any) {
 	c, stopping := make(chan any), make(chan struct{})
 	ended := make(chan struct{})
@@ -668,7 +665,7 @@ func runWriter(r *writerRig, n int) (reports []any) {
 	return reports
 }
 
-// A batch that arrives while a prefix is being deleted comes next.
+// A batch that arrives during compaction is written before the next chunk is deleted.
 func TestWriterCompactionMakesWay(t *testing.T) {
 	r := newWriterRig(t, "", false)
 	if err := r.store.InmemStore.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, 500))); err != nil {
@@ -685,11 +682,11 @@ func TestWriterCompactionMakesWay(t *testing.T) {
 	r.w.raiseCompact(400)
 	runWriter(r, 1)
 	if got := r.store.rewind(); !strings.HasPrefix(got, "delete 1..64; store [501@1]") {
-		t.Errorf("wrote %q", got)
+		t.Errorf("wrote %q, want the batch directly after the first chunk", got)
 	}
 }
 
-// Compaction goes on by itself until it has reached its target, and says so: Snapshot waits for it.
+// Compaction continues until it has reached its target, and then reports an event, which Raft.Snapshot waits for.
 func TestWriterCompactsAll(t *testing.T) {
 	r := newWriterRig(t, "", false)
 	if err := r.store.InmemStore.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, 500))); err != nil {
@@ -697,14 +694,14 @@ func TestWriterCompactsAll(t *testing.T) {
 	}
 	r.w.raiseCompact(450)
 	if reports := runWriter(r, 1); reports[0] != (compactedEvent{upTo: 450}) {
-		t.Errorf("reported %v", reports[0])
+		t.Errorf("the writer reported %v, want compaction up to 450", reports[0])
 	}
 	if first, _ := r.store.FirstIndex(); first != 451 {
 		t.Errorf("the log begins at %d", first)
 	}
 }
 
-// Compaction comes to its end however many entries are stored beside it, and however long each write takes.
+// Compaction catches up with its target even if large batches keep arriving and every write is slow.
 func TestWriterCompactionKeepsUp(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
@@ -720,18 +717,18 @@ func TestWriterCompactionKeepsUp(t *testing.T) {
 			if r.log.last.index < 10_000 {
 				continue
 			}
-			r.w.raiseCompact(r.log.last.index - 100) // as by one snapshot after the other
+			r.w.raiseCompact(r.log.last.index - 100) // The target keeps rising, as it does with frequent snapshots.
 			<-r.w.wake
 			if r.w.compactSome() != nil {
 				return
 			}
 		}
 		first, _ := r.store.FirstIndex()
-		t.Errorf("the log begins at %d still, it was to be compacted up to %d", first, r.w.compact.Load())
+		t.Errorf("the log still begins at %d, want it compacted up to %d", first, r.w.compact.Load())
 	})
 }
 
-// What every write takes on a disk does not count for the size of a chunk.
+// The fixed cost of every write on a slow disk does not make compaction use smaller chunks.
 func TestWriterCompactsOnSlowDisk(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
@@ -743,12 +740,12 @@ func TestWriterCompactsOnSlowDisk(t *testing.T) {
 		r.w.raiseCompact(20_000)
 		runWriter(r, 2)
 		if n := len(r.store.tape); n > 12 {
-			t.Errorf("took %d writes", n)
+			t.Errorf("compaction took %d writes, want at most 12", n)
 		}
 	})
 }
 
-// wholeFiles is a store that deletes files of 1000 entries.
+// wholeFiles is a store that deletes only whole files of 1000 entries each.
 type wholeFiles struct{ *tapedStore }
 
 func (s wholeFiles) DeleteRange(lo, hi uint64) error {
@@ -758,12 +755,12 @@ func (s wholeFiles) DeleteRange(lo, hi uint64) error {
 	return s.tapedStore.DeleteRange(lo, hi)
 }
 
-// declining is a store that keeps everything.
+// declining is a store whose DeleteRange succeeds without deleting anything.
 type declining struct{ *tapedStore }
 
 func (s declining) DeleteRange(lo, hi uint64) error { return s.write("nothing") }
 
-// A store may delete less than it is asked to.
+// Compaction finishes even if the store deletes fewer entries than it was asked to, or none.
 func TestWriterCompactsWhatTheStoreDeletes(t *testing.T) {
 	for _, tt := range []struct {
 		wrap func(*tapedStore) LogStore
@@ -782,12 +779,12 @@ func TestWriterCompactsWhatTheStoreDeletes(t *testing.T) {
 			}
 		}
 		if got := r.store.rewind(); got != tt.want {
-			t.Errorf("%q, want %q", got, tt.want)
+			t.Errorf("wrote %q, want %q", got, tt.want)
 		}
 	}
 }
 
-// A store that fails to delete is reported, and left alone.
+// If a delete fails, compaction stops and reports the error.
 func TestWriterCompactionFails(t *testing.T) {
 	r := newWriterRig(t, "", false)
 	if err := r.store.InmemStore.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, 500))); err != nil {
@@ -802,15 +799,14 @@ func TestWriterCompactionFails(t *testing.T) {
 	r.w.raiseCompact(450)
 	reports := runWriter(r, 1)
 	if e, ok := reports[0].(compactedEvent); !ok || !errors.Is(e.err, errBroken) || e.err.Op != "delete" {
-		t.Errorf("reported %v", reports[0])
+		t.Errorf("the writer reported %v, want a failed delete", reports[0])
 	}
 	if first, _ := r.store.FirstIndex(); first <= 300 {
-		t.Errorf("the log begins at %d still", first)
+		t.Errorf("the log still begins at %d", first)
 	}
 }
 
-// A reset sets the target of compaction, down as well as up: an earlier target may
-// lie within the new log.
+// A reset lowers the compaction target if necessary, because an earlier target could delete entries of the new log.
 func TestWriterResetMovesTheCompaction(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1 3@1 4@1 5@1 6@1", false)
 	r.w.raiseCompact(5)
@@ -825,19 +821,19 @@ func TestWriterResetMovesTheCompaction(t *testing.T) {
 	}
 }
 
-// crashRun is the life of one node's log until its store dies.
+// crashRun applies random operations to one node's log until its store dies.
 type crashRun struct {
 	*writerRig
 	rng   *rand.Rand
 	trace []string
 	term  uint64
-	prev  map[entryID]entryID // what each entry ever accepted was appended to
-	acked map[entryID]bool    // what was said to be durable
+	prev  map[entryID]entryID // the predecessor of each entry that was ever appended
+	acked map[entryID]bool    // the entries that were acknowledged as durable
 }
 
 var errDead = errors.New("power failure")
 
-// step does something that main may do, at random.
+// step does one random operation that the main loop could do.
 func (c *crashRun) step() {
 	switch c.rng.IntN(10) {
 	case 0, 1, 2:
@@ -851,7 +847,7 @@ func (c *crashRun) step() {
 		c.add(entries)
 		c.w.whenSynced(func(err error) { c.ack(entries, err) })
 		c.trace = append(c.trace, "add "+entriesString(entries))
-	case 3: // another leader's term, which may replace entries that are not committed
+	case 3: // A new leader's term begins, which may truncate uncommitted entries.
 		c.term++
 		c.w.setHard(hardState{term: c.term})
 		from := c.log.snap.index + 1 + c.rng.Uint64N(c.log.last.index-c.log.snap.index+1)
@@ -861,7 +857,7 @@ func (c *crashRun) step() {
 		}
 	case 4:
 		c.installed()
-	case 5: // a snapshot of our own
+	case 5: // The node takes a snapshot.
 		if c.log.durable == c.log.snap.index {
 			return
 		}
@@ -881,7 +877,7 @@ func (c *crashRun) step() {
 	}
 }
 
-// installed is a snapshot of another history than ours, of an older term perhaps.
+// installed resets the log to a received snapshot that conflicts with the log and may have an older term.
 func (c *crashRun) installed() {
 	snap := entryID{c.log.snap.index + 1 + c.rng.Uint64N(c.log.last.index-c.log.snap.index+3), 0}
 	snap.term = c.log.snap.term + c.rng.Uint64N(c.term-c.log.snap.term+1)
@@ -894,7 +890,7 @@ func (c *crashRun) installed() {
 	c.trace = append(c.trace, "reset "+snap.String())
 }
 
-// compact is what the writer's goroutine does when no batch waits.
+// compact deletes one chunk if no batch is waiting, as the writer's goroutine does.
 func (c *crashRun) compact() {
 	if len(c.w.work) == 0 {
 		_, _ = c.w.compactChunk(c.w.compact.Load())
@@ -910,7 +906,7 @@ func (c *crashRun) ack(entries []*Log, err error) {
 	}
 }
 
-// check opens the log as after a crash.
+// check reopens the log as a restart would, and verifies its entries.
 func (c *crashRun) check() error {
 	l, err := openLog(&c.store.InmemStore, c.log.snap, addrTransport{})
 	if err != nil {
@@ -931,9 +927,8 @@ func (c *crashRun) check() error {
 	return nil
 }
 
-// Wherever a crash interrupts the writes, the log that is left opens, has every
-// entry that was acknowledged, and has nothing behind what it was not appended to,
-// a snapshot included (R4, R10, R19).
+// After a crash at any write, the log opens and has every acknowledged entry. Each entry also still follows the entry
+// or snapshot that it was appended to (R4, R10, R19).
 func TestWriterCrash(t *testing.T) {
 	for seed := range uint64(150) {
 		for works, died := 0, true; died; works++ {
@@ -957,8 +952,8 @@ func TestWriterCrash(t *testing.T) {
 	}
 }
 
-// A crash in the middle of a reset leaves a prefix, which does not count, and never
-// a suffix that looks as if it followed the snapshot.
+// A crash in the middle of a reset may leave old entries below the snapshot, which are ignored. It never leaves old
+// entries that seem to follow the snapshot.
 func TestWriterCrashInReset(t *testing.T) {
 	for _, monotonic := range []bool{false, true} {
 		for works := range 4 {
@@ -979,8 +974,8 @@ func TestWriterCrashInReset(t *testing.T) {
 	}
 }
 
-// The prefix is not deleted before the reset has deleted the suffix: a crash in
-// between would leave a suffix that looks as if it followed the snapshot.
+// A reset deletes the old entries above the snapshot before compaction deletes those below it. In the other order, a
+// crash could leave old entries that seem to follow the snapshot.
 func TestWriterDoesNotCompactBeforeReset(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "1@1 2@1 3@4 4@4 5@4", false)
@@ -990,14 +985,14 @@ func TestWriterDoesNotCompactBeforeReset(t *testing.T) {
 			}
 		}()
 		r.reset(entryID{3, 3})
-		synctest.Wait() // main is in the middle of its step, or the writer was busy
+		synctest.Wait() // The writer's goroutine runs before the main loop has flushed the reset.
 		if got := r.store.rewind(); got != "" {
-			t.Errorf("before the reset was handed over: %s", got)
+			t.Errorf("the writer wrote before the reset was flushed: %s", got)
 		}
 		r.w.flush(time.Time{}, 0)
 		synctest.Wait()
 		if got, want := r.store.rewind(), "delete 3..5; delete 1..3"; got != want {
-			t.Errorf("%s, want %s", got, want)
+			t.Errorf("wrote %s, want %s", got, want)
 		}
 		close(stopping)
 	})
@@ -1016,7 +1011,8 @@ func TestWriterVoteDoesNotWaitForAllEntries(t *testing.T) {
 	}
 }
 
-// Some stores write whole files anew whatever they delete.
+// Compaction uses few, large chunks if small ones are no faster, as with stores that rewrite whole files on every
+// delete.
 func TestWriterCompactsAtOnceWhereThatCostsNoMore(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
@@ -1025,12 +1021,12 @@ func TestWriterCompactsAtOnceWhereThatCostsNoMore(t *testing.T) {
 		r.w.raiseCompact(19_000)
 		runWriter(r, 1)
 		if n := len(r.store.tape); n > 10 {
-			t.Errorf("took %d writes", n)
+			t.Errorf("compaction took %d writes, want at most 10", n)
 		}
 	})
 }
 
-// startsAtOne says that it begins at 1 when it is empty, and does not bear to be deleted from.
+// startsAtOne is an empty store that reports 1 as its first index, and panics in DeleteRange.
 type startsAtOne struct{ *tapedStore }
 
 func (s startsAtOne) FirstIndex() (uint64, error) {
@@ -1038,13 +1034,15 @@ func (s startsAtOne) FirstIndex() (uint64, error) {
 	return max(first, 1), err
 }
 
-func (s startsAtOne) DeleteRange(lo, hi uint64) error { panic("there is nothing") }
+func (s startsAtOne) DeleteRange(lo, hi uint64) error {
+	panic("DeleteRange was called on an empty store")
+}
 
 func TestWriterLeavesAnEmptyStoreAlone(t *testing.T) {
 	r := newWriterRig(t, "", false)
 	r.w.logs = startsAtOne{r.store}
 	r.w.raiseCompact(100)
 	if e := r.w.compactSome(); e == nil || e.err != nil {
-		t.Errorf("%+v", e)
+		t.Errorf("compaction of an empty store reported %+v, want success", e)
 	}
 }
