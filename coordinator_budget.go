@@ -101,8 +101,9 @@ func (in *outgoingSnapshot) awaitTurn() (release func(), ok bool) {
 	return func() { close(done) }, turn.Await(1, in.over)
 }
 
-// paceOfSnapshots returns the limiter of a server's snapshots, and the wait before it sends so many bytes. The nodes of a
-// Coordinator share one. Each of their transfers keeps minSendRate, or its receiver would take it for dead.
+// paceOfSnapshots returns the rate limiter for this server's outgoing snapshots, and how long to wait before sending
+// the given number of bytes. The nodes of a Coordinator share one limiter. Each of their transfers still gets
+// minSendRate, or its receiver would consider the transfer dead.
 func (s *shared) paceOfSnapshots(rate int64, bytes int) (*budget.Rate, time.Duration) {
 	if c := s.config.Load().Coordinator; c != nil {
 		return &c.budget.SendRate, min(c.budget.SendRate.Pause(rate), time.Duration(bytes)*time.Second/minSendRate)

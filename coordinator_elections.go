@@ -141,8 +141,9 @@ func (m *groupMember) releaseTurn() {
 	}
 }
 
-// foundingPause returns how long a server without a log waits after a round of asking the others (R31). Thousands of
-// groups may wait for one absent machine, so with a Coordinator the pause grows after the first rounds.
+// foundingPause returns how long a server without a log pauses between two rounds of asking the other servers whether
+// the cluster exists (R31). Thousands of groups may wait for one absent machine, so with a Coordinator the pause grows
+// after the first rounds.
 func (c *Coordinator) foundingPause(round int) time.Duration {
 	if c == nil {
 		return foundingPause

@@ -11,7 +11,8 @@ import (
 // nor its disk for that time (R37): thousands of groups would otherwise hold elections at once. Leases use real time
 // (R20).
 
-// paused returns for how long the process has not run since a time. Without a Coordinator it returns 0.
+// paused returns how long the process has been paused, in total, since the given time. Without a Coordinator it returns
+// 0.
 func (m *groupMember) paused(since time.Time) time.Duration {
 	if m == nil {
 		return 0
@@ -19,13 +20,13 @@ func (m *groupMember) paused(since time.Time) time.Duration {
 	return m.coordinator.pauses.between(since, m.node.now)
 }
 
-// runningTime returns for how long the process has run since a time.
+// runningTime returns the time elapsed since the given time, without the pauses of the process.
 func (e *environment) runningTime(since time.Time) time.Duration {
 	return e.now.Sub(since) - e.group.paused(since)
 }
 
-// hasRunFor reports whether the process has run for at least d since a time. It takes no lock while less than d has
-// passed at all, so it may be called for each request.
+// hasRunFor reports whether the process has run for at least d since the given time. It takes no lock until d has
+// elapsed on the clock, so it may be called for each request.
 func (e *environment) hasRunFor(d time.Duration, since time.Time) bool {
 	return e.now.Sub(since) >= d && e.runningTime(since) >= d
 }
@@ -52,7 +53,7 @@ type pauseLog struct {
 
 type timeSpan struct{ from, to time.Time }
 
-// after returns the length of the part of the period that lies after a time.
+// after returns the length of the part of the period that lies after t.
 func (s timeSpan) after(t time.Time) time.Duration { return max(0, min(s.to.Sub(s.from), s.to.Sub(t))) }
 
 // current returns the ongoing pause of the process, if the next tick is overdue; otherwise ok is false. After a

@@ -57,7 +57,8 @@ func (w *appliedWaiters) advance(index uint64) {
 	w.show()
 }
 
-// hide sets whether callers must wait although the FSM has applied their index.
+// hide sets whether the FSM's state is hidden. While it is, callers keep waiting even if the FSM has applied their
+// index.
 func (w *appliedWaiters) hide(isHidden bool) {
 	if w.isHidden == isHidden {
 		return

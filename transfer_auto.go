@@ -80,7 +80,7 @@ func (o *autoTransfer) deadline() time.Time {
 	switch at, since := o.writer.stallsAt(o.conf()), o.writer.since; {
 	case at.IsZero() || o.transfer != nil || o.group != nil: // groups share one verdict on their disk
 		return time.Time{}
-	case o.asked.After(since): // during this write
+	case o.asked.After(since): // the followers were already tested during this write
 		return o.asked.Add(o.asked.Sub(since))
 	default:
 		return since.Add(o.writer.times.moves.Delay(at.Sub(since), worthMoving(o.conf())))
@@ -143,7 +143,8 @@ func (o *autoTransfer) drawbacks() Capabilities {
 	return o.writer.drawbacks(o.conf(), o.now) | o.space.capabilities()&drawbackCapabilities
 }
 
-// keepsUp updates a peer's trial, and reports whether the peer has kept up with the log for a HeartbeatTimeout.
+// keepsUp updates the record of a peer's progress, and reports whether the peer has kept up with the log for a
+// HeartbeatTimeout.
 func (o *autoTransfer) keepsUp(p *peer) bool {
 	timeout := o.conf().HeartbeatTimeout
 	p.trial.look(o.now, timeout, p.progress.Match, o.log.last.index, p.isLive(o.now, timeout))
@@ -210,7 +211,7 @@ func (o *autoTransfer) yield() {
 	switch e := &o.election; {
 	case o.conf().Coordinator.drains():
 		o.drainAt = o.now.Add(2 * o.conf().ElectionTimeout)
-	case o.isDiverged(): // for as long as it takes, so most of the time must be left for writes
+	case o.isDiverged(): // retried without limit, so leave most of the time for writes
 		o.drainAt = o.now.Add(10 * o.conf().ElectionTimeout)
 	default:
 		e.yieldAt = nextYield(&e.yields, e.yieldAt, o.now)
@@ -218,7 +219,8 @@ func (o *autoTransfer) yield() {
 	o.yieldTo(best)
 }
 
-// nextYield counts an automatic transfer whose pause has ended at allowedAt, and returns the earliest time for the next.
+// nextYield records an automatic leadership transfer, and returns the earliest time for the next one. allowedAt is when
+// the previous pause ended.
 func nextYield(yields *again.Backoff, allowedAt, now time.Time) time.Time {
 	if now.Sub(allowedAt) >= yields.Delay(firstYieldPause, maxYieldPause) {
 		yields.Reset() // the previous successor stayed leader long enough
