@@ -26,13 +26,15 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file runs the commands of docs/operations.md.
+// This file runs the commands of the manual, which is docs/operations.md and docs/monitoring.md.
 
 func readManual(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile("../docs/operations.md")
+	operations, err := os.ReadFile("../docs/operations.md")
 	must(t, err)
-	return string(text)
+	monitoring, err := os.ReadFile("../docs/monitoring.md")
+	must(t, err)
+	return string(operations) + string(monitoring)
 }
 
 // captures returns the first group of every match of pattern.

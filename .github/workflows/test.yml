@@ -15,4 +15,4 @@ jobs:
         with:
           go-version: "1.26"
           cache-dependency-path: "**/go.sum"
-      - run: make test-all
+      - run: .ci/run
