@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -46,7 +48,7 @@ type autoTransfer struct {
 
 	isChosen  bool // a caller's transfer has made this server the leader, so priorities do not move it
 	electedAt time.Time
-	drainAt   time.Time // the earliest time for the next transfer while the Coordinator drains or the state has diverged
+	drainAt   time.Time // the earliest time for the next transfer while the Coordinator drains or the state is withheld
 }
 
 const (
@@ -124,8 +126,8 @@ func (o *autoTransfer) advance() {
 	case o.transfer != nil || o.restore != nil:
 	case o.question > 0:
 		o.leaveDisk()
-	case o.commit < o.start:
-	case o.conf().Coordinator.drains() || o.isDiverged():
+	case o.commit < o.start && !o.withholdsState():
+	case o.conf().Coordinator.drains() || o.withholdsState():
 		if !o.now.Before(o.drainAt) {
 			o.yield()
 		}
@@ -135,6 +137,28 @@ func (o *autoTransfer) advance() {
 		}
 	case o.wantsToBalance():
 		o.balance()
+	}
+}
+
+// withholdsState reports whether this leader can give no follower a snapshot, because its FSM has no usable state or has
+// diverged. If the majority needs such a follower, nothing commits until another server leads.
+func (o *autoTransfer) withholdsState() bool { return o.work.broken || o.isDiverged() }
+
+// strandedTimeouts is the number of election timeouts for which a leader without a usable state waits for a successor.
+const strandedTimeouts = 20
+
+// checkStranded stops a leader whose FSM has no snapshot to go back to, if no voter that answers has a usable state
+// either. Only a restart, which applies the log to a new FSM, can then give the cluster a state again.
+func (o *autoTransfer) checkStranded() {
+	c := o.conf()
+	if !o.work.broken || !errors.Is(o.work.cause, errStranded) || o.now.Sub(o.electedAt)/strandedTimeouts < c.ElectionTimeout {
+		return
+	}
+	isUsable := func(p *peer) bool {
+		return p.isLive(o.now, c.HeartbeatTimeout) && !p.needsSnapshot && p.state&StateDiverged == 0
+	}
+	if len(o.others(isUsable)) == 0 {
+		o.stopWith(fmt.Errorf("no voter that answers has a usable state; start this server again to rebuild it from the log: %w", o.work.firstErr))
 	}
 }
 
@@ -155,7 +179,7 @@ func (o *autoTransfer) keepsUp(p *peer) bool {
 // its Coordinator drains, its shared disk stalls, it is low on disk space, or its FSM has no usable state or has diverged.
 func (o *autoTransfer) wantsToYield() bool {
 	c := o.conf()
-	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 || o.work.broken || o.isDiverged()
+	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 || o.withholdsState()
 }
 
 // leaveDisk starts a leadership transfer away from a leader whose disk has stalled, once a majority of the
@@ -209,7 +233,7 @@ func (o *autoTransfer) yield() {
 		o.note.yields(best.server)
 	}
 	switch e := &o.election; {
-	case o.conf().Coordinator.drains():
+	case o.conf().Coordinator.drains() || o.work.broken:
 		o.drainAt = o.now.Add(2 * o.conf().ElectionTimeout)
 	case o.isDiverged(): // retried without limit, so leave most of the time for writes
 		o.drainAt = o.now.Add(10 * o.conf().ElectionTimeout)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file tests what a server shows and what it gives up when the history forks (R39), and damage on one server.
@@ -226,6 +227,71 @@ func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
 		late.fsm.failing.Store(false)
 		c.wait("the vote", func() bool { return next.suffrage(late.id) == "Voter" })
 		c.converge()
+	})
+}
+
+// failRestore lets the leader restore a snapshot that is never committed, and cuts the leader off. One follower's FSM
+// refuses the snapshot, and has none to go back to. The other followers see nothing of the restore, and commit "b".
+func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
+	tentative, followers := c.split()
+	stranded, intact = followers[0], followers[1:]
+	tentative.apply("a")
+	c.converge()
+	stranded.fsm.failing.Store(true)
+	c.net.Intercept(func(m rafttest.Message) error {
+		if _, isSnapshot := m.Request.(*raft.InstallSnapshotRequest); isSnapshot == (m.To == stranded.addr) {
+			if r, ok := m.Request.(*raft.AppendEntriesRequest); !ok || r.PrevLogEntry == 0 {
+				return nil
+			}
+		}
+		return errors.New("not now")
+	})
+	go tentative.restoreTo("x")
+	c.wait("the refusal", func() bool { return strings.Contains(stranded.Status().StoreError, "no snapshot to go back to") })
+	c.isolate(tentative)
+	c.net.Intercept(nil)
+	lead := c.leaderOf(intact...)
+	lead.apply("b")
+	c.wait("the entries", func() bool { return stranded.LastIndex() == lead.LastIndex() })
+	return tentative, stranded, intact
+}
+
+// The stranded server has the only log that can win, and its only follower needs a snapshot. A restart is the only way out.
+func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
+	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
+		_, stranded, intact := c.failRestore()
+		intact[0].stop()
+		c.net.Heal()
+		c.wait("the stop", func() bool { return stranded.State() == raft.Shutdown })
+		if text := stranded.Status().StoreError; !strings.Contains(text, "start this server again") {
+			t.Errorf("the stopped server says %q", text)
+		}
+		stranded.restart()
+		c.leader().apply("c")
+		c.expect("a", "b", "c")
+	})
+}
+
+// The stranded leader cannot commit its first entry, because the majority needs a follower that waits for a snapshot.
+func TestStrandedLeaderHandsOverBeforeItCommits(t *testing.T) {
+	bubble(t, options{size: 5, config: rarely}, func(t *testing.T, c *cluster) {
+		tentative, stranded, intact := c.failRestore()
+		for _, n := range intact {
+			n.stop()
+		}
+		c.net.Intercept(func(m rafttest.Message) error {
+			if _, ok := m.Request.(*raft.RequestPreVoteRequest); ok && m.From != stranded.addr {
+				return errors.New("only the stranded server may begin an election")
+			}
+			return nil
+		})
+		c.net.Heal()
+		intact[0].start()
+		c.wait("the successor", func() bool { return intact[0].State() == raft.Leader })
+		intact[0].apply("c")
+		if got := c.converge(tentative, intact[0]); !slices.Equal(got, []string{"a", "b", "c"}) {
+			t.Errorf("the state is %q", got)
+		}
 	})
 }
 
