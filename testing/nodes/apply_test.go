@@ -12,10 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file tests the way of a write.
+// This file tests the path of a write, from Apply to the FSM.
 
-// A write on an idle cluster costs the leader's disk, or a round trip and a follower's
-// disk, whichever is slower, not their sum.
+// On an idle cluster the leader writes an entry to its own disk while it replicates the entry.
+// A commit therefore takes one round trip and one disk write, not two writes.
 func TestNodeLeaderWritesInParallel(t *testing.T) {
 	const latency, sync = 3 * time.Millisecond, 10 * time.Millisecond
 	bubble(t, options{latency: latency, sync: sync}, func(t *testing.T, c *cluster) {
@@ -29,8 +29,8 @@ func TestNodeLeaderWritesInParallel(t *testing.T) {
 	})
 }
 
-// Entries that arrive during one write share the next one, on the leader and on the
-// followers: group commit, without a timer.
+// Entries that arrive during a disk write share the next write, on the leader and on the
+// followers. This group commit needs no timer.
 func TestNodeGroupCommit(t *testing.T) {
 	const latency, sync = time.Millisecond, 10 * time.Millisecond
 	bubble(t, options{latency: latency, sync: sync}, func(t *testing.T, c *cluster) {
@@ -51,8 +51,8 @@ func TestNodeGroupCommit(t *testing.T) {
 				t.Fatalf("response %v to command %d", f.Response(), i)
 			}
 		}
-		// The first write may hold one entry only, the second what the window lets
-		// through; all others are in the third.
+		// The first write may hold only one entry, the second holds as many as the replication
+		// window allows, and the third holds the rest.
 		if took, bound := time.Since(start), 2*latency+3*sync; took > bound {
 			t.Errorf("took %v, want %v at most", took, bound)
 		}
@@ -65,8 +65,8 @@ func TestNodeGroupCommit(t *testing.T) {
 	})
 }
 
-// Clients that propose again as soon as they have an answer come together in one batch,
-// although the first of them found the disk free.
+// Clients that propose again as soon as they have an answer end up in one batch, although the
+// first client found the disk idle.
 func TestNodeClientsShareBatches(t *testing.T) {
 	const latency, flush = time.Millisecond / 2, 10 * time.Millisecond
 	const clients, rounds = 8, 20
@@ -95,15 +95,15 @@ func TestNodeClientsShareBatches(t *testing.T) {
 	})
 }
 
-// Where the others are far away a proposal does not wait for those before it to be
-// committed, but for a few flushes of this node's disk.
+// If the followers are far away, a proposal waits for at most a few flushes of the leader's
+// disk, and not for earlier proposals to be committed.
 func TestNodeFarAway(t *testing.T) {
 	const latency, flush = 50 * time.Millisecond, 4 * time.Millisecond
 	bubble(t, options{latency: latency, sync: flush}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
-		time.Sleep(time.Second) // until it streams
+		time.Sleep(time.Second) // lets replication reach the streaming phase
 		var wg sync.WaitGroup
-		for range 5 { // which fit into the window
+		for range 5 { // five entries fit into the replication window
 			time.Sleep(flush / 2)
 			wg.Go(func() {
 				start := time.Now()
@@ -159,7 +159,7 @@ func TestNodeApplyResults(t *testing.T) {
 	})
 }
 
-// A candidate refuses what a follower refuses.
+// A candidate refuses the same calls as a follower.
 func TestNodeCandidateRefuses(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
@@ -187,7 +187,7 @@ func TestNodeEntryTooLarge(t *testing.T) {
 	})
 }
 
-// A barrier is done when everything before it has been applied.
+// A barrier completes when all earlier entries have been applied.
 func TestNodeBarrier(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -202,8 +202,8 @@ func TestNodeBarrier(t *testing.T) {
 	})
 }
 
-// When too much waits for the disk, Apply blocks at the edge for as long as the caller
-// allows, and then has no effect.
+// When too much data waits for the disk, Apply blocks until the caller's timeout and then
+// fails without effect.
 func TestNodeEnqueueTimeout(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -223,7 +223,7 @@ func TestNodeEnqueueTimeout(t *testing.T) {
 				refused = f
 			}
 			if len(accepted) > 100 {
-				t.Fatal("there is no bound")
+				t.Fatal("Apply accepts an unlimited amount of data while the disk hangs")
 			}
 		}
 		c.want(refused, raft.ErrEnqueueTimeout)
@@ -238,8 +238,8 @@ func TestNodeEnqueueTimeout(t *testing.T) {
 	})
 }
 
-// The outcome of what a deposed leader had accepted is unknown, and its futures say so;
-// if it was not committed it is not applied.
+// The futures of a deposed leader fail with ErrLeadershipLost, because their outcome is
+// unknown. An entry that was not committed is not applied.
 func TestNodeLeadershipLost(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old := c.leader()
@@ -257,8 +257,8 @@ func TestNodeLeadershipLost(t *testing.T) {
 	})
 }
 
-// Success is reported for an entry only if that very entry was committed: not if
-// another one took its index after leadership was lost and regained.
+// A future succeeds only if its own entry was committed. The future fails if another entry
+// took that index while the server lost and regained the leadership.
 func TestNodeSuccessIsTiedToTheEntry(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old := c.leader()
@@ -349,7 +349,8 @@ func (f checkedBatch) ApplyBatch(entries []*raft.Log) []any {
 	return f.batchJournal.ApplyBatch(entries)
 }
 
-// An ApplyBatch that returns too few results costs their futures, not the process.
+// If ApplyBatch returns too few results, the batch's futures fail and the process keeps
+// running.
 func TestNodeShortBatch(t *testing.T) {
 	prepare := func(n *node) { n.user = func(j *journal) raft.FSM { return shortBatch{batchJournal{j}} } }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
@@ -400,7 +401,7 @@ func TestNodeConfigurationStore(t *testing.T) {
 	})
 }
 
-// The status is published before the futures that tell of it complete.
+// The node updates its status before it completes the futures of the committed entries.
 func TestNodeStatusBeforeFutures(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead := c.leader()

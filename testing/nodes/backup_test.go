@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft/internal/archive"
 )
 
-// acks are commands that were acknowledged.
+// acks collects the commands that were acknowledged.
 type acks struct {
 	mu       sync.Mutex
 	commands []string
@@ -33,8 +33,9 @@ func (a *acks) list() []string {
 	return slices.Clone(a.commands)
 }
 
-// A backup that any server makes while clients write has all that was acknowledged before it was asked for. It brings
-// that state back, in this cluster and in a new one.
+// A backup that any server makes while clients write contains every command that was
+// acknowledged before the call. Restoring it brings that state back, in the same cluster and
+// in a new one.
 func TestBackup(t *testing.T) {
 	var archive bytes.Buffer
 	var had []string
@@ -82,7 +83,8 @@ func TestBackup(t *testing.T) {
 	})
 }
 
-// An archive of which a byte has changed or the end is missing is refused, and nothing has changed.
+// RestoreBackup refuses an archive that has a changed byte or is truncated, and leaves the
+// state unchanged.
 func TestDamagedBackup(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, _ := c.split()

@@ -11,10 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What a cluster goes through in a few bad minutes: cuts in one or both directions, disks
-// that hang or fill up, FSMs that hang, restarts, snapshots, transfers, changes of the
-// membership. Whatever was acknowledged is there at the end, once and in order, on every
-// server; and the cluster recovers by itself as soon as it is let.
+// The cluster suffers one-way and two-way partitions, hung and full disks, hung FSMs,
+// restarts, snapshots, leadership transfers and membership changes. At the end every server
+// has each acknowledged write, once and in order, and the cluster recovers by itself once the
+// faults stop.
 func TestNodeChaos(t *testing.T) {
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
@@ -26,7 +26,7 @@ func TestNodeChaos(t *testing.T) {
 			bubble(t, options{size: 5, latency: 2 * time.Millisecond, sync: 3 * time.Millisecond, config: config, prepare: shelves}, func(t *testing.T, c *cluster) {
 				m := &mischief{c: c, rng: rand.New(rand.NewPCG(seed, 0))}
 				m.run(40 * time.Second)
-				time.Sleep(10 * time.Second) // whoever has stood in vain may depose one leader more
+				time.Sleep(10 * time.Second) // a server that campaigned while cut off may depose one more leader
 				c.leader().apply("end")
 				m.check(c.converge())
 			})
@@ -34,8 +34,8 @@ func TestNodeChaos(t *testing.T) {
 	}
 }
 
-// mischief draws what happens to a cluster, and writes to it. The order of events within
-// one instant is not under its control, so a seed is a hint and not a replay.
+// mischief injects random faults into a cluster and writes to it. It does not control the
+// order of simultaneous events, so a seed does not replay a run exactly.
 type mischief struct {
 	c      *cluster
 	rng    *rand.Rand
@@ -47,7 +47,7 @@ type write struct {
 	future raft.ApplyFuture
 }
 
-// run lets things happen for a while and then repairs everything.
+// run writes and injects faults for the duration d, and then repairs everything.
 func (m *mischief) run(d time.Duration) {
 	next := time.Now()
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
@@ -60,7 +60,7 @@ func (m *mischief) run(d time.Duration) {
 	m.repair()
 }
 
-// write offers a command to everybody who claims to lead.
+// write proposes a command on every server that claims to be the leader.
 func (m *mischief) write() {
 	for _, n := range m.c.nodes {
 		if n.State() == raft.Leader {
@@ -70,7 +70,7 @@ func (m *mischief) write() {
 	}
 }
 
-// check compares what was acknowledged with what was applied.
+// check verifies that every acknowledged write was applied, once and in order.
 func (m *mischief) check(applied []string) {
 	t := m.c.t
 	acked := slices.DeleteFunc(m.writes, func(w write) bool { return outcome(w.future) != nil })
@@ -85,7 +85,7 @@ func (m *mischief) check(applied []string) {
 		}
 	}
 	if i < len(acked) {
-		t.Errorf("%s was acknowledged at %d, and is not there or not in order", acked[i].cmd, acked[i].future.Index())
+		t.Errorf("%s was acknowledged at index %d, but is missing or out of order", acked[i].cmd, acked[i].future.Index())
 	}
 	slices.Sort(applied)
 	if n := len(slices.Compact(slices.Clone(applied))); n != len(applied) {
@@ -123,8 +123,7 @@ func (m *mischief) happen() {
 	}
 }
 
-// repair undoes what was done to the cluster, but for its membership, and restarts a
-// server now and then.
+// repair ends all faults, and sometimes restarts a server. Membership changes are not undone.
 func (m *mischief) repair() {
 	m.c.net.Heal()
 	for _, n := range m.c.nodes {
@@ -138,9 +137,9 @@ func (m *mischief) repair() {
 	}
 }
 
-// A network that loses messages, repeats them late and lets them overtake each other
-// costs time and nothing else: what was acknowledged is there, once and in order, and
-// the cluster is at peace as soon as the network is.
+// A network that loses, duplicates and reorders messages only slows the cluster down. Every
+// acknowledged write is applied once and in order, and the cluster is stable as soon as the
+// network is.
 func TestNodeLossyNetwork(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
@@ -156,7 +155,7 @@ func TestNodeLossyNetwork(t *testing.T) {
 					}
 				}
 				if counts := c.net.Counts(); counts.Lost < 100 || counts.Duplicated < 500 {
-					t.Errorf("hardly anything has happened: %+v", counts)
+					t.Errorf("the network has lost or duplicated too few messages for a useful test: %+v", counts)
 				}
 				c.net.SetLoss(0)
 				c.net.SetDuplication(0)

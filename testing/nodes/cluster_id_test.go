@@ -14,8 +14,8 @@ import (
 
 // This file tests the cluster ID (R38) in both directions: no stranger gets in, and no member is refused.
 
-// withoutClusterKey is a disk that refuses the key of the cluster ID. A server on it behaves like an older version: its
-// messages have no tag, and the stored one stays as it is.
+// withoutClusterKey is a disk that refuses to read the cluster ID. A server on it behaves like
+// an older version: its messages carry no cluster ID, and the stored ID stays unchanged.
 type withoutClusterKey struct{ *disk }
 
 func (d withoutClusterKey) Get(key []byte) ([]byte, error) {
@@ -28,7 +28,8 @@ func (d withoutClusterKey) Get(key []byte) ([]byte, error) {
 // SetsAllOf keeps the disk's SetAll in use, although Get is overridden.
 func (d withoutClusterKey) SetsAllOf() raft.StableStore { return d }
 
-// restartAs starts servers again, as an older version or as this one.
+// restartAs restarts servers, as an older version if isOld is set and otherwise as this
+// version.
 func restartAs(isOld bool, servers ...*node) {
 	for _, n := range servers {
 		if n.up {
@@ -41,7 +42,8 @@ func restartAs(isOld bool, servers ...*node) {
 
 func startsOld(n *node) { n.isOld = true }
 
-// agreedID waits until one ID binds all running servers of this version, and they have applied a new write.
+// agreedID waits until all running servers of this version have the same cluster ID and have
+// applied a new write. It returns the ID.
 func (c *cluster) agreedID() (id raft.ClusterID) {
 	c.t.Helper()
 	c.wait("one cluster ID", func() bool {
@@ -91,7 +93,8 @@ func (c *cluster) stopAll() {
 	}
 }
 
-// age has a cluster go through some elections, as any older one has.
+// age transfers the leadership several times, which raises the term as in a long-lived
+// cluster.
 func (c *cluster) age() {
 	for range 4 {
 		c.must(c.leader().LeadershipTransfer())
@@ -183,7 +186,7 @@ func TestForeignDiskStaysApart(t *testing.T) {
 		c.expectID(id)
 		time.Sleep(time.Minute)
 		if s := stranger.Status(); s.LastIndex != last || s.Leader.ID != "" {
-			t.Errorf("the stranger follows %q, and its log went from %d to %d", s.Leader.ID, last, s.LastIndex)
+			t.Errorf("the foreign server follows %q, and its last index went from %d to %d; want it to stay apart", s.Leader.ID, last, s.LastIndex)
 		}
 		lead := c.leader()
 		if text := lead.Status().Members[2].Replication.LastError; !strings.Contains(text, "belongs to another cluster") || !strings.Contains(text, "ClusterIDDisabled") {
@@ -287,7 +290,7 @@ func TestSurvivorsAreRecoveredTogether(t *testing.T) {
 		c.expectID(id)
 
 		c.stopAll()
-		a.recoverWith(false, members(a)) // now their IDs differ
+		a.recoverWith(false, members(a)) // now the two servers have different cluster IDs
 		recoverBoth()
 		c.agreedID()
 	})
@@ -307,7 +310,7 @@ func TestSnapshotSeedsANewCluster(t *testing.T) {
 			n.start()
 		}
 		if c.agreedID() == id {
-			t.Error("the ID has come with the snapshot")
+			t.Error("the new cluster has taken the old cluster's ID from the snapshot")
 		}
 	})
 }
@@ -387,7 +390,7 @@ func TestClusterIDDisabledLetsARefusedMemberIn(t *testing.T) {
 		c.agreedID()
 		last := c.nodes[2]
 		last.stop()
-		for _, n := range c.nodes[:2] { // an older version loses the other two IDs
+		for _, n := range c.nodes[:2] { // erases the ID on two servers, as an older version would
 			n.stop()
 			if err := n.disk.Set([]byte("Cluster"), nil); err != nil {
 				t.Fatal(err)
@@ -418,7 +421,7 @@ func TestServersThatBeganAloneMerge(t *testing.T) {
 	for how, begin := range begin {
 		for _, tt := range []struct {
 			name          string
-			restarts      int // of the first, each of which raises its term
+			restarts      int // how often the first server restarts; each restart raises its term
 			first, second []string
 			addEachOther  bool
 			merges        bool
@@ -472,7 +475,8 @@ func TestAskingOneselfToBeAddedFails(t *testing.T) {
 	})
 }
 
-// TimeoutNow has no cluster ID, so the sender's address tells the leader from a neighbour's with the same server ID.
+// TimeoutNow carries no cluster ID, so a follower uses the sender's address to tell its own
+// leader from another cluster's server with the same server ID.
 func TestNeighboursTimeoutNowIsIgnored(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

@@ -1,5 +1,5 @@
-// Package nodes has the tests of whole nodes: made by NewRaft, with their goroutines, and
-// used by nothing but the public API.
+// Package nodes tests whole nodes. NewRaft creates them, their goroutines run, and the tests
+// use only the public API.
 package nodes
 
 import (
@@ -18,16 +18,16 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file is the cluster of these tests: nodes in a bubble of testing/synctest, where
-// time passes when everyone waits. So a test asserts on times, and a goroutine that is
-// left behind fails it.
+// This file has the test cluster. Its nodes run in a testing/synctest bubble, where time
+// advances only when all goroutines are blocked. A test can therefore assert exact times, and
+// a leaked goroutine fails the test.
 
-// options describe a cluster. The zero value is three voters on disks and a network
-// that take no time.
+// options describe a cluster. The zero value means three voters whose disks and network have
+// no delay.
 type options struct {
-	size    int                // voters; 3 if 0
-	latency time.Duration      // of a message
-	sync    time.Duration      // of a write
+	size    int                // the number of voters; 0 means 3
+	latency time.Duration      // the one-way delay of a message
+	sync    time.Duration      // the duration of a disk write
 	config  func(*raft.Config) // changes the configuration of every node
 	prepare func(*node)        // changes a node before it starts for the first time
 }
@@ -48,17 +48,17 @@ type node struct {
 	addr   raft.ServerAddress
 	conf   *raft.Config
 	disk   *disk
-	logs   raft.LogStore // disk, unless prepare has put something before it
+	logs   raft.LogStore // the disk, or a wrapper that prepare has put around it
 	snaps  raft.SnapshotStore
 	fsm    *journal
-	user   func(*journal) raft.FSM                 // what NewRaft gets for the journal, nil: the journal
-	wire   func(raft.Transport) raft.Transport     // what goes between, nil: nothing
+	user   func(*journal) raft.FSM                 // wraps the journal as the FSM; nil for no wrapper
+	wire   func(raft.Transport) raft.Transport     // wraps the transport; nil for no wrapper
 	stable func(raft.StableStore) raft.StableStore // wraps the disk as a StableStore; nil for no wrapper
 	up     bool
 	isOld  bool // the server behaves like a version without cluster IDs
 }
 
-// bubble runs a test on a cluster that has been bootstrapped, and ends all its nodes.
+// bubble runs a test on a bootstrapped cluster in virtual time, and then shuts all nodes down.
 func bubble(t *testing.T, opts options, test func(t *testing.T, c *cluster)) {
 	t.Helper()
 	race.Synctest(t, func(t *testing.T) {
@@ -82,7 +82,7 @@ func bubble(t *testing.T, opts options, test func(t *testing.T, c *cluster)) {
 	})
 }
 
-// add makes one more server. It is not running yet.
+// add creates one more server, without starting it.
 func (c *cluster) add() *node {
 	n := &node{c: c, id: raft.ServerID(fmt.Sprintf("n%d", len(c.nodes)+1))}
 	n.addr = "addr-" + raft.ServerAddress(n.id)
@@ -107,7 +107,8 @@ func (n *node) wipe() {
 	n.snaps = raft.NewInmemSnapshotStore()
 }
 
-// configuration has the first servers as voters.
+// configuration returns the initial configuration, in which the first opts.size servers are
+// voters.
 func (c *cluster) configuration() (config raft.Configuration) {
 	for _, n := range c.nodes[:c.opts.size] {
 		config.Servers = append(config.Servers, raft.Server{Suffrage: raft.Voter, ID: n.conf.LocalID, Address: n.addr})
@@ -122,7 +123,7 @@ func (n *node) bootstrap(config raft.Configuration) {
 	}
 }
 
-// start runs a node on what its stores hold, with an empty FSM.
+// start runs a node on its existing stores, with an empty FSM.
 func (n *node) start() {
 	n.c.t.Helper()
 	if err := n.tryStart(); err != nil {
@@ -133,7 +134,7 @@ func (n *node) start() {
 func (n *node) tryStart() (err error) {
 	old := n.fsm
 	if old != nil {
-		synctest.Wait() // what was sent to the process before must not reach this one
+		synctest.Wait() // messages sent to the previous process must not reach the new one
 	}
 	n.fsm = &journal{id: n.id, history: n.c.history}
 	if old != nil {
@@ -159,7 +160,7 @@ func (n *node) tryStart() (err error) {
 	return err
 }
 
-// leader returns the address of the leader that a node knows of, "" for none.
+// leader returns the address of the leader that the node knows, or "" if it knows none.
 func (n *node) leader() raft.ServerAddress {
 	addr, _ := n.LeaderWithID()
 	return addr
@@ -180,8 +181,8 @@ func (n *node) restart() {
 	n.start()
 }
 
-// end opens what is held and shuts the nodes down. What is still under way then has
-// the time to time out: a bubble must not be left before.
+// end releases all gates and shuts the nodes down. It then lets pending requests time out,
+// because no goroutine may outlive the bubble.
 func (c *cluster) end() {
 	c.net.Intercept(nil)
 	for _, n := range c.nodes {
@@ -207,7 +208,7 @@ func (c *cluster) end() {
 // wireTimeout is how long the network waits for the answer to a request.
 const wireTimeout = 500 * time.Millisecond
 
-// patience is how long tests wait for what must happen. It takes no real time.
+// patience is how long a test waits for a condition, in virtual time.
 const patience = time.Minute
 
 // wait waits until a condition holds.
@@ -215,7 +216,7 @@ func (c *cluster) wait(what string, condition func() bool) {
 	c.t.Helper()
 	for deadline := time.Now().Add(patience); !condition(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			c.t.Fatalf("waited in vain for %s", what)
+			c.t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
@@ -231,7 +232,7 @@ func (c *cluster) leader() *node {
 	return c.leaderOf(c.running()...)
 }
 
-// leaderOf is leader among some servers.
+// leaderOf waits until one of the given servers is a leader that a majority confirms.
 func (c *cluster) leaderOf(among ...*node) (leader *node) {
 	c.t.Helper()
 	c.wait("a leader", func() bool {
@@ -246,10 +247,11 @@ func (c *cluster) leaderOf(among ...*node) (leader *node) {
 	return leader
 }
 
-// claimant waits for a leader, confirmed or not.
+// claimant waits until one of the given servers claims to be the leader, even if no majority
+// confirms it.
 func (c *cluster) claimant(among ...*node) (leader *node) {
 	c.t.Helper()
-	c.wait("somebody who claims to lead", func() bool {
+	c.wait("a server that claims to be the leader", func() bool {
 		for _, n := range among {
 			if n.State() == raft.Leader {
 				leader = n
@@ -260,12 +262,13 @@ func (c *cluster) claimant(among ...*node) (leader *node) {
 	return leader
 }
 
-// others returns the servers that are up but for some.
+// others returns the running servers except the given ones.
 func (c *cluster) others(but ...*node) []*node {
 	return slices.DeleteFunc(c.running(), func(n *node) bool { return slices.Contains(but, n) })
 }
 
-// split waits for a leader and for all others to follow it.
+// split waits until there is a leader that all other servers follow, and returns the leader
+// and the followers.
 func (c *cluster) split() (leader *node, followers []*node) {
 	c.t.Helper()
 	leader = c.leader()
@@ -281,16 +284,17 @@ func (c *cluster) split() (leader *node, followers []*node) {
 	return leader, followers
 }
 
-// isolate loses everything from and to a server.
+// isolate drops all messages from and to a server.
 func (c *cluster) isolate(n *node) { c.net.Isolate(n.addr) }
 
-// cut loses everything between two servers.
+// cut drops all messages between two servers.
 func (c *cluster) cut(a, b *node) {
 	c.net.Cut(a.addr, b.addr)
 	c.net.Cut(b.addr, a.addr)
 }
 
-// heartbeatsOnly lets no entry pass between the servers, until the hook is reset.
+// heartbeatsOnly lets heartbeats through but blocks the replication of entries, until
+// Intercept is called again.
 func (c *cluster) heartbeatsOnly() {
 	c.net.Intercept(func(m rafttest.Message) error {
 		if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && r.PrevLogEntry > 0 {
@@ -300,10 +304,11 @@ func (c *cluster) heartbeatsOnly() {
 	})
 }
 
-// errPending is the outcome of a future that has none after a long time.
+// errPending is returned by outcome for a future that does not complete in time.
 var errPending = errors.New("the future is not done")
 
-// outcome waits for a future, for as long as tests wait for anything.
+// outcome returns a future's error, or errPending if the future does not complete within
+// patience.
 func outcome(f raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()
@@ -323,7 +328,7 @@ func (c *cluster) must(f raft.Future) {
 	}
 }
 
-// want fails the test unless a future fails with an error.
+// want fails the test unless a future fails with the given error.
 func (c *cluster) want(f raft.Future, want error) {
 	c.t.Helper()
 	if err := outcome(f); !errors.Is(err, want) {
@@ -339,7 +344,7 @@ func (n *node) apply(commands ...string) {
 	}
 }
 
-// fill applies so many commands at once.
+// fill applies count commands concurrently and waits for all of them.
 func (n *node) fill(count int) {
 	n.c.t.Helper()
 	futures := make([]raft.ApplyFuture, count)
@@ -351,8 +356,8 @@ func (n *node) fill(count int) {
 	}
 }
 
-// converge waits until some servers, or all that are up, have applied the same, and
-// returns it.
+// converge waits until the given servers, or all running servers if none is given, have
+// applied the same commands. It returns those commands.
 func (c *cluster) converge(among ...*node) []string {
 	c.t.Helper()
 	if len(among) == 0 {
@@ -370,7 +375,7 @@ func (c *cluster) converge(among ...*node) []string {
 	return among[0].fsm.list()
 }
 
-// expect fails the test unless all servers come to have applied these commands.
+// expect fails the test unless all servers eventually apply exactly these commands.
 func (c *cluster) expect(commands ...string) {
 	c.t.Helper()
 	if got := c.converge(); !slices.Equal(got, commands) {
@@ -378,7 +383,7 @@ func (c *cluster) expect(commands ...string) {
 	}
 }
 
-// observe collects what a node observes, of one type.
+// observe collects a node's observations of type T. The returned function lists them.
 func observe[T any](n *node) (seen func() []T) {
 	var mu sync.Mutex
 	var all []T
@@ -397,7 +402,8 @@ func observe[T any](n *node) (seen func() []T) {
 	}
 }
 
-// suffrage returns a server's place in a node's latest configuration, "" if none.
+// suffrage returns a server's suffrage in the node's latest configuration, or "" if the server
+// is no member.
 func (n *node) suffrage(id raft.ServerID) string {
 	for _, s := range n.GetConfiguration().Configuration().Servers {
 		if s.ID == id {

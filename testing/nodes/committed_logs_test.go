@@ -15,12 +15,12 @@ func restoring(conf *raft.Config) {
 	conf.RestoreCommittedLogs = true
 }
 
-// cached puts a log cache before the disk.
+// cached wraps the node's disk in a LogCache.
 func cached(n *node) { n.logs, _ = raft.NewLogCache(512, n.disk) }
 
-// NewRaft returns when the entries that are known to be committed have been applied,
-// without a leader: many of them, behind a snapshot or not, through a log cache or not,
-// and with the configurations among them.
+// NewRaft applies the entries that are known to be committed before it returns, and needs no
+// leader for that. The test uses many entries, a configuration among them, and runs with and
+// without a snapshot and a log cache.
 func TestNodeRestoreCommittedLogs(t *testing.T) {
 	for name, prepare := range map[string]func(*node){"store": nil, "cache": cached} {
 		t.Run(name, func(t *testing.T) {
@@ -46,7 +46,7 @@ func TestNodeRestoreCommittedLogs(t *testing.T) {
 					if n.CommitIndex() < change.Index() || n.suffrage("x") != "Nonvoter" || !n.RestoreCommittedLogs {
 						t.Errorf("%s: commit %d, configuration %v", n.id, n.CommitIndex(), n.GetConfiguration().Configuration())
 					}
-					n.stop() // nobody has helped it
+					n.stop() // each server starts alone, so no peer can tell it the commit index
 				}
 				for _, n := range c.nodes {
 					n.start()
@@ -58,7 +58,7 @@ func TestNodeRestoreCommittedLogs(t *testing.T) {
 	}
 }
 
-// What is not known to be committed is not applied.
+// A starting node does not apply entries that are not known to be committed.
 func TestNodeUncommittedIsNotRestored(t *testing.T) {
 	bubble(t, options{config: restoring}, func(t *testing.T, c *cluster) {
 		lead := c.leader()

@@ -18,7 +18,7 @@ import (
 type digestSettings struct {
 	isWrong  atomic.Bool // the state seems to have a further command
 	isOther  atomic.Bool // the digest has another scheme
-	hangs    atomic.Bool // sum waits for its context
+	hangs    atomic.Bool // computing the digest blocks until its context ends
 	captured atomic.Int32
 	running  atomic.Int32
 }
@@ -73,7 +73,7 @@ func (n *node) compare() raft.Comparison {
 	return result
 }
 
-// wantMarked checks which running servers say that they have diverged.
+// wantMarked checks that exactly the given servers report that they have diverged.
 func (c *cluster) wantMarked(marked ...*node) {
 	c.t.Helper()
 	for _, n := range c.running() {
@@ -86,7 +86,7 @@ func (c *cluster) wantMarked(marked ...*node) {
 func TestEqualStatesUnderLoad(t *testing.T) {
 	comparing(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster, _ map[*node]*digestSettings) {
 		lead, followers := c.split()
-		followers[0].fsm.applyTime = 10 * time.Millisecond // this FSM meets the comparison amid other entries
+		followers[0].fsm.applyTime = 10 * time.Millisecond // this FSM lags, and reaches the comparison amid other entries
 		for _, n := range c.nodes {
 			for range 10 {
 				lead.apply("x")
@@ -159,7 +159,7 @@ func TestDivergedLeaderHandsOver(t *testing.T) {
 		if next.State() != raft.Leader || next.CurrentTerm() != term+1 {
 			t.Errorf("%v is in term %d, want one transfer after term %d", next, next.CurrentTerm(), term)
 		}
-		for range 3 { // an operator's transfers do not make it stay longer
+		for range 3 { // the diverged server also hands over after an operator's transfer
 			c.must(c.leader().LeadershipTransferToServer(lead.id, lead.addr))
 			if time.Sleep(15 * time.Second); lead.State() == raft.Leader {
 				t.Fatal("the diverged server goes on leading")
@@ -168,7 +168,8 @@ func TestDivergedLeaderHandsOver(t *testing.T) {
 	})
 }
 
-// The only other voter that is up has agreed with the majority, and needs a snapshot. It must not get the leader's state.
+// A diverged leader must not send its state to a follower that needs a snapshot, even if that
+// follower is the only other running voter.
 func TestDivergedLeaderSendsNoSnapshot(t *testing.T) {
 	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
 		lead, followers := c.split()
@@ -227,7 +228,7 @@ func TestNegativeIntervalComparesOnlyOnRequest(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, n := range c.nodes {
 			if got := settings[n].captured.Load(); got != 1 {
-				t.Errorf("%s has captured %d states, want 1: a replayed comparison counts for nothing", n.id, got)
+				t.Errorf("%s has captured %d states, want 1: replaying a comparison must not capture a state", n.id, got)
 			}
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file tests settings: reloading, protocol versions, and what Stats says.
+// This file tests the reloading of settings, protocol versions, and Stats.
 
 func TestNodeReloadConfig(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
@@ -20,7 +20,8 @@ func TestNodeReloadConfig(t *testing.T) {
 		if err := lead.ReloadConfig(bad); err == nil || lead.ReloadableConfig() != was {
 			t.Errorf("error %v, settings %+v", err, lead.ReloadableConfig())
 		}
-		// A shorter timeout is in force at once: a dead leader is noticed by it.
+		// A shorter HeartbeatTimeout takes effect at once: the followers notice a dead leader
+		// sooner.
 		quick := was
 		quick.HeartbeatTimeout, quick.ElectionTimeout = 500*time.Millisecond, 500*time.Millisecond
 		for _, n := range c.nodes {
@@ -32,10 +33,10 @@ func TestNodeReloadConfig(t *testing.T) {
 		start := time.Now()
 		c.wait("a candidate", func() bool { return followers[0].State() != raft.Follower || followers[1].State() != raft.Follower })
 		if took := time.Since(start); took > 2*quick.HeartbeatTimeout {
-			t.Errorf("noticed after %v", took)
+			t.Errorf("the followers noticed the dead leader only after %v", took)
 		}
 		next := c.leader()
-		// So are the settings of snapshots.
+		// The snapshot settings also take effect at once.
 		quick.SnapshotInterval, quick.SnapshotThreshold, quick.TrailingLogs = time.Second, 10, 1
 		if err := next.ReloadConfig(quick); err != nil || next.ReloadableConfig() != quick {
 			t.Errorf("error %v, settings %+v", err, next.ReloadableConfig())
@@ -48,7 +49,8 @@ func TestNodeReloadConfig(t *testing.T) {
 	})
 }
 
-// A shorter HeartbeatTimeout makes a follower look at once whether its leader is alive.
+// Reloading a shorter HeartbeatTimeout makes a follower check at once whether its leader is
+// alive.
 func TestNodeReloadSilentLeader(t *testing.T) {
 	slow := func(conf *raft.Config) { conf.HeartbeatTimeout, conf.ElectionTimeout = time.Hour, time.Hour }
 	bubble(t, options{size: 1, config: slow}, func(t *testing.T, c *cluster) {
@@ -124,7 +126,8 @@ func byAddress(version raft.ProtocolVersion) func(*node) {
 	}
 }
 
-// Versions 1 and 2 write the entries and offer the calls of their time.
+// Each protocol version writes its own entry types for configurations, and supports its own
+// set of membership calls.
 func TestNodeProtocolVersions(t *testing.T) {
 	for _, tt := range []struct {
 		version           raft.ProtocolVersion
@@ -148,7 +151,7 @@ func TestNodeProtocolVersions(t *testing.T) {
 						t.Errorf("%s: %v", what, err)
 					}
 				}
-				//lint:ignore SA1019 it works still
+				//lint:ignore SA1019 the deprecated call must keep working
 				check("AddPeer", lead.AddPeer(x.addr), tt.addPeer)
 				check("AddVoter", lead.AddVoter(x.conf.LocalID, x.addr, 0, 0), tt.addVoter)
 				c.expect("a")
@@ -165,14 +168,14 @@ func TestNodeProtocolVersions(t *testing.T) {
 				}
 				c.must(lead.Snapshot())
 				lead.restart()
-				//lint:ignore SA1019 it works still
+				//lint:ignore SA1019 the deprecated call must keep working
 				c.wait("a leader", func() bool { return x.Leader() != "" })
 				if got := len(lead.GetConfiguration().Configuration().Servers); got != 4 {
 					t.Errorf("after a restart there are %d servers", got)
 				}
 				next := c.leader()
 				gone := c.others(next)[0]
-				//lint:ignore SA1019 it works still
+				//lint:ignore SA1019 the deprecated call must keep working
 				check("RemovePeer", next.RemovePeer(gone.addr), tt.addPeer)
 				check("RemoveServer", next.RemoveServer(gone.conf.LocalID, 0, 0), tt.addVoter)
 				check("AddNonvoter", next.AddNonvoter("y", "y", 0, 0), tt.version == 3)
@@ -213,7 +216,7 @@ func TestNodeUpgrade(t *testing.T) {
 	})
 }
 
-// NewRaft leaves the caller's Config alone, and validates it.
+// NewRaft copies the caller's Config, and validates it.
 func TestNodeConfigIsCopied(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		n := c.leader()

@@ -23,12 +23,12 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests crashes of the machine that a node runs on, whose log is in a bolt file
-// and whose snapshots are files: whenever it stops, NewRaft takes what both disks hold,
-// in any combination, and nothing is missing that was acknowledged.
+// This file tests machine crashes of a node whose log is in a Bolt file and whose snapshots
+// are files. Whenever the machine crashes, NewRaft accepts every combination of surviving log
+// and snapshots, and no acknowledged write is missing.
 
-// watched is a node whose crashes are collected: at each write to its log, and before
-// each operation on its snapshots.
+// watched is a node that records the states a crash could leave behind. It records them at
+// each write to its log, and before each file operation on its snapshots.
 type watched struct {
 	*raft.Raft
 	t    *testing.T
@@ -38,26 +38,26 @@ type watched struct {
 	bolt *raftboltdb.BoltStore
 	fs   *crashtest.Disk
 	fsm  *journal
-	disk *diskJournal               // the FSM keeps its state; nil: it does not
-	left func(op, path string) bool // operations on snapshots that are left out: a fault
+	disk *diskJournal               // the durable FSM; nil if the FSM is in memory
+	left func(op, path string) bool // plants a fault: selects snapshot operations to skip
 
 	mu      sync.Mutex
 	rng     *rand.Rand
-	image   crashtest.Image // of the log
+	image   crashtest.Image // the log file after the last write
 	tally   crashtest.Tally
 	crashes []nodeCrash
 	owed
 }
 
-// owed is what must be there after a crash.
+// owed is the state that must survive a crash.
 type owed struct {
 	doing      string
-	configured bool       // it was bootstrapped
-	term       uint64     // at least
-	acked      [][]string // one of these begins what its FSM will have
+	configured bool       // the node was bootstrapped
+	term       uint64     // the lowest acceptable term
+	acked      [][]string // the FSM's commands must begin with one of these lists
 }
 
-// nodeCrash is what a crash leaves of a node.
+// nodeCrash is the state that a crash leaves on a node's disks.
 type nodeCrash struct {
 	owed
 	kind  string
@@ -103,7 +103,7 @@ func openSnapshots(disk *crashtest.Disk) (raft.SnapshotStore, error) {
 	return s.(raft.SnapshotStore), err
 }
 
-// owe says what the node owes from now on.
+// owe updates the state that must survive all later crashes.
 func (w *watched) owe(f func(*owed)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -140,7 +140,7 @@ func (w *watched) wrote() {
 	w.image = image
 }
 
-// storedJournal is what a diskJournal has on its disk.
+// storedJournal is the durable part of a diskJournal.
 type storedJournal struct {
 	commands    []string
 	index, term uint64
@@ -150,7 +150,7 @@ type storedJournal struct {
 type diskJournal struct {
 	*journal
 	storedJournal
-	w *watched // whose crashes are collected; nil: nobody's
+	w *watched // records the crashes; nil if none are recorded
 }
 
 func (j *diskJournal) onDisk() storedJournal {
@@ -160,7 +160,7 @@ func (j *diskJournal) onDisk() storedJournal {
 	return j.storedJournal
 }
 
-// reopen is what a start of the server does to it.
+// reopen loads the stored commands into a new journal, as a start of the server does.
 func (j *diskJournal) reopen(fsm *journal) raft.FSM {
 	j.journal = fsm
 	fsm.commands, fsm.last = slices.Clone(j.storedJournal.commands), j.index
@@ -261,10 +261,11 @@ func newJournal(id raft.ServerID) *journal {
 	return &journal{id: id, history: &history{commands: map[uint64]string{}}}
 }
 
-// during says what is being done.
+// during names the current phase of the test, for failure messages.
 func (w *watched) during(what string) { w.owe(func(o *owed) { o.doing = what }) }
 
-// applied waits until the node has applied what another has, which it owes then.
+// applied waits until the node has applied as much as the leader. From then on those commands
+// must survive a crash.
 func (w *watched) applied(leader *raft.Raft) {
 	w.t.Helper()
 	await(w.t, "the node to catch up", func() bool { return w.AppliedIndex() >= leader.AppliedIndex() })
@@ -280,7 +281,7 @@ func await(t *testing.T, what string, condition func() bool) {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	t.Fatalf("waited in vain for %s", what)
+	t.Fatalf("timed out waiting for %s", what)
 }
 
 // mustDo fails a test unless a future succeeds.
@@ -291,8 +292,7 @@ func mustDo(t *testing.T, f raft.Future) {
 	}
 }
 
-// end stops the node and opens all that crashes would have left. It returns the first
-// thing that is wrong.
+// end stops the node and starts a new one on each recorded crash. It returns the first error.
 func (w *watched) end(config raft.Configuration) error {
 	w.t.Helper()
 	mustDo(w.t, w.Shutdown())
@@ -308,14 +308,14 @@ func (w *watched) end(config raft.Configuration) error {
 		}
 	}
 	if broken := w.fsm.history.broken; len(broken) > 0 {
-		return fmt.Errorf("after a start: %q", broken)
+		return fmt.Errorf("the FSM's rules were violated after a start: %q", broken)
 	}
 	w.t.Log("crashes:", w.tally)
 	return nil
 }
 
-// reopen starts a node on what a crash left, bootstrapping it again if that was under
-// way.
+// reopen starts a node on the state that a crash left. If the crash interrupted the bootstrap,
+// reopen bootstraps the node again.
 func (w *watched) reopen(c nodeCrash, config raft.Configuration) error {
 	path := filepath.Join(filepath.Dir(w.path), "crashed.db")
 	if err := c.log.WriteFile(path); err != nil {
@@ -336,13 +336,14 @@ func (w *watched) reopen(c nodeCrash, config raft.Configuration) error {
 			return err
 		}
 	}
-	// The node's own view would be mended by the terms in its log.
+	// The term is read from the store, because the node would raise a stale term to that of
+	// its log.
 	term, err := bolt.GetUint64([]byte("CurrentTerm"))
 	if term < c.term {
-		return errors.Join(fmt.Errorf("the stable store has term %d, it was in term %d", term, c.term), err)
+		return errors.Join(fmt.Errorf("the stable store has term %d, but the node was in term %d", term, c.term), err)
 	}
 	conf := *w.conf
-	conf.LocalID = "reader" // not a voter: what is there must not grow before it is read
+	conf.LocalID = "reader" // as a non-member the node appends nothing before the check
 	state := newJournal(conf.LocalID)
 	var fsm raft.FSM = state
 	if w.disk != nil {
@@ -352,17 +353,18 @@ func (w *watched) reopen(c nodeCrash, config raft.Configuration) error {
 	if err != nil {
 		return err
 	}
-	synctest.Wait() // the FSM gets what is known to be committed
+	synctest.Wait() // lets the FSM apply the entries that are known to be committed
 	has, last, applied := state.list(), r.LastIndex(), r.Stats()["applied_index"]
 	if broken := state.history.broken; len(broken) > 0 {
-		err = fmt.Errorf("its FSM was given what it had: %q", broken)
+		err = fmt.Errorf("the FSM was given entries that it already had: %q", broken)
 	} else {
 		err = c.check(r, func() ([]string, error) { return withLog(has, bolt, applied, last) })
 	}
 	return errors.Join(err, r.Shutdown().Error())
 }
 
-// withLog returns what an FSM has after a start, and what it gets from the log then.
+// withLog returns the commands that the FSM has after a start, followed by those that it will
+// get from the log.
 func withLog(restored []string, log raft.LogStore, applied string, last uint64) ([]string, error) {
 	base, err := strconv.ParseUint(applied, 10, 64)
 	if err != nil {
@@ -380,10 +382,10 @@ func withLog(restored []string, log raft.LogStore, applied string, last uint64) 
 	return restored, nil
 }
 
-// check checks that a node has what it owes.
+// check verifies that a restarted node has a configuration and all acknowledged commands.
 func (o owed) check(r *raft.Raft, commands func() ([]string, error)) error {
 	if n := len(r.GetConfiguration().Configuration().Servers); n == 0 {
-		return errors.New("it has no configuration")
+		return errors.New("the node has no configuration")
 	}
 	got, err := commands()
 	if err != nil {
@@ -394,12 +396,12 @@ func (o owed) check(r *raft.Raft, commands func() ([]string, error)) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("it has %q, acknowledged was %q", got, o.acked)
+	return fmt.Errorf("the node has %q, but %q was acknowledged", got, o.acked)
 }
 
-// crashAlone is a life of a node by itself: it is bootstrapped, takes snapshots and
-// compacts its log, is restored by its user, and starts again. It returns the first
-// thing that a crash does wrong.
+// crashAlone records crashes while a single server is bootstrapped, takes snapshots, compacts
+// its log, restores a backup and restarts. It returns the first error that a start after one
+// of the crashes shows.
 func crashAlone(t *testing.T, onDisk bool, left func(op, path string) bool) (err error) {
 	race.Synctest(t, func(t *testing.T) {
 		w := newWatched(t, rafttest.NewNetwork(1), "x", left)
@@ -423,7 +425,7 @@ func crashAlone(t *testing.T, onDisk bool, left func(op, path string) bool) (err
 		for range 3 {
 			w.during("snapshot")
 			mustDo(t, w.Snapshot())
-			synctest.Wait() // for the compaction
+			synctest.Wait() // lets the compaction finish
 			w.during("writes after a snapshot")
 			apply(3)
 		}
@@ -453,15 +455,15 @@ func TestNodeCrashAlone(t *testing.T) {
 	}
 }
 
-// Whatever of log, snapshots and its own state a DurableFSM finds after a crash: it lacks nothing and gets nothing
-// twice (R27).
+// After any crash, a DurableFSM misses no entry and gets no entry twice, whichever parts of
+// the log, the snapshots and its own state have survived (R27).
 func TestNodeCrashAloneWithDurableFSM(t *testing.T) {
 	if err := crashAlone(t, true, nil); err != nil {
 		t.Error(err)
 	}
 }
 
-// A log that is compacted before its snapshot is durable is missed.
+// The crash test detects a planted fault: the log is compacted before its snapshot is durable.
 func TestNodeCrashFindsEarlyCompaction(t *testing.T) {
 	err := crashAlone(t, false, func(op, path string) bool { return op == "syncdir" && filepath.Base(path) == "snapshots" })
 	if err == nil {
@@ -470,8 +472,8 @@ func TestNodeCrashFindsEarlyCompaction(t *testing.T) {
 	t.Log(err)
 }
 
-// A follower that has led, and has entries that nobody else has, gets a snapshot and
-// begins its log anew.
+// A former leader with uncommitted entries installs a snapshot and discards its log. No crash
+// during these steps loses an acknowledged write.
 func TestNodeCrashInInstall(t *testing.T) {
 	t.Run("FSM in memory", func(t *testing.T) { crashInInstall(t, false) })
 	t.Run("DurableFSM", func(t *testing.T) { crashInInstall(t, true) })
@@ -519,7 +521,7 @@ func crashInInstall(t *testing.T, onDisk bool) {
 			net.Cut("addr-x", peer)
 			net.Cut(peer, "addr-x")
 		}
-		for i := range 20 { // more than the new history will have
+		for i := range 20 { // more entries than the next leader will append
 			w.Apply(fmt.Appendf(nil, "lost %d", i), 0)
 			synctest.Wait()
 		}
@@ -544,11 +546,11 @@ func crashInInstall(t *testing.T, onDisk bool) {
 		if err := w.end(config); err != nil {
 			t.Error(err)
 		}
-		time.Sleep(time.Minute) // for what still waits for an answer
+		time.Sleep(time.Minute) // lets pending requests time out
 	})
 }
 
-// newPeer is a server in memory.
+// newPeer starts a server whose stores are in memory.
 func newPeer(t *testing.T, net *rafttest.Network, id raft.ServerID, config raft.Configuration) *raft.Raft {
 	store, snaps, trans := raft.NewInmemStore(), raft.NewInmemSnapshotStore(), net.Join("addr-"+raft.ServerAddress(id))
 	conf := crashConfig(id)

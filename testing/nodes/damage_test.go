@@ -27,12 +27,13 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file damages files of a stopped server at random. Started again it must have all that was acknowledged,
-// or refuse, or say as an error what it has lost: never go on in silence with less, or with something else.
+// This file damages the files of a stopped server at random. On its next start the server must
+// have every acknowledged write, or refuse to start, or log an error about the loss. It must
+// never continue silently with missing or wrong data.
 
 var damages = flag.Int("damages", 30, "how many times the files of each kind of server are damaged at random")
 
-// remedy is in whatever is said about damage.
+// remedy is the advice that every message about damage must contain.
 const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy"
 
 type fileStore interface {
@@ -114,10 +115,10 @@ func (s *fileServer) stop(t *testing.T) {
 	}
 }
 
-// commands are what the FSM has got.
+// commands returns the commands that the FSM has applied, joined by spaces.
 func (s *fileServer) commands() string { return string(bytes.Join(s.fsm.Logs(), []byte(" "))) }
 
-// within waits for a condition.
+// within reports whether a condition becomes true within d.
 func within(d time.Duration, condition func() bool) bool {
 	for end := time.Now().Add(d); !condition(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
@@ -127,8 +128,8 @@ func within(d time.Duration, condition func() bool) bool {
 	return true
 }
 
-// apply has the leader of some servers apply a command, and waits until all have it. It returns what
-// the leader has.
+// apply has the leader apply a command, and waits until all servers have it. It returns all
+// commands that the leader has applied.
 func apply(servers []*fileServer, command string) (commands string, err error) {
 	var leader *fileServer
 	done := within(time.Minute, func() bool {
@@ -150,7 +151,8 @@ func apply(servers []*fileServer, command string) (commands string, err error) {
 	return commands, nil
 }
 
-// live lets n servers live on the files in a directory, each in one of its own: they write and take a snapshot.
+// live runs n servers, each in its own subdirectory of dir. They apply some commands, take a
+// snapshot and stop.
 func live(t *testing.T, open func(string) (fileStore, error), dir string, n int, name string) {
 	race.Synctest(t, func(t *testing.T) {
 		net := rafttest.NewNetwork(1)
@@ -194,7 +196,8 @@ func filesIn(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// damageFile does something random to a file. others are servers' directories that have one of that name, perhaps.
+// damageFile deletes, truncates, empties, replaces or corrupts a file at random. A replacement
+// is the file of the same name in one of the directories in others.
 func damageFile(dir, name string, others map[string]string, rng *rand.Rand) (what string, err error) {
 	path := filepath.Join(dir, name)
 	b, err := os.ReadFile(path)
@@ -221,7 +224,8 @@ func damageFile(dir, name string, others map[string]string, rng *rand.Rand) (wha
 	return "a flipped bit", os.WriteFile(path, b, 0o600)
 }
 
-// withoutSums makes a Bolt file what hashicorp/raft would have written.
+// withoutSums removes the checksums from a Bolt file, so that it looks as if hashicorp/raft
+// had written it.
 func withoutSums(t *testing.T, path string) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true})
 	if err != nil {
@@ -294,8 +298,8 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-// resume starts servers of which the first one has a damaged file, and returns what became of that. The error is about
-// what is lost in silence.
+// resume starts the servers, of which the first has a damaged file, and returns the outcome in
+// a few words. It returns an error if data was lost silently.
 func resume(t *testing.T, open func(string) (fileStore, error), dir string, n int) (result string, err error) {
 	var want []string
 	for _, name := range []string{"a", "b"} {

@@ -14,12 +14,12 @@ import (
 type disk struct {
 	raft.InmemCommitTrackingStore
 	sync    time.Duration // how long a write takes
-	slow    atomic.Int64  // about how much longer each takes now, in nanoseconds: half as much at least
+	slow    atomic.Int64  // extra time per write in nanoseconds, varied by ±50%
 	gate    gate.Gate
-	writes  atomic.Int64 // of entries
+	writes  atomic.Int64 // counts the writes of entries
 	failure atomic.Pointer[error]
-	stable  atomic.Pointer[error] // of the stable store
-	reading atomic.Pointer[error] // of entries
+	stable  atomic.Pointer[error] // the error for writes to the stable store
+	reading atomic.Pointer[error] // the error for reads of entries
 }
 
 // fail makes every write to the log fail, until it is called with nil.
@@ -31,7 +31,7 @@ func (d *disk) fail(err error) {
 	d.failure.Store(&err)
 }
 
-// failStable is fail for the stable store.
+// failStable makes every write to the stable store fail with err.
 func (d *disk) failStable(err error) { d.stable.Store(&err) }
 
 // failReads makes every read of an entry fail, until it is called with nil.
@@ -43,7 +43,8 @@ func (d *disk) failReads(err error) {
 	d.reading.Store(&err)
 }
 
-// GetLog is what the node reads by: a disk does not say that it reads ranges.
+// GetLog handles all of the node's reads, because disk does not announce support for reading
+// ranges.
 func (d *disk) GetLog(index uint64, e *raft.Log) error {
 	if err := d.reading.Load(); err != nil {
 		return *err
@@ -51,7 +52,7 @@ func (d *disk) GetLog(index uint64, e *raft.Log) error {
 	return d.InmemCommitTrackingStore.GetLog(index, e)
 }
 
-// flush is the part of a write that takes time.
+// flush simulates the delay of a write, and returns the injected failure, if any.
 func (d *disk) flush(failure *atomic.Pointer[error]) error {
 	slow := time.Duration(d.slow.Load())
 	time.Sleep(d.sync + slow/2 + rand.N(slow+1))

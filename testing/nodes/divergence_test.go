@@ -13,7 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file plants the usual faults of a service in its FSM, and waits for the servers to find them (R41).
+// This file plants typical bugs in a service's FSM, and checks that the servers detect the
+// diverged state (R41).
 
 // account is a ComparableFSM that adds up its commands.
 type account struct {
@@ -31,7 +32,7 @@ type book struct {
 // flaws are the faults of one server's account. They outlive a restart.
 type flaws struct {
 	readsClock, forgetsFees bool
-	skips                   string // a command
+	skips                   string // a command that Apply ignores
 	miscounts               func() bool
 }
 
@@ -82,15 +83,16 @@ func (a *account) Digest() (string, func(context.Context) ([]byte, error)) {
 	return "account/1", func(context.Context) ([]byte, error) { return fmt.Append(nil, b), nil }
 }
 
-// bank is a cluster of accounts. Before a fault is planted, victim follows lead.
+// bank is a cluster whose FSMs are accounts. Before a fault is planted, lead is the leader and
+// victim is a follower.
 type bank struct {
 	*cluster
 	lead, victim *node
 	accounts     map[*node]*account
 }
 
-// Each fault is reported by the first comparison that the servers make by themselves, on every server. The flaws of a
-// binary are the same on all servers, and circumstances single one out.
+// The first automatic comparison reports each fault, on every server. A bug in the binary is
+// present on all servers, but the scenario triggers it on only one.
 func TestPlantedFaultsAreFound(t *testing.T) {
 	const interval = 5 * time.Minute
 	for _, tt := range []struct {
@@ -160,7 +162,7 @@ func TestPlantedFaultsAreFound(t *testing.T) {
 						}
 					}
 					if got := n.Status().Comparison; !slices.Equal(got.Diverged, []raft.ServerID{wrong.id}) || len(got.Missing) > 0 {
-						t.Errorf("%s reports %+v, and %s is wrong", n.id, got, wrong.id)
+						t.Errorf("%s reports %+v, want %s as the only diverged server", n.id, got, wrong.id)
 					}
 				}
 				time.Sleep(time.Second)

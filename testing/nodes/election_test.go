@@ -29,7 +29,8 @@ func TestNodeElection(t *testing.T) {
 		first.stop()
 		stopped := time.Now()
 		second, _ := c.split()
-		// A dead leader is noticed within 3 timeouts; an election takes 2, twice if split.
+		// A dead leader is noticed within 3 timeouts. An election takes 2 more, or 4 after a
+		// split vote.
 		if took := time.Since(stopped); took > 10*time.Second {
 			t.Errorf("failover took %v", took)
 		}
@@ -42,8 +43,8 @@ func TestNodeElection(t *testing.T) {
 	})
 }
 
-// A leader that loses contact to a majority steps down within its lease and the grace of
-// one look more, and knows no leader then.
+// A leader that loses contact with a majority steps down within its lease plus one check
+// interval, and then reports no leader.
 func TestNodeLease(t *testing.T) {
 	forBothVotes(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -51,7 +52,7 @@ func TestNodeLease(t *testing.T) {
 		c.cut(lead, followers[0])
 		time.Sleep(10 * lease)
 		if lead.State() != raft.Leader {
-			t.Fatal("the leader gave up with a majority")
+			t.Fatal("the leader stepped down although it reaches a majority")
 		}
 		c.cut(lead, followers[1])
 		cut := time.Now()
@@ -65,8 +66,8 @@ func TestNodeLease(t *testing.T) {
 	})
 }
 
-// A server that was cut off does not disturb the others when it comes back: with
-// pre-vote its term has not grown, without it it is refused as long as the leader lives.
+// A server that returns from a partition does not disturb the others. With pre-vote its term
+// has not grown, and without pre-vote the others refuse it while the leader lives.
 func TestNodeReturnIsQuiet(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -87,8 +88,8 @@ func TestNodeReturnIsQuiet(t *testing.T) {
 	})
 }
 
-// A leader that is cut off in one direction only, and so hears nothing or is not heard,
-// is replaced, and the cluster keeps its leader from then on.
+// A leader that is cut off in one direction, so that it cannot receive or cannot send, is
+// replaced. The new leader then stays.
 func TestNodeOneWayPartition(t *testing.T) {
 	for _, direction := range []string{"deaf", "mute"} {
 		t.Run(direction, func(t *testing.T) {
@@ -115,8 +116,8 @@ func TestNodeOneWayPartition(t *testing.T) {
 	}
 }
 
-// Three nodes, one down, and the leader loses its other follower's answers, which still
-// hears it: somebody leads again once the link is back.
+// One of three servers is down, and messages from the remaining follower to the leader are
+// lost. Once that link is healed, the cluster soon has a leader again.
 func TestNodeHalfLostFollower(t *testing.T) {
 	forBothVotes(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -132,8 +133,8 @@ func TestNodeHalfLostFollower(t *testing.T) {
 	})
 }
 
-// The leader reaches one of two followers that hear each other: it leads on, and the
-// other one does no harm.
+// The leader is cut off from one follower, which still reaches the other follower. The leader
+// keeps its leadership and its term.
 func TestNodePartialPartition(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -149,7 +150,8 @@ func TestNodePartialPartition(t *testing.T) {
 	})
 }
 
-// Pre-vote on some servers only, with differing terms: there is always a leader soon.
+// A cluster in which only some servers use pre-vote, and whose terms therefore differ, always
+// elects a leader soon.
 func TestNodeMixedPreVote(t *testing.T) {
 	bubble(t, options{size: 5, prepare: func(n *node) {
 		n.conf.PreVoteDisabled = len(n.c.nodes)%2 == 0
@@ -173,7 +175,7 @@ func TestNodeMixedPreVote(t *testing.T) {
 	})
 }
 
-// A transport that does not know pre-vote turns it off.
+// If the transport does not support pre-vote, the node holds elections without it.
 func TestNodeTransportWithoutPreVote(t *testing.T) {
 	type plain struct{ raft.Transport }
 	prepare := func(n *node) { n.wire = func(t raft.Transport) raft.Transport { return plain{t} } }
@@ -187,15 +189,14 @@ func TestNodeTransportWithoutPreVote(t *testing.T) {
 	})
 }
 
-// One voter needs nobody else: to commit the disk is enough, and to lead it waits for
-// nobody's heartbeats.
+// A single voter commits with one disk write, and elects itself after a restart.
 func TestNodeSingle(t *testing.T) {
 	forBothVotes(t, options{size: 1, sync: 5 * time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
 		start := time.Now()
 		lead.apply("a")
 		if got := time.Since(start); got != 5*time.Millisecond {
-			t.Errorf("a write took %v, want one of the disk", got)
+			t.Errorf("a write took %v, want the time of one disk write", got)
 		}
 		patience := raft.DefaultConfig().HeartbeatTimeout
 		lead.stop()
@@ -203,10 +204,10 @@ func TestNodeSingle(t *testing.T) {
 		lead.start()
 		c.leader().apply("b")
 		if got := time.Since(start); got < patience || got > 2*patience+patience/10 {
-			t.Errorf("it led again after %v, so services have no time to look", got)
+			t.Errorf("the server led again after %v, want one to two HeartbeatTimeouts, so that services have time to set up", got)
 		}
 
-		// Who is in a hurry makes it look at its clock.
+		// Reloading a changed HeartbeatTimeout makes the server start the election at once.
 		lead.stop()
 		start = time.Now()
 		lead.start()
@@ -218,14 +219,14 @@ func TestNodeSingle(t *testing.T) {
 		}
 		c.leader().apply("c")
 		if got := time.Since(start); got >= patience/10 {
-			t.Errorf("it led again after %v although its timeout was changed", got)
+			t.Errorf("the server led again only after %v, although its timeout was reloaded", got)
 		}
 		c.expect("a", "b", "c")
 	})
 }
 
-// A server without any state waits, and does not stand, until it is bootstrapped. It
-// may be bootstrapped while it runs, as a voter only and once only.
+// A server without any state starts no election until it is bootstrapped. A running server can
+// be bootstrapped once, and only as a voter.
 func TestNodeBootstrapLater(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		n := c.add()
@@ -235,7 +236,7 @@ func TestNodeBootstrapLater(t *testing.T) {
 			t.Fatalf("%v with term %d", n, n.CurrentTerm())
 		}
 		c.want(n.BootstrapCluster(c.configuration()), raft.ErrNotVoter)
-		n.stop() // a crash in the middle of a bootstrap has left its term
+		n.stop() // simulates a crash that left only the term of a bootstrap
 		if err := n.disk.SetUint64([]byte("CurrentTerm"), 1); err != nil {
 			t.Fatal(err)
 		}
@@ -248,7 +249,7 @@ func TestNodeBootstrapLater(t *testing.T) {
 	})
 }
 
-// A leader of servers that are far away, in which nobody writes, stays.
+// An idle cluster with a high latency between its servers keeps its leader.
 func TestNodeFarFollowers(t *testing.T) {
 	for _, way := range []time.Duration{100 * time.Millisecond, 155 * time.Millisecond, 225 * time.Millisecond} {
 		for _, timeout := range []time.Duration{time.Second, 5 * time.Second} {

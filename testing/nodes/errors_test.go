@@ -27,7 +27,7 @@ import (
 // root is the folder of the module.
 var root = filepath.Join("..", "..")
 
-// libraryErrors are those of this module's packages.
+// libraryErrors maps the names of this module's exported errors to their values.
 var libraryErrors = map[string]error{
 	"ErrAbortedByRestore":                raft.ErrAbortedByRestore,
 	"ErrCantBootstrap":                   raft.ErrCantBootstrap,
@@ -65,7 +65,8 @@ var libraryErrors = map[string]error{
 	"rafttest.ErrCrashed":                rafttest.ErrCrashed,
 }
 
-// docs/errors.md has every exported error of the library, and says the truth about ErrNoEffect.
+// docs/errors.md lists every exported error of the library, and says correctly whether each
+// one matches ErrNoEffect.
 func TestDocumentedErrors(t *testing.T) {
 	doc, err := os.ReadFile(filepath.Join(root, "docs", "errors.md"))
 	if err != nil {
@@ -79,11 +80,11 @@ func TestDocumentedErrors(t *testing.T) {
 	}
 	exported := exportedErrors(t)
 	if got := slices.Sorted(maps.Keys(documented)); !slices.Equal(got, exported) {
-		t.Errorf("documented are %q,\nexported %q", got, exported)
+		t.Errorf("the documented errors are %q,\nbut the exported ones are %q", got, exported)
 	}
 	for name, matches := range documented {
 		err, ok := libraryErrors[name]
-		if !ok && strings.HasPrefix(name, "raftmdb.") { // of another module
+		if !ok && strings.HasPrefix(name, "raftmdb.") { // raftmdb is another module, and cannot be imported here
 			continue
 		}
 		if !ok || errors.Is(err, raft.ErrNoEffect) != matches {
@@ -147,7 +148,8 @@ func packageNames(file *ast.File) (names []string) {
 	return names
 }
 
-// Refusals without a name match as well, and none of them hides what it wraps.
+// Refusals that have no exported error also match ErrNoEffect, and a wrapped error such as
+// ErrNotVoter still matches.
 func TestRefusalsHaveNoEffect(t *testing.T) {
 	r := rafttest.MakeCluster(1, t, nil).Leader()
 	conf := r.ReloadableConfig()

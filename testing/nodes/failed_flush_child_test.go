@@ -42,13 +42,14 @@ func startAlone(t *testing.T, store fileStore, bootstrap bool) *alone {
 	}
 	a.Raft = r
 	if !<-r.LeaderCh() {
-		t.Fatal("it does not lead")
+		t.Fatal("the server has not become the leader")
 	}
 	return a
 }
 
-// The same with files of the operating system, in a process whose flushes all fail from some moment on: a node stops, whatever
-// the number of the error. Started again it has all that was acknowledged, whatever the disk has made of the rest.
+// This is TestFailedFlush on real files, in a child process whose flushes all start to fail.
+// The node stops, whatever the errno is. After a restart it has every acknowledged write,
+// whether or not the unflushed pages have survived.
 func TestFailedFlushOfFiles(t *testing.T) {
 	const acked = 20
 	for kind, open := range map[string]func(dir string) (fileStore, error){
@@ -81,9 +82,9 @@ func TestFailedFlushOfFiles(t *testing.T) {
 					}
 					<-n.Done()
 					if !errors.Is(n.Err(), syscall.EIO) {
-						t.Errorf("it has stopped with %v", n.Err())
+						t.Errorf("the node has stopped with %v, want EIO", n.Err())
 					}
-					_ = store.Close() // as its program does
+					_ = store.Close() // a service would also close its store
 				})
 				for _, lost := range []bool{false, true} {
 					now := filepath.Join(dir, fmt.Sprint("lost ", lost))
@@ -102,7 +103,7 @@ func TestFailedFlushOfFiles(t *testing.T) {
 						t.Error(err)
 					}
 					if got := n.fsm.list(); len(got) < acked || got[acked-1] != fmt.Sprint(acked-1) {
-						t.Errorf("pages lost: %v; it has %q", lost, got)
+						t.Errorf("pages lost: %v; the FSM has only %q", lost, got)
 					}
 				}
 			})
@@ -110,7 +111,8 @@ func TestFailedFlushOfFiles(t *testing.T) {
 	}
 }
 
-// forgetUnflushed puts back what files had before, as a reboot does with pages that a disk did not take.
+// forgetUnflushed resets the pages of the files in now to their contents in before. A reboot
+// does the same to pages that never reached the disk.
 func forgetUnflushed(t *testing.T, before, now string) {
 	t.Helper()
 	const page = 4096

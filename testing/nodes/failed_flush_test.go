@@ -45,9 +45,9 @@ func startOnDisk(t *testing.T, disk *crashtest.Disk, acked []string) *onDisk {
 	await(t, "a leader", func() bool { return s.State() == raft.Leader })
 	mustDo(t, s.Barrier(0))
 	if got := s.fsm.list(); len(got) < len(acked) || !slices.Equal(got[:len(acked)], acked) {
-		t.Fatalf("the server has %q, acknowledged was %q", got, acked)
+		t.Fatalf("the server has %q, but %q was acknowledged", got, acked)
 	}
-	s.acked = s.fsm.list() // one that failed may have been stored all the same
+	s.acked = s.fsm.list() // a failed write may have been stored nevertheless
 	return s
 }
 
@@ -70,17 +70,17 @@ func (s *onDisk) stop(t *testing.T) {
 	}
 }
 
-// The disk of a server fails for a moment, as it flushes its log. The server stops, whatever the error is; its supervisor
-// starts it again, it acknowledges 20 entries on the disk that works again, and the machine is rebooted in good
-// order. All that was acknowledged is there.
+// A server's disk fails briefly while the log is flushed, and the server stops, whatever the
+// error is. The server is restarted, acknowledges 20 more entries, and its machine is rebooted
+// cleanly. Every acknowledged entry must survive.
 func TestFailedFlush(t *testing.T) {
 	for _, failure := range []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.ENODATA} {
-		for after := range 5 { // flushes: of entries, of a new segment, of its name
+		for after := range 5 { // covers the flushes of entries, of a new segment, and of its directory
 			t.Run(fmt.Sprintf("%v after %d", failure, after), func(t *testing.T) {
 				race.Synctest(t, func(t *testing.T) {
 					disk := crashtest.NewDisk()
 					s := startOnDisk(t, disk, nil)
-					if err := s.write(58); err != nil { // nearly a segment
+					if err := s.write(58); err != nil { // almost fills a segment
 						t.Fatal(err)
 					}
 					n := 0

@@ -15,7 +15,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests what a server shows and what it gives up when the history forks (R39), and damage on one server.
+// This file tests which state a server shows and which it discards when the history forks
+// (R39). It also tests damage on a single server.
 
 // soon returns a context that ends after ten seconds, which is ample for a call that can succeed.
 func soon(t *testing.T) context.Context {
@@ -65,7 +66,8 @@ func TestTentativeStateIsHidden(t *testing.T) {
 	}
 }
 
-// A leader that reaches its followers by heartbeats alone stays the leader, and cannot commit its restore.
+// A leader whose heartbeats arrive but whose entries do not stays the leader, but cannot
+// commit its Restore. Clients must not see the restored state meanwhile.
 func TestLeaderHidesItsUncommittedRestore(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -131,7 +133,8 @@ func TestLastCopyIsKept(t *testing.T) {
 	})
 }
 
-// The commit index reaches the LogStore only with the next entry, and the last write has none.
+// A clean shutdown preserves the commit index of the last write, although the LogStore
+// normally gets a commit index only with the next entry.
 func TestLastCopyIsKeptAfterAShutdown(t *testing.T) {
 	bubble(t, options{config: func(c *raft.Config) { c.RestoreCommittedLogs = true }}, func(t *testing.T, c *cluster) {
 		keeper, _ := c.loseMajority()
@@ -142,7 +145,8 @@ func TestLastCopyIsKeptAfterAShutdown(t *testing.T) {
 	})
 }
 
-// The two ways out of a dispute.
+// A dispute over committed entries ends when the cluster is recovered from the last copy, or
+// when that copy is discarded.
 func TestDisputeEnds(t *testing.T) {
 	t.Run("the cluster is recovered from the last copy", func(t *testing.T) {
 		for _, hasFSM := range []bool{false, true} {
@@ -177,7 +181,8 @@ func TestDisputeEnds(t *testing.T) {
 	})
 }
 
-// An operator's choice needs no further step, although the server gives up committed entries for it.
+// A server that an operator left out of a recovery can simply be added again, although it must
+// then discard committed entries.
 func TestServerLeftOutOfARecoveryIsAddedAgain(t *testing.T) {
 	for _, hasFSM := range []bool{false, true} {
 		bubble(t, options{}, func(t *testing.T, c *cluster) {
@@ -200,13 +205,14 @@ func TestServerLeftOutOfARecoveryIsAddedAgain(t *testing.T) {
 	}
 }
 
-// An FSM that has refused its first snapshot has no state to go back to, and its log lacks nothing.
+// An FSM that has refused its first snapshot has no state, although its server's log is
+// complete. The leader must send another snapshot, and promote the server only after that.
 func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
 	bubble(t, options{config: trailing(100)}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
 		next := c.others(lead)[0]
 		config := next.ReloadableConfig()
-		config.TrailingLogs = 1000 // so that no entry is a reason for a snapshot
+		config.TrailingLogs = 1000 // keeps all entries, so that no missing entry triggers a snapshot
 		if err := next.ReloadConfig(config); err != nil {
 			t.Fatal(err)
 		}

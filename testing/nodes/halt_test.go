@@ -28,7 +28,8 @@ func (j haltingJournal) Apply(e *raft.Log) any {
 	return j.journal.Apply(e)
 }
 
-// haltingBatches applies nothing of a batch that has the command "bad", and then returns a result that shape makes.
+// haltingBatches applies no entry of a batch that contains the command "bad". For such a batch
+// it returns the results that shape builds.
 type haltingBatches struct {
 	haltingJournal
 	shape func(halt any, entries int) []any
@@ -98,7 +99,7 @@ func testHalt(t *testing.T, shape func(any, int) []any, cause error) {
 	})
 }
 
-// A follower that has halted tells its callers and its operator why.
+// A halted follower reports the cause to its callers and in its status.
 func TestHaltedFollowerSaysWhy(t *testing.T) {
 	failures := map[raft.ServerID]*atomic.Pointer[error]{}
 	bubble(t, options{prepare: func(n *node) {

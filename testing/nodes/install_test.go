@@ -16,7 +16,8 @@ import (
 
 // This file tests installing snapshots on followers.
 
-// lag makes a follower miss so much that it needs a snapshot.
+// lag stops a follower, and compacts the leader's log so that the follower will need a
+// snapshot.
 func (c *cluster) lag(lead, away *node) {
 	c.t.Helper()
 	away.stop()
@@ -48,15 +49,15 @@ func TestNodeInstall(t *testing.T) {
 			if away.snapshotIndex() != lead.snapshotIndex() || away.firstIndex() <= lead.snapshotIndex() {
 				t.Errorf("the follower has snapshot %d and a log from %d, want %d", away.snapshotIndex(), away.firstIndex(), lead.snapshotIndex())
 			}
-			away.restart() // on the snapshot and the log above it
+			away.restart() // starts from the snapshot and the entries after it
 			lead.apply("z")
 			c.converge()
 		})
 	}
 }
 
-// While the FSM restores, the follower votes and hears its leader, and entries above
-// the snapshot arrive.
+// While its FSM restores a snapshot, a follower still votes, answers heartbeats, and stores
+// the entries that follow the snapshot.
 func TestNodeInstallWhileBusy(t *testing.T) {
 	bubble(t, options{config: trailing(2)}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -74,7 +75,7 @@ func TestNodeInstallWhileBusy(t *testing.T) {
 		if got := away.fsm.list(); len(got) != 0 {
 			t.Errorf("%q was applied during a restore", got)
 		}
-		// It is needed for the next election.
+		// The next election needs the vote of the restoring follower.
 		followers[1].stop()
 		lead.stop()
 		followers[1].start()
@@ -85,7 +86,7 @@ func TestNodeInstallWhileBusy(t *testing.T) {
 	})
 }
 
-// A snapshot that arrives while the FSM still applies waits for its turn.
+// A snapshot that arrives while the FSM is applying entries is restored afterwards.
 func TestNodeInstallWhileApplying(t *testing.T) {
 	bubble(t, options{config: trailing(2)}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -103,14 +104,14 @@ func TestNodeInstallWhileApplying(t *testing.T) {
 	})
 }
 
-// An FSM that fails to restore applies nothing more, and keeps its node in the cluster;
-// the next snapshot may help.
+// An FSM that fails to restore a snapshot gets no more entries. Its node stays in the cluster,
+// and recovers with the next snapshot.
 func TestNodeInstallRestoreFails(t *testing.T) {
 	bubble(t, options{config: trailing(2)}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
 		away := followers[0]
 		c.lag(lead, away)
-		time.Sleep(2 * wireTimeout) // no entry that was sent before is under way any more
+		time.Sleep(2 * wireTimeout) // lets all requests that were sent earlier time out
 		away.fsm.failing.Store(true)
 		away.start()
 		time.Sleep(10 * time.Second)
@@ -126,8 +127,9 @@ func TestNodeInstallRestoreFails(t *testing.T) {
 	})
 }
 
-// Why an FSM has refused a snapshot is said by all who report that the server is behind: it, its leader, and whoever
-// waits for its vote. That the connection breaks while the leader waits for the answer changes nothing.
+// The error with which an FSM refused a snapshot appears in the server's status, in the
+// leader's status, and in the errors of Snapshot and AddServer. This also holds if the
+// connection breaks while the leader waits for the answer.
 func TestNodeInstallRefusalIsKnown(t *testing.T) {
 	for _, cuts := range []bool{false, true} {
 		bubble(t, options{config: trailing(2), prepare: files(func(*node, *crashtest.Disk, string) {})}, func(t *testing.T, c *cluster) {
@@ -164,7 +166,7 @@ func TestNodeInstallRefusalIsKnown(t *testing.T) {
 			lead.apply("z")
 			c.converge()
 			if text := late.Status().StoreError; text != "" {
-				t.Errorf("all is well, and the server says %q", text)
+				t.Errorf("the server has recovered, but still reports %q", text)
 			}
 		})
 	}
@@ -188,8 +190,8 @@ func TestNodeStartRestoreFails(t *testing.T) {
 	})
 }
 
-// A snapshot that takes longer to send than the log takes to turn over is sent once: what
-// follows it is kept meanwhile.
+// A snapshot is sent only once even if its transfer outlasts several compactions, because the
+// leader keeps the entries that follow it.
 func TestNodeInstallSlowerThanTheLog(t *testing.T) {
 	config := func(conf *raft.Config) {
 		conf.SnapshotThreshold, conf.SnapshotInterval, conf.TrailingLogs = 10, 100*time.Millisecond, 10
@@ -245,8 +247,8 @@ func TestNodeInstallInterrupted(t *testing.T) {
 	})
 }
 
-// A follower with a dead leader's entries gets a snapshot, and keeps none of them, below or
-// above it: it may lead afterwards.
+// A follower with a deposed leader's uncommitted entries installs a snapshot and discards all
+// of those entries, before and after the snapshot's index. The follower can lead afterwards.
 func TestNodeInstallOnDivergentLog(t *testing.T) {
 	bubble(t, options{config: trailing(0)}, func(t *testing.T, c *cluster) {
 		old := c.leader()
@@ -300,8 +302,8 @@ func TestNodeWipedFollower(t *testing.T) {
 	}
 }
 
-// A server is shut down while its FSM, which keeps its state on disk, restores a snapshot, and is done with it a moment
-// later: the next start goes on from there.
+// A server is shut down while its durable FSM restores a snapshot, and the restore finishes a
+// moment later. The next start continues from the restored state.
 func TestNodeShutdownWhileRestoring(t *testing.T) {
 	bubble(t, options{config: trailing(0)}, func(t *testing.T, c *cluster) {
 		lead := c.leader()

@@ -12,17 +12,18 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests AddServer, and voters that lose their disk (R30). The steps of a join are in testdata/scripts.
+// This file tests AddServer, and voters that lose their disk (R30). The scripts in
+// testdata/scripts test the individual steps of a join.
 
-// join calls AddServer with so much time.
+// join calls AddServer for x with the given timeout.
 func (n *node) join(x *node, within time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
 	return n.AddServer(ctx, x.id, x.addr)
 }
 
-// A server joins a cluster, also one of one, and has its vote when AddServer returns: with it the cluster can do
-// without another.
+// A server joins a cluster of any size, and is a voter when AddServer returns. The cluster can
+// then survive the loss of another server.
 func TestNodeAddServer(t *testing.T) {
 	for _, size := range []int{1, 2, 3} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
@@ -51,7 +52,7 @@ func TestNodeAddServer(t *testing.T) {
 	}
 }
 
-// A server that can't join changes nothing, and the error says what to do.
+// AddServer changes nothing for a server that cannot join, and its error says what to do.
 func TestNodeAddServerRefused(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -88,8 +89,8 @@ func TestNodeAddServerRefused(t *testing.T) {
 	})
 }
 
-// A server that dies half way holds up nobody, not even a cluster of one, and has its vote when it is back, though
-// its caller is gone.
+// A server that dies while it joins does not block writes, even in a cluster of one. When it
+// returns it becomes a voter, although the AddServer call has timed out.
 func TestNodeAddServerHalfWay(t *testing.T) {
 	bubble(t, options{size: 1, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, x := c.leader(), c.add()
@@ -111,7 +112,8 @@ func TestNodeAddServerHalfWay(t *testing.T) {
 	})
 }
 
-// A server that follows but can't reach the leader would be no help in an election: it gets no vote.
+// A server that receives entries but cannot reach the leader is not promoted to voter, because
+// it would be useless in an election.
 func TestNodeAddServerWithoutWayBack(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, x := c.leader(), c.add()
@@ -133,7 +135,7 @@ func TestNodeAddServerWithoutWayBack(t *testing.T) {
 	})
 }
 
-// A voter that comes back with an empty disk has no vote until it has everything again.
+// A voter that returns with an empty disk loses its vote until it has caught up.
 func TestNodeVoterComesBackEmpty(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -150,8 +152,8 @@ func TestNodeVoterComesBackEmpty(t *testing.T) {
 	})
 }
 
-// A dead voter is replaced without a moment that needs all others, and so with a crash after each step: see
-// docs/operations.md.
+// The steps in docs/operations.md replace a dead voter without ever needing all other servers
+// at once. The leader restarts after each step.
 func TestNodeReplacement(t *testing.T) {
 	for _, sameAddress := range []bool{false, true} {
 		t.Run(fmt.Sprintf("same address %t", sameAddress), func(t *testing.T) {
@@ -180,7 +182,7 @@ func TestNodeReplacement(t *testing.T) {
 				}
 				lead := c.leader()
 				c.wait("the end", func() bool { return lead.suffrage(x.id) == "Voter" && lead.suffrage(dead.id) == "" })
-				c.others(lead, x)[0].stop() // one of three may fail again
+				c.others(lead, x)[0].stop() // the cluster tolerates one failure again
 				lead.apply("b")
 			})
 		})

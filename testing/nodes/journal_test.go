@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
-// history is what the FSMs of a cluster have applied, by index: no two of them may
-// ever apply different commands at one index (State Machine Safety, Figure 3).
+// history records the commands that a cluster's FSMs have applied, by index. No two FSMs may
+// apply different commands at one index (State Machine Safety, Figure 3 of the Raft paper).
 type history struct {
 	mu       sync.Mutex
 	commands map[uint64]string
@@ -48,10 +48,10 @@ type journal struct {
 	id      raft.ServerID
 	history *history
 
-	apply      gate.Gate     // before each Apply
-	restore    gate.Gate     // before each Restore
-	persist    gate.Gate     // before each Persist
-	applyTime  time.Duration // of each Apply
+	apply      gate.Gate     // can block each Apply
+	restore    gate.Gate     // can block each Restore
+	persist    gate.Gate     // can block each Persist
+	applyTime  time.Duration // the duration of each Apply
 	failing    atomic.Bool   // Restore fails
 	restored   atomic.Int64  // how many Restores have succeeded
 	released   atomic.Int64  // how many snapshots were released
@@ -73,7 +73,7 @@ func (j *journal) enter() (leave func()) {
 	return func() { j.inProgress.Add(-1) }
 }
 
-// Apply returns how many commands there are.
+// Apply records the command and returns the number of commands so far.
 func (j *journal) Apply(e *raft.Log) any {
 	defer j.enter()()
 	j.batches.Add(1)
@@ -106,7 +106,7 @@ func (j *journal) Snapshot() (raft.FSMSnapshot, error) {
 	return &journalSnapshot{j, j.list()}, nil
 }
 
-var errRestore = fmt.Errorf("the FSM does not want to")
+var errRestore = fmt.Errorf("the FSM refuses to restore")
 
 func (j *journal) Restore(rc io.ReadCloser) error {
 	defer rc.Close()
@@ -148,8 +148,8 @@ func (s *journalSnapshot) Persist(sink raft.SnapshotSink) error {
 
 func (s *journalSnapshot) Release() { s.journal.released.Add(1) }
 
-// batchJournal is a journal that takes batches, and remembers configurations like
-// commands.
+// batchJournal is a journal that implements BatchingFSM. It ignores the configurations in a
+// batch.
 type batchJournal struct{ *journal }
 
 var _ raft.BatchingFSM = batchJournal{}
@@ -169,7 +169,7 @@ func (j batchJournal) ApplyBatch(entries []*raft.Log) []any {
 	return responses
 }
 
-// configJournal is a journal that is told of configurations.
+// configJournal is a journal that implements ConfigurationStore.
 type configJournal struct {
 	*journal
 	mu      sync.Mutex

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests what nodes log: enough to know what is wrong, and no more.
+// This file tests that nodes log enough to explain a problem, without flooding the log.
 
 // logbook keeps the lines that a node logs, as text.
 type logbook struct {
@@ -38,7 +38,7 @@ func (l *logbook) take() []string {
 	return l.lines
 }
 
-// logbooks are those of a cluster, by server.
+// logbooks holds the logbook of each server of a cluster.
 type logbooks map[raft.ServerID]*logbook
 
 // keep makes a node log all levels to its book.
@@ -78,10 +78,9 @@ func (s *fullStore) Create(v raft.SnapshotVersion, index, term uint64, c raft.Co
 	return s.SnapshotStore.Create(v, index, term, c, ci, t)
 }
 
-// Whatever lasts is logged by the server that has the trouble: when it begins, once a minute,
-// and when it is over. The others have nothing to say, but for a few lines at its beginning
-// and its end.
-func TestNodeLogsWhatLasts(t *testing.T) {
+// The server that has a lasting problem logs it when it begins, once a minute, and when it
+// ends. The other servers log only a few lines at the beginning and the end.
+func TestNodeLogsLastingProblems(t *testing.T) {
 	refuseSnapshots := func(m rafttest.Message) error {
 		if _, ok := m.Request.(*raft.InstallSnapshotRequest); ok {
 			return errors.New("no way for snapshots")
@@ -195,9 +194,9 @@ func TestNodeLogsWhatLasts(t *testing.T) {
 						kinds[text]++
 					}
 					if n := count(lines, tt.during); id == troubled.id && (n < 2 || n > 4) {
-						t.Errorf("%d lines in three minutes say what is wrong:\n%s", n, strings.Join(lines[:min(len(lines), 50)], ""))
+						t.Errorf("%d lines in three minutes report the problem, want 2 to 4:\n%s", n, strings.Join(lines[:min(len(lines), 50)], ""))
 					} else if id != troubled.id && n > 0 {
-						t.Errorf("%d lines of %s, which has no trouble", n, id)
+						t.Errorf("%d lines report the problem on %s, which does not have it", n, id)
 					}
 				}
 				if total > 100 {
@@ -206,7 +205,7 @@ func TestNodeLogsWhatLasts(t *testing.T) {
 				tt.end(c, troubled, followers[0])
 				write(20 * time.Second)
 				if lines := logs[troubled.id].take(); count(lines, tt.over+".* lasted=(2m[45]|3m)") != 1 || count(lines, tt.during) > 1 {
-					t.Errorf("after its end:\n%s", strings.Join(lines, ""))
+					t.Errorf("want one line that reports the end of the problem, got:\n%s", strings.Join(lines, ""))
 				}
 			})
 		})

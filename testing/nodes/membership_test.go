@@ -54,7 +54,7 @@ func TestNodeMembership(t *testing.T) {
 	})
 }
 
-// heldFSM takes as long for each command as the command says.
+// heldFSM is an FSM that sleeps if a command is a duration, such as "20ms".
 type heldFSM struct{ *journal }
 
 func (f heldFSM) Apply(e *raft.Log) any {
@@ -64,8 +64,8 @@ func (f heldFSM) Apply(e *raft.Log) any {
 	return f.journal.Apply(e)
 }
 
-// Each change can name the index that GetConfiguration gives after the one before, even with a busy FSM. A hung FSM
-// holds up no change.
+// Each membership change can pass as prevIndex the index that GetConfiguration returns after
+// the previous change, even if the FSM is busy. A hung FSM blocks no change.
 func TestNodeChainsChanges(t *testing.T) {
 	prepare := func(n *node) { n.user = func(j *journal) raft.FSM { return heldFSM{j} } }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
@@ -90,7 +90,8 @@ func TestNodeChainsChanges(t *testing.T) {
 	})
 }
 
-// A voter counts at once: with two of three down, a fourth needs one of them back.
+// A new voter counts for the quorum at once: a cluster that has grown to four voters commits
+// with three of them, but not with two.
 func TestNodeAddedVoterCounts(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -107,7 +108,7 @@ func TestNodeAddedVoterCounts(t *testing.T) {
 	})
 }
 
-// A change with prevIndex is made only if the configuration is still that one (A1).
+// A change with prevIndex is made only if the latest configuration still has that index (A1).
 func TestNodePrevIndex(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -122,7 +123,7 @@ func TestNodePrevIndex(t *testing.T) {
 			t.Errorf("outcome %v", err)
 		}
 		if lead.suffrage("y") != "" {
-			t.Error("it was added all the same")
+			t.Error("the server was added despite the outdated prevIndex")
 		}
 		c.must(lead.AddNonvoter("y", "y", x.Index(), 0))
 		c.must(lead.Barrier(0)) // the FSM may be behind the change
@@ -157,13 +158,13 @@ func TestNodeBadChanges(t *testing.T) {
 	})
 }
 
-// Changes are made one at a time: the second waits until the first is committed (R8), no
-// longer than its timeout allows, or a while if it has none.
+// Membership changes are made one at a time (R8). The second waits for the first to be
+// committed, but no longer than its timeout, or a default if it has none.
 func TestNodeOneChangeAtATime(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
 		for _, f := range followers {
-			f.disk.gate.Hold() // heartbeats go on, commits don't
+			f.disk.gate.Hold() // heartbeats continue, but nothing is committed
 		}
 		first := lead.AddNonvoter("x", "x", 0, 0)
 		start := time.Now()
@@ -191,13 +192,14 @@ func TestNodeOneChangeAtATime(t *testing.T) {
 	})
 }
 
-// A new leader makes no change before an entry of its term is committed: two changes of
-// different terms could otherwise commit with majorities that do not meet.
+// A new leader makes no membership change before it has committed an entry of its term.
+// Otherwise two changes from different terms could be committed by majorities that do not
+// overlap.
 func TestNodeChangeWaitsForTerm(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old, followers := c.split()
 		old.apply("a")
-		time.Sleep(time.Second) // all know that the present configuration is committed
+		time.Sleep(time.Second) // all servers learn that the configuration is committed
 		c.heartbeatsOnly()
 		old.stop()
 		lead := c.claimant(followers...)
@@ -230,7 +232,7 @@ func TestNodeLeaderRemovesItself(t *testing.T) {
 			term := lead.CurrentTerm()
 			time.Sleep(time.Minute)
 			if lead.State() != raft.Leader || lead.CurrentTerm() != term || old.State() != want {
-				t.Errorf("the removed server does not rest: %v, %v with term %d, was %d", old, lead, lead.CurrentTerm(), term)
+				t.Errorf("the removed server disturbs the cluster: it is %v, and the leader is %v with term %d, was %d", old, lead, lead.CurrentTerm(), term)
 			}
 			c.want(old.Apply(nil, 0), map[bool]error{true: raft.ErrRaftShutdown, false: raft.ErrNotLeader}[shutdown])
 		})
@@ -253,8 +255,8 @@ func TestNodeDemotedLeader(t *testing.T) {
 	})
 }
 
-// A removed follower gets to know it, and does not campaign. If it could not be told
-// it is harmless.
+// A removed follower learns of its removal and does not campaign. A removed follower that
+// could not be reached does not disturb the cluster.
 func TestNodeRemovedFollower(t *testing.T) {
 	for _, reachable := range []bool{true, false} {
 		bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
@@ -283,8 +285,8 @@ func TestNodeRemovedFollower(t *testing.T) {
 	}
 }
 
-// A server that is removed, wiped and added again in one term gets the whole log: answers
-// of its former self do not count for it.
+// A server that is removed, wiped and added again within one term gets the whole log. The
+// leader does not count the answers that the server gave before it was wiped.
 func TestNodeRejoinInOneTerm(t *testing.T) {
 	bubble(t, options{latency: 10 * time.Millisecond, sync: 10 * time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -298,7 +300,7 @@ func TestNodeRejoinInOneTerm(t *testing.T) {
 			away.wipe()
 			away.start()
 			c.must(lead.AddVoter(away.id, away.addr, 0, 0))
-			// It has nothing yet, so it can't be what makes a majority.
+			// The wiped server has no entries yet, so it must not count towards this commit.
 			lead.apply("more")
 		}
 		c.converge()
@@ -330,8 +332,8 @@ func TestNodeChangeFallsBack(t *testing.T) {
 	})
 }
 
-// A voter with a stale configuration elects a candidate that it does not know, if that
-// has the newer log.
+// A voter with a stale configuration votes for a candidate that it does not know, if the
+// candidate has the newer log.
 func TestNodeVoterWithStaleConfiguration(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -341,8 +343,8 @@ func TestNodeVoterWithStaleConfiguration(t *testing.T) {
 		x.start()
 		c.must(lead.AddVoter(x.id, x.addr, 0, 0))
 		c.converge()
-		// Only the new server gets one entry more. Of four voters it, the stale one and
-		// one with a shorter log are left.
+		// Only the new server gets the next entry. After the leader stops, three of four
+		// voters remain: the new server, the stale one, and one with a shorter log.
 		c.cut(lead, followers[1])
 		before := lead.LastIndex()
 		lead.Apply([]byte("a"), 0)
@@ -373,8 +375,8 @@ func TestNodeAddressChange(t *testing.T) {
 	})
 }
 
-// The log settles a change of the membership, however busy the FSM is. Only where the FSM is to be told
-// the call waits for that.
+// A membership change completes when it is committed, however busy the FSM is. The call waits
+// for the FSM only if the FSM is a ConfigurationStore.
 func TestNodeChangeWithBusyFSM(t *testing.T) {
 	for _, told := range []bool{false, true} {
 		prepare := func(n *node) {
@@ -389,14 +391,15 @@ func TestNodeChangeWithBusyFSM(t *testing.T) {
 			lead.Apply([]byte("busy"), 0)
 			f := lead.AddNonvoter("x", "nowhere", 0, 0)
 			if done := outcome(f) == nil; done == told {
-				t.Errorf("an FSM that is to be told: %t, the call returned: %t", told, done)
+				t.Errorf("the FSM is a ConfigurationStore: %t, the call returned: %t; want exactly one to be true", told, done)
 			}
-			// What is on its way can't be overtaken by a change that is pinned to what is applied.
+			// GetConfiguration reports the applied index, so a change that passes it as
+			// prevIndex must not override the change that is not yet applied.
 			if index := lead.GetConfiguration().Index(); index != before || index > lead.AppliedIndex() {
 				t.Errorf("the configuration's index is %d, was %d, applied is %d", index, before, lead.AppliedIndex())
 			}
 			if err := outcome(lead.RemoveServer("x", before, time.Second)); err == nil {
-				t.Error("a change was made that knew of another configuration")
+				t.Error("a change with an outdated prevIndex was made")
 			}
 			lead.fsm.apply.Release()
 			c.must(f)
@@ -411,7 +414,8 @@ type configurable struct{ *journal }
 
 func (configurable) StoreConfiguration(uint64, raft.Configuration) {}
 
-// A survivor that has a term and no entry is recovered without an FSM too, and others can join it.
+// RecoverCluster works without an FSM on a server that has a term but no entries, and other
+// servers can then join it.
 func TestNodeRecoveredFromATerm(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]

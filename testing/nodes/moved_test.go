@@ -14,9 +14,10 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests servers that come back at another address (R33). What they tell each other then is in testdata/scripts.
+// This file tests servers that come back at another address (R33). The scripts in
+// testdata/scripts test the messages that they exchange.
 
-// move stops servers and starts them at other addresses, on what they have.
+// move stops servers and starts them at new addresses, with their existing stores.
 func move(nodes ...*node) {
 	for _, n := range nodes {
 		n.stop()
@@ -40,8 +41,8 @@ func (n *node) knows(servers ...*node) bool {
 	return known == len(servers)
 }
 
-// Servers that come back at other addresses are found within two election timeouts once somebody leads, without an
-// operator, and the configuration has the new addresses.
+// Once there is a leader, it finds servers that came back at new addresses within two election
+// timeouts. It writes the new addresses to the configuration without an operator.
 func TestNodeMoves(t *testing.T) {
 	for _, tt := range []struct {
 		name string
@@ -78,7 +79,7 @@ func TestNodeMoves(t *testing.T) {
 				})
 				t.Logf("after %v, and %v of the leader", time.Since(start), time.Since(since))
 				if took := time.Since(since); took > 2*lead.conf.ElectionTimeout {
-					t.Errorf("it took %v", took)
+					t.Errorf("the leader took %v to find the moved servers", took)
 				}
 				c.leader().apply("b")
 				c.converge()
@@ -87,7 +88,8 @@ func TestNodeMoves(t *testing.T) {
 	}
 }
 
-// named is a transport that gives itself another address than the one at which it is reached, as behind NAT.
+// named is a transport whose LocalAddr differs from the address at which it is reached, as
+// behind NAT.
 type named struct {
 	endpoint
 	addr raft.ServerAddress
@@ -103,7 +105,8 @@ type endpoint interface {
 
 func (n named) LocalAddr() raft.ServerAddress { return n.addr }
 
-// Servers that are reached at the addresses in the configuration stay there, whatever they call themselves.
+// A server that is reachable at its configured address keeps that address, even if it reports
+// a different one as its own.
 func TestNodeBehindNAT(t *testing.T) {
 	prepare := func(n *node) {
 		n.wire = func(trans raft.Transport) raft.Transport { return named{trans.(endpoint), "inside-" + n.addr} }
@@ -125,8 +128,9 @@ func TestNodeBehindNAT(t *testing.T) {
 	})
 }
 
-// Of two servers with one ID the one at the address in the configuration stays, and the log says that there is another.
-func TestNodeTwice(t *testing.T) {
+// If two servers have the same ID, the one at the configured address stays the member, and the
+// leader logs a warning about the other.
+func TestNodeDuplicateServerID(t *testing.T) {
 	var log warnings
 	config := func(conf *raft.Config) {
 		conf.Logger = hclog.New(&hclog.LoggerOptions{Output: &log, Level: hclog.Info})
@@ -157,7 +161,7 @@ func TestNodeTwice(t *testing.T) {
 		lead.apply("b")
 		c.converge(c.nodes[:3]...)
 		if got := second.fsm.list(); len(got) > 0 {
-			t.Errorf("the second one has got %q", got)
+			t.Errorf("the second server with the same ID has applied %q", got)
 		}
 	})
 }
@@ -171,7 +175,8 @@ type tcpServer struct {
 	trans *raft.NetworkTransport
 }
 
-// The same over TCP, in real time: a process that is started again listens at another port.
+// Moved servers are also found over TCP, in real time. Each restarted server listens on a new
+// port.
 func TestMovesOverTCP(t *testing.T) {
 	var servers []*tcpServer
 	listen := func(s *tcpServer) {
@@ -213,7 +218,7 @@ func TestMovesOverTCP(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		_, _, err := servers[0].Propose(ctx, []byte("x"))
-		for err != nil && ctx.Err() == nil { // whether a leader that was stopped has committed it nobody can say
+		for err != nil && ctx.Err() == nil { // retries, because the outcome is unknown if the leader was stopped
 			_, _, err = servers[0].Propose(ctx, []byte("x"))
 		}
 		if err != nil {
@@ -221,7 +226,7 @@ func TestMovesOverTCP(t *testing.T) {
 		}
 	}
 	write()
-	for i, s := range servers { // two of three, each pair once, and so the leader, too
+	for i, s := range servers { // moves each pair of servers once, and therefore also the leader
 		next := servers[(i+1)%3]
 		stop(s)
 		stop(next)
@@ -232,7 +237,7 @@ func TestMovesOverTCP(t *testing.T) {
 		write()
 		for deadline := time.Now().Add(time.Minute); !areKnown(servers); time.Sleep(time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatalf("within a minute nobody found them: %v", servers[0].GetConfiguration().Configuration())
+				t.Fatalf("the new addresses were not found within a minute: %v", servers[0].GetConfiguration().Configuration())
 			}
 		}
 	}

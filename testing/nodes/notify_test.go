@@ -11,8 +11,8 @@ import (
 
 // This file tests NotifyCh, LeaderCh and observers on whole nodes.
 
-// A NotifyCh that nobody reads holds nothing up, and gets every change in order when
-// somebody does.
+// An unread NotifyCh does not block the node. A late reader still gets every change of
+// leadership, in order.
 func TestNodeFullNotifyCh(t *testing.T) {
 	channels := map[raft.ServerID]chan bool{}
 	prepare := func(n *node) {
@@ -53,7 +53,7 @@ func TestNodeFullNotifyCh(t *testing.T) {
 	})
 }
 
-// LeaderCh keeps the newest value. When it comes the status says the same.
+// LeaderCh keeps only the newest value, and State agrees with a value when it is received.
 func TestNodeLeaderCh(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -80,7 +80,7 @@ func TestNodeLeaderCh(t *testing.T) {
 	})
 }
 
-// At shutdown a leader still tells that it leads no more, if there is room.
+// A leader that shuts down sends false on NotifyCh, if the channel has room.
 func TestNodeNotifyAtShutdown(t *testing.T) {
 	var notify chan bool
 	config := func(conf *raft.Config) {
@@ -145,7 +145,7 @@ func TestNodeObservers(t *testing.T) {
 	})
 }
 
-// An observer that blocks holds no node up.
+// A blocked observer does not block its node.
 func TestNodeBlockedObserver(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		for _, n := range c.nodes {

@@ -11,10 +11,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file tests leaders that hand over by themselves (R25): because their disk stalls, or because they avoid
-// leadership.
+// This file tests leaders that transfer their leadership by themselves (R25), because their
+// disk stalls or because AvoidLeadership is set.
 
-// crowd is clients that write one command after the other, through whoever leads.
+// crowd is a group of clients. Each client writes one command after the other to the current
+// leader.
 type crowd struct {
 	c     *cluster
 	over  chan struct{}
@@ -22,16 +23,16 @@ type crowd struct {
 
 	mu          sync.Mutex
 	acknowledge []string
-	last        time.Time     // when a write was acknowledged
-	pause       time.Duration // the longest without one
-	call        time.Duration // the longest that a call has taken
+	last        time.Time     // when the last write was acknowledged
+	pause       time.Duration // the longest time without an acknowledged write
+	call        time.Duration // the duration of the longest call
 }
 
 func (c *cluster) crowd(clients int, pace time.Duration) *crowd {
 	w := &crowd{c: c, over: make(chan struct{}), last: time.Now()}
 	for i := range clients {
 		w.group.Go(func() {
-			time.Sleep(pace * time.Duration(i) / time.Duration(clients)) // not all at once
+			time.Sleep(pace * time.Duration(i) / time.Duration(clients)) // staggers the clients
 			for k := 0; ; k++ {
 				w.write(fmt.Sprintf("%d of %d", k, i))
 				select {
@@ -62,7 +63,7 @@ func (w *crowd) write(command string) {
 	}
 }
 
-// end waits for all calls, and looks whether all that was acknowledged is there.
+// end stops the clients, and checks that every acknowledged write was applied exactly once.
 func (w *crowd) end() {
 	w.c.t.Helper()
 	close(w.over)
@@ -78,8 +79,8 @@ func (w *crowd) end() {
 	}
 }
 
-// The leader's disk hangs for half a minute under load. Writes go on within a second, all calls end in that time,
-// also those that were under way, and nothing is lost.
+// The leader's disk hangs for half a minute under load. Writes resume within a second, no call
+// takes longer than a second, and no acknowledged write is lost.
 func TestNodeLeaderWithHungDisk(t *testing.T) {
 	for _, leases := range []bool{false, true} {
 		config := func(c *raft.Config) { c.LeaseReads = leases }
@@ -96,7 +97,7 @@ func TestNodeLeaderWithHungDisk(t *testing.T) {
 			clients.mu.Lock()
 			t.Logf("with leases %v: no write for %v, a call took %v", leases, clients.pause, clients.call)
 			if clients.pause > time.Second || clients.call > time.Second {
-				t.Error("that is too long")
+				t.Error("the pause or a call took more than a second")
 			}
 			clients.mu.Unlock()
 			lead.disk.gate.Release()
@@ -109,10 +110,10 @@ func TestNodeLeaderWithHungDisk(t *testing.T) {
 	}
 }
 
-var slowRuns = flag.Int("slow", 0, "how many times disks are slow for ten minutes; 0 for once and a minute")
+var slowRuns = flag.Int("slow", 0, "how many ten-minute runs with slow disks to make; 0 means one run of one minute")
 
-// Disks that take some 300 ms for each flush are no reason to move, or for the leader's alone once: whoever leads
-// then does not move again.
+// Disks that take about 300 ms per flush cause no leadership transfer. If only the leader's
+// disk is that slow, the leadership may move once.
 func TestNodeSlowDisks(t *testing.T) {
 	runs, span := *slowRuns, 10*time.Minute
 	if runs == 0 {
@@ -121,7 +122,7 @@ func TestNodeSlowDisks(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		slow  func(lead, n *node) bool
-		moves uint64 // at most
+		moves uint64 // the most leadership transfers allowed
 	}{
 		{"the leader's", func(lead, n *node) bool { return n == lead }, 1},
 		{"a follower's", func(lead, n *node) bool { return n.id == "n1" && n != lead || n.id == "n2" && lead.id == "n1" }, 0},
@@ -156,7 +157,8 @@ func TestNodeSlowDisks(t *testing.T) {
 	}
 }
 
-// A leader that avoids leadership hands over once when there is a better one, and leads on while there is none.
+// A leader with AvoidLeadership hands over once if a voter without that setting is available,
+// and otherwise keeps leading.
 func TestNodeAvoidLeadership(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -197,7 +199,7 @@ func TestNodeAvoidLeadership(t *testing.T) {
 				if clients.pause > 200*time.Millisecond {
 					t.Errorf("no write for %v", clients.pause)
 				}
-				lead.stop() // with two left, or one and the dead one
+				lead.stop() // leaves two running servers, once the stopped one is started
 				if tt.down != "" {
 					c.nodes[2].start()
 				}

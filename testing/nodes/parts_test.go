@@ -21,10 +21,10 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests what nodes do with parts of a user's own: transports, stores and state machines may
-// do all that hashicorp/raft lets them do.
+// This file tests nodes with custom transports, stores and state machines. These may do
+// everything that hashicorp/raft allows them to do.
 
-// piping is a transport whose pipelines a test replaces. It counts how often it is asked for things.
+// piping is a transport whose pipelines a test can replace. It counts the calls of Consumer.
 type piping struct {
 	raft.Transport
 	open      func(raft.AppendPipeline) (raft.AppendPipeline, error)
@@ -50,7 +50,8 @@ func (refusingPipe) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntrie
 	return nil, errors.New("the stream was closed by a proxy")
 }
 
-// strictPipe notes what is done beside Close or after it, and how often Consumer is asked for.
+// strictPipe is a pipeline that counts misuse: a send during or after Close, and a second call
+// of Consumer.
 type strictPipe struct {
 	raft.AppendPipeline
 	faults *atomic.Int32
@@ -131,7 +132,7 @@ func TestNodePipelines(t *testing.T) {
 		})
 	}
 	if n := faults.Load(); n > 0 {
-		t.Errorf("%d sends beside or after Close, or further calls of Consumer", n)
+		t.Errorf("%d sends during or after Close, or repeated calls of Consumer", n)
 	}
 }
 
@@ -143,8 +144,8 @@ func (s scribbling) Apply(l *raft.Log) interface{} {
 	return s.FSM.Apply(l)
 }
 
-// A command is what it was when Apply was called, on every server and whoever joins later, though the
-// caller uses its buffer again and the FSM changes what it gets.
+// Every server gets a command as it was when Apply was called, even if the caller reuses its
+// buffer and the FSM modifies the entry.
 func TestNodeCommandsAreCopies(t *testing.T) {
 	prepare := func(n *node) { n.user = func(j *journal) raft.FSM { return scribbling{j} } }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
@@ -162,8 +163,8 @@ func TestNodeCommandsAreCopies(t *testing.T) {
 	})
 }
 
-// sealing is a LogStore that writes into the entries that it stores, as one that keeps checksums
-// does, unless they bear a seal already.
+// sealing is a LogStore that writes a seal into the Extensions of each entry that has none, as
+// a store that keeps checksums does.
 type sealing struct {
 	raft.LogStore
 	seal []byte
@@ -180,12 +181,12 @@ func (s *sealing) StoreLogs(logs []*raft.Log) error {
 	return s.LogStore.StoreLogs(logs)
 }
 
-// What a leader's store writes into an entry reaches the stores of the others.
+// Extensions that the leader's store writes into an entry reach the followers' stores.
 func TestNodeStoreWritesIntoEntries(t *testing.T) {
 	prepare := func(n *node) { n.logs = &sealing{n.disk, []byte("by " + n.id)} }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
-		lead.fill(10) // the others may get the first of these without
+		lead.fill(10) // the followers may get the first of these without a seal
 		last := lead.Apply([]byte("x"), 0)
 		c.must(last)
 		c.converge()
@@ -198,8 +199,9 @@ func TestNodeStoreWritesIntoEntries(t *testing.T) {
 	})
 }
 
-// What one server stores does not count for two, though the address of another leads to it (R26).
-func TestNodeAnswersForItself(t *testing.T) {
+// A follower's acknowledgement does not count twice when another member's address also leads
+// to that follower (R26).
+func TestNodeAnswerCountsOnce(t *testing.T) {
 	bubble(t, options{size: 5}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
 		others := c.others(lead)
@@ -226,12 +228,13 @@ func TestNodeAnswersForItself(t *testing.T) {
 			}
 		}()
 		if f := lead.Apply([]byte("x"), 0); outcome(f) == nil {
-			t.Error("a write was acknowledged that two servers of five have")
+			t.Error("a write was acknowledged although only two of five servers have it")
 		}
 	})
 }
 
-// An FSM that refuses a snapshot has the state of before, and the log goes on from there.
+// An FSM that refuses a snapshot keeps its previous state, and continues to apply the log from
+// there.
 func TestNodeRefusedSnapshotLeavesTheLog(t *testing.T) {
 	bubble(t, options{config: trailing(0)}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -248,7 +251,7 @@ func TestNodeRefusedSnapshotLeavesTheLog(t *testing.T) {
 		}
 		err := c.net.Join("a stranger").InstallSnapshot(away.id, away.addr, req, new(raft.InstallSnapshotResponse), strings.NewReader(data))
 		if err == nil {
-			t.Fatal("the FSM has taken it")
+			t.Fatal("the FSM has accepted the snapshot")
 		}
 		away.fsm.failing.Store(false)
 		lead.apply("b")
@@ -256,7 +259,7 @@ func TestNodeRefusedSnapshotLeavesTheLog(t *testing.T) {
 	})
 }
 
-// A sink may name its snapshot when it is closed.
+// A snapshot sink may leave its ID empty until it is closed.
 func TestNodeSnapshotNamedByClose(t *testing.T) {
 	prepare := func(n *node) { n.snaps = namedByClose{n.snaps} }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
@@ -294,7 +297,7 @@ func (s *namedByCloseSink) ID() string {
 	return s.SnapshotSink.ID()
 }
 
-// threeKeys is a StableStore that knows the keys of hashicorp/raft.
+// threeKeys is a StableStore that accepts only the three keys that hashicorp/raft uses.
 type threeKeys struct{ raft.StableStore }
 
 var errUnknownKey = errors.New("unknown key")
@@ -334,7 +337,8 @@ func (s threeKeys) GetUint64(key []byte) (uint64, error) {
 	return s.StableStore.GetUint64(key)
 }
 
-// A StableStore need keep no more keys than hashicorp/raft has, unless something rests on them.
+// A StableStore needs to support only the keys of hashicorp/raft, unless a feature such as
+// LeaseReads depends on another key.
 func TestStableStoreOfThreeKeys(t *testing.T) {
 	conf := raft.DefaultConfig()
 	conf.LocalID, conf.LogOutput = "a", io.Discard
@@ -368,7 +372,8 @@ func TestStableStoreOfThreeKeys(t *testing.T) {
 
 var errPebble = errors.New("pebble: not found")
 
-// ownWords is a StableStore with an error of its own for a missing key, which only numbers hide.
+// ownWords is a StableStore whose Get returns its own error for a missing key. Only GetUint64
+// hides that error.
 type ownWords struct{ raft.StableStore }
 
 func (s ownWords) Get(key []byte) ([]byte, error) {
@@ -379,7 +384,7 @@ func (s ownWords) Get(key []byte) ([]byte, error) {
 	return val, nil
 }
 
-// numbers is a StableStore that takes every value for a number.
+// numbers is a StableStore that decodes every value as a uint64, and panics on a shorter one.
 type numbers struct{ raft.StableStore }
 
 func (s numbers) Set(key, val []byte) error {
@@ -387,7 +392,7 @@ func (s numbers) Set(key, val []byte) error {
 	return s.StableStore.Set(key, val)
 }
 
-// forgetful is a StableStore that drops what it does not know, and says nothing.
+// forgetful is a StableStore that silently drops writes to unknown keys.
 type forgetful struct{ raft.StableStore }
 
 func (s forgetful) Set(key, val []byte) error {
@@ -397,7 +402,7 @@ func (s forgetful) Set(key, val []byte) error {
 	return s.StableStore.Set(key, val)
 }
 
-// Any StableStore will do with which hashicorp/raft works.
+// Any StableStore that works with hashicorp/raft also works with this library.
 func TestStableStoresOfOthers(t *testing.T) {
 	for _, wrap := range []func(raft.StableStore) raft.StableStore{
 		func(s raft.StableStore) raft.StableStore { return ownWords{s} },
@@ -495,8 +500,8 @@ func (h *hasty) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.Append
 func (h *hasty) Consumer() <-chan raft.AppendFuture { return h.answers }
 func (h *hasty) Close() error                       { close(h.closed); return nil }
 
-// A pipeline may answer in any order: nothing counts as stored that is not. The leader's last follower has all that
-// was acknowledged while the other one was away.
+// Replication is correct even if a pipeline answers out of order. While one follower is down,
+// the other has every entry that the leader has committed.
 func TestNodePipelineWithoutOrder(t *testing.T) {
 	prepare := func(n *node) {
 		n.wire = func(trans raft.Transport) raft.Transport {
@@ -532,7 +537,7 @@ func TestNodePipelineWithoutOrder(t *testing.T) {
 	})
 }
 
-// disorderly is a transport with such pipelines.
+// disorderly is a transport whose pipelines answer out of order.
 type disorderly struct{ *piping }
 
 func (d disorderly) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
@@ -558,8 +563,9 @@ func (headerless) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// Who says what ID is not always known (R26): transports lose it, and where IDs are addresses, as with
-// protocol version 2, a server may bear its new one before the configuration has it.
+// Replication works when an answer does not carry the expected server ID (R26). Some
+// transports drop or echo the header. After an upgrade from protocol version 2, where IDs are
+// addresses, a server may use its new ID before the configuration has it.
 func TestNodeAnswersWithOtherIDs(t *testing.T) {
 	t.Run("none", func(t *testing.T) {
 		prepare := func(n *node) { n.wire = func(trans raft.Transport) raft.Transport { return headerless{trans} } }
@@ -585,14 +591,14 @@ func TestNodeAnswersWithOtherIDs(t *testing.T) {
 			renamed.stop()
 			renamed.conf.ProtocolVersion, renamed.conf.LocalID = 3, "new"
 			renamed.start()
-			followers[1].stop() // so that the renamed one has to count
+			followers[1].stop() // the commit now needs the renamed server
 			lead.fill(10)
 			c.converge(lead, renamed)
 		})
 	})
 }
 
-// endingPipe closes the channel of its answers by itself, once.
+// endingPipe is a pipeline whose Consumer channel the test can close.
 type endingPipe struct {
 	raft.AppendPipeline
 	answers chan raft.AppendFuture
@@ -600,7 +606,8 @@ type endingPipe struct {
 
 func (p endingPipe) Consumer() <-chan raft.AppendFuture { return p.answers }
 
-// A pipeline that ends by closing its channel is followed by single calls, and by another.
+// When a pipeline closes its Consumer channel, the leader falls back to single calls and later
+// opens a new pipeline.
 func TestNodePipelineThatEnds(t *testing.T) {
 	var ended atomic.Bool
 	wire := func(trans raft.Transport) raft.Transport {
@@ -619,9 +626,9 @@ func TestNodePipelineThatEnds(t *testing.T) {
 	})
 }
 
-// What follows tests what becomes of a node whose parts make mistakes, or lose what they had.
+// The following tests cover nodes whose stores, transports or FSMs misbehave or lose data.
 
-// forgetful parts return nil without an error, as their first versions often do.
+// These types return nil without an error, a common mistake in a first implementation.
 type (
 	forgetfulFSM      struct{ *journal }
 	forgetfulSinks    struct{ raft.SnapshotStore }
@@ -643,8 +650,8 @@ func (forgetfulMetadata) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error)
 	return nil, io.NopCloser(strings.NewReader("")), nil
 }
 
-// A part that returns nothing at all is named by an error; the process goes on, and so does
-// the node.
+// If a store or FSM returns nil without an error, the node reports an error that names the
+// method, and keeps running.
 func TestNodePartsThatReturnNothing(t *testing.T) {
 	store := func(wrap func(raft.SnapshotStore) raft.SnapshotStore) func(*node) {
 		return func(n *node) { n.snaps = wrap(n.snaps) }
@@ -673,8 +680,8 @@ func TestNodePartsThatReturnNothing(t *testing.T) {
 	}
 }
 
-// Somebody has removed the snapshots of a running leader. A server that needs one is sent the
-// next, which is taken for it at once.
+// If a running leader's snapshots are deleted from its disk, the leader takes a new snapshot
+// as soon as a follower needs one.
 func TestNodeSnapshotsWereRemoved(t *testing.T) {
 	base := t.TempDir()
 	prepare := func(n *node) {
@@ -714,7 +721,8 @@ func (l labelling) AppendEntries(id raft.ServerID, to raft.ServerAddress, args *
 	return l.Transport.AppendEntries(id, to, args, resp)
 }
 
-// What a transport does to the entries of a request changes neither the leader's own nor those for others.
+// A transport that modifies the entries of a request changes neither the leader's copy nor the
+// copies for other followers.
 func TestNodeTransportWritesIntoEntries(t *testing.T) {
 	prepare := func(n *node) { n.wire = func(t raft.Transport) raft.Transport { return labelling{t} } }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
@@ -748,19 +756,20 @@ func (l blockingLogger) Info(msg string, args ...any) {
 	l.Logger.Info(msg, args...)
 }
 
-// A leader whose logger blocks is replaced like a dead one, and follows once the logger goes on.
+// A leader whose logger blocks is replaced like a dead leader, and becomes a follower once the
+// logger resumes.
 func TestLeaderWithBlockedLogger(t *testing.T) {
 	prepare := func(n *node) { n.conf.Logger = blockingLogger{n.conf.Logger, new(atomic.Pointer[chan struct{}])} }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
 		old, others := c.split()
 		block := make(chan struct{})
 		old.conf.Logger.(blockingLogger).block.Store(&block)
-		go old.AddNonvoter("n9", "addr-n9", 0, 0) // logs
+		go old.AddNonvoter("n9", "addr-n9", 0, 0) // makes the leader log a line
 		select {                                  // without polling: virtual time stands still once a heartbeat waits for the old leader's lock
 		case <-others[0].LeaderCh():
 		case <-others[1].LeaderCh():
 		case <-time.After(patience):
-			t.Error("nobody else leads")
+			t.Error("no other server has become the leader")
 		}
 		close(block)
 		c.leaderOf(others...).apply("a")

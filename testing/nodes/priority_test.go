@@ -19,7 +19,7 @@ func (c *cluster) expectLasting(want *node) {
 	c.wait(string(want.id)+" to lead", func() bool { return want.State() == raft.Leader })
 	term := want.CurrentTerm()
 	if time.Sleep(2 * time.Minute); want.State() != raft.Leader || want.CurrentTerm() != term {
-		c.t.Fatalf("%s is %v in term %d, and has led term %d", want.id, want.State(), want.CurrentTerm(), term)
+		c.t.Fatalf("%s is %v in term %d, want it to still lead term %d", want.id, want.State(), want.CurrentTerm(), term)
 	}
 }
 

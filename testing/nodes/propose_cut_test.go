@@ -15,11 +15,11 @@ import (
 	"github.com/hashicorp/raft/internal/pipenet"
 )
 
-// forwardType is the first byte of a connection that carries what servers pass on to each other.
+// forwardType is the first byte of a request that one server forwards to another.
 const forwardType = 5
 
-// cutter is a StreamLayer that ends such connections before the request has arrived, or in the middle of
-// it, before the answer, or in the middle of that.
+// cutter is a StreamLayer that cuts the connections of forwarded requests at random: before or
+// during the request, or before or during the answer.
 type cutter struct {
 	raft.StreamLayer
 	mu   *sync.Mutex
@@ -35,7 +35,7 @@ func (c cutter) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, 
 	return &cutConn{Conn: conn, cutter: c}, nil
 }
 
-// draw says where the present exchange is cut, "" for nowhere.
+// draw picks the point at which the current exchange is cut. It returns "" for no cut.
 func (c cutter) draw() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,8 +78,9 @@ func (c *cutConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Commands go through connections that are cut at any moment, to leaders that change, while snapshots
-// overtake the followers. Each is applied once at most, and one whose error matches ErrNoEffect never.
+// Commands are forwarded over connections that break at random, while leaders change and
+// followers install snapshots. Each command is applied at most once, and never if its error
+// matches ErrNoEffect.
 func TestNodeProposeThroughCuts(t *testing.T) {
 	const commands, clients = 1000, 10
 	network, cuts := new(pipenet.Network[raft.ServerAddress]), map[string]int{}
@@ -144,7 +145,7 @@ func TestNodeProposeThroughCuts(t *testing.T) {
 		}
 		t.Logf("%v, %d snapshots, %d changes of the leader, cuts %v", outcomes, installs, changes, cuts)
 		if outcomes["done"] < commands/2 || outcomes["open"] == 0 || installs == 0 || changes == 0 || len(cuts) != 5 {
-			t.Error("too little has happened")
+			t.Error("the run had too few commands, snapshots, leader changes or cuts for a useful test")
 		}
 	})
 }

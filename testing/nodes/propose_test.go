@@ -9,10 +9,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file tests calls that every server takes, whoever leads: Propose and ReadIndex.
+// This file tests Propose and ReadIndex, which work on every server and not only on the
+// leader.
 
-// A command through a follower costs a round trip more than one through the leader, and a read one more
-// than on the leader. The answer is that of the FSM where it was made.
+// A command or a read on a follower takes one round trip more than on the leader. The response
+// comes from the FSM of the server that was called.
 func TestNodeProposeAnywhere(t *testing.T) {
 	const latency, sync = 3 * time.Millisecond, 10 * time.Millisecond
 	bubble(t, options{latency: latency, sync: sync}, func(t *testing.T, c *cluster) {
@@ -31,7 +32,7 @@ func TestNodeProposeAnywhere(t *testing.T) {
 			if got := n.fsm.list(); got[len(got)-1] != "from "+string(n.id) || response != len(got) {
 				t.Errorf("%s has %q and answered %v", n.id, got, response)
 			}
-			lead.apply("x") // the others have not heard yet that it is committed
+			lead.apply("x") // the followers do not know yet that this entry is committed
 			start = time.Now()
 			index, err = n.ReadIndex(t.Context())
 			if took := time.Since(start); err != nil || index != lead.LastIndex() || took > 6*latency {
@@ -44,13 +45,13 @@ func TestNodeProposeAnywhere(t *testing.T) {
 	})
 }
 
-// forwarding is a transport that passes calls on.
+// forwarding is a transport that can forward calls to the leader.
 type forwarding interface {
 	raft.Transport
 	raft.WithForwarding
 }
 
-// slowForwarding takes a second for each MiB that it passes on.
+// slowForwarding is a transport that takes a second for each MiB that it forwards.
 type slowForwarding struct{ forwarding }
 
 func (s slowForwarding) Forward(ctx context.Context, id raft.ServerID, target raft.ServerAddress, req *raft.ForwardRequest, resp *raft.ForwardResponse) error {
@@ -66,7 +67,7 @@ func (s slowForwarding) Forward(ctx context.Context, id raft.ServerID, target ra
 	}
 }
 
-// A command arrives that takes longer than an election.
+// A forwarded command succeeds even if sending it takes longer than the election timeout.
 func TestNodeProposeLarge(t *testing.T) {
 	prepare := func(n *node) {
 		n.wire = func(t raft.Transport) raft.Transport { return slowForwarding{t.(forwarding)} }
@@ -81,7 +82,8 @@ func TestNodeProposeLarge(t *testing.T) {
 	})
 }
 
-// Without a leader the calls wait for one, until their time is over, and have no effect then.
+// Without a leader, Propose and ReadIndex wait for one. If their context ends first, they fail
+// without effect.
 func TestNodeProposeWaitsForALeader(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -118,8 +120,9 @@ func TestNodeProposeWaitsForALeader(t *testing.T) {
 	})
 }
 
-// While a leader does not say that it takes calls of others, as those of hashicorp/raft never do, or one's own
-// transport can't carry them, they work on the leader only, and elsewhere have no effect and say why.
+// Propose and ReadIndex work only on the leader if the transport cannot forward, or if the
+// leader does not announce forwarding, as with hashicorp/raft. On a follower they then fail
+// without effect, with ErrNotLeader.
 func TestNodeProposeWithoutForwarding(t *testing.T) {
 	type plain struct{ raft.Transport }
 	for name, without := range map[string]func(*node) bool{
@@ -159,7 +162,8 @@ func TestNodeProposeWithoutForwarding(t *testing.T) {
 	}
 }
 
-// A server that is no member asks any other who it is, and to be added; that one asks the leader.
+// A non-member can ask any server for its identity, and can ask a follower to be added. The
+// follower forwards that request to the leader.
 func TestNodeAsksToBeAdded(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -180,7 +184,7 @@ func TestNodeAsksToBeAdded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := lead.suffrage(n.id); got != "Voter" {
-			t.Errorf("it is %q", got)
+			t.Errorf("the new server's suffrage is %q, want Voter", got)
 		}
 		if _, _, err := n.Propose(t.Context(), []byte("b")); err != nil {
 			t.Error(err)

@@ -25,7 +25,8 @@ func TestNodeReadIndex(t *testing.T) {
 		if err != nil || index != want {
 			t.Errorf("read index %d, error %v, want %d", index, err, want)
 		}
-		// A round that is under way when the read arrives does not count, and is waited for.
+		// The read first waits for a heartbeat round that is already under way, which cannot
+		// confirm it.
 		if took := time.Since(start); took < 2*latency || took > 4*latency {
 			t.Errorf("took %v, want one or two round trips of %v", took, 2*latency)
 		}
@@ -46,7 +47,8 @@ func TestNodeReadIndex(t *testing.T) {
 	})
 }
 
-// A read waits for the FSM to have applied what was committed when it arrived.
+// A read waits until the FSM has applied all entries that were committed when the read
+// arrived.
 func TestNodeReadWaitsForFSM(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -75,7 +77,8 @@ func TestNodeReadWaitsForFSM(t *testing.T) {
 	})
 }
 
-// A leader without a majority of voters confirms nothing, whatever non-voters say.
+// A leader that is cut off from the other voters confirms no read, even if non-voters answer
+// it.
 func TestNodeNonvotersConfirmNothing(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, voters := c.split()
@@ -91,8 +94,8 @@ func TestNodeNonvotersConfirmNothing(t *testing.T) {
 	})
 }
 
-// An answer to a heartbeat that was sent before the read arrived does not confirm it:
-// the leader's answers are late, and it is deposed meanwhile.
+// A read is not confirmed by the answer to a heartbeat that was sent before the read arrived,
+// because the leader may have been deposed in between.
 func TestNodeOldAnswersConfirmNothing(t *testing.T) {
 	const latency = 30 * time.Millisecond // a heartbeat is answered before the next
 	bubble(t, options{latency: latency}, func(t *testing.T, c *cluster) {
@@ -110,8 +113,8 @@ func TestNodeOldAnswersConfirmNothing(t *testing.T) {
 		time.Sleep(time.Second)
 		<-beats
 		time.Sleep(latency + latency/2)
-		// A heartbeat has arrived, its answers are under way. Nothing that is sent from now
-		// on arrives.
+		// A heartbeat has arrived, and its answers are in flight. All later messages of the
+		// leader are lost.
 		for _, f := range followers {
 			c.net.Cut(old.addr, f.addr)
 		}
@@ -119,13 +122,13 @@ func TestNodeOldAnswersConfirmNothing(t *testing.T) {
 	})
 }
 
-// A leader that was paused, and replaced meanwhile, confirms nothing when it goes on: its
-// clock says that its lease holds.
+// A leader that was paused and replaced confirms no read when it resumes, although by its own
+// clock its lease still holds.
 func TestNodePausedLeader(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old, followers := c.split()
-		// Nobody sees it, and it sees nobody; its lease has hardly begun to run out when
-		// the others are told to elect.
+		// The leader is cut off in both directions, and the reads begin while its lease is
+		// still fresh.
 		synctest.Wait()
 		c.isolate(old)
 		verify := old.VerifyLeader()
@@ -144,8 +147,8 @@ func TestNodePausedLeader(t *testing.T) {
 	})
 }
 
-// A new leader serves no read before an entry of its own term is committed and applied:
-// it does not know yet what was committed before.
+// A new leader serves no read before an entry of its own term is committed and applied,
+// because until then it does not know the commit index.
 func TestNodeNewLeaderReads(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old, followers := c.split()
@@ -190,7 +193,7 @@ func TestNodeReadsShareRounds(t *testing.T) {
 	})
 }
 
-// A single voter confirms itself, with heartbeats to nobody.
+// A single voter confirms reads by itself.
 func TestNodeSingleRead(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -206,7 +209,7 @@ func TestNodeWaitApplied(t *testing.T) {
 		lead, followers := c.split()
 		n := followers[0]
 		if err := n.WaitApplied(t.Context(), 1); err != nil {
-			t.Errorf("what is applied already: %v", err)
+			t.Errorf("waiting for an entry that is already applied: %v", err)
 		}
 		next := lead.LastIndex() + 1
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

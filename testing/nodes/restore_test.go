@@ -31,7 +31,8 @@ func TestNodeRestore(t *testing.T) {
 			if err := lead.Restore(meta, bytes.NewReader(state), 0); err != nil {
 				t.Fatal(err)
 			}
-			// A majority has it when Restore returns, and it lies beyond everything before.
+			// When Restore returns, a majority has the restored state, at an index above all
+			// earlier ones.
 			if last := lead.LastIndex(); last <= max(before, index) || lead.CommitIndex() != last {
 				t.Errorf("the no-op is at %d, after entry %d and a backup at %d; committed is %d", last, before, index, lead.CommitIndex())
 			}
@@ -52,7 +53,7 @@ func TestNodeRestore(t *testing.T) {
 	}
 }
 
-// upload is the reader of a backup that comes in pieces over a line.
+// upload is a reader that delivers a backup piece by piece, through a pipe.
 type upload struct {
 	*io.PipeReader
 	line *io.PipeWriter
@@ -64,15 +65,16 @@ func newUpload(size int) *upload {
 	return &upload{r, w, raft.SnapshotMeta{Version: 1, Size: int64(size)}}
 }
 
-// begin calls Restore.
+// begin calls Restore in the background, and returns a channel for its result.
 func (u *upload) begin(on *node) (restored chan error) {
 	restored = make(chan error, 1)
 	go func() { restored <- on.Restore(&u.meta, u, 0) }()
 	return restored
 }
 
-// While a backup arrives the cluster goes on: for an hour, with writes, with another member and without one. What is not
-// committed when all of it is there is overtaken, and what comes then waits and is applied to the restored state.
+// The cluster keeps committing writes and membership changes while a backup is uploaded, here
+// for an hour. Entries that are uncommitted when the upload ends fail with
+// ErrAbortedByRestore. Later writes wait, and are applied to the restored state.
 func TestNodeRestoreAmongWrites(t *testing.T) {
 	const sync = 10 * time.Millisecond
 	bubble(t, options{config: trailing(2), sync: sync}, func(t *testing.T, c *cluster) {
@@ -104,7 +106,7 @@ func TestNodeRestoreAmongWrites(t *testing.T) {
 		for _, n := range append(followers, lead) {
 			n.restart()
 			if n.suffrage("n4") != "Nonvoter" {
-				t.Errorf("%s does not know who has become a member meanwhile", n.id)
+				t.Errorf("%s has lost the member that was added during the upload", n.id)
 			}
 		}
 		c.leader()
@@ -112,18 +114,19 @@ func TestNodeRestoreAmongWrites(t *testing.T) {
 	})
 }
 
-// A backup that never comes to its end changes nothing, and holds up nobody.
-func TestNodeRestoreInVain(t *testing.T) {
+// A backup whose upload never completes changes nothing, and blocks neither writes nor a later
+// Restore.
+func TestNodeRestoreWithUnfinishedUpload(t *testing.T) {
 	for _, tt := range []struct {
 		name string
-		end  func(c *cluster, lead *node, u *upload) // the backup's
+		end  func(c *cluster, lead *node, u *upload) // ends the upload
 		want string
 	}{
 		{"ends early", func(_ *cluster, _ *node, u *upload) { u.line.Close() }, "size didn't match"},
 		{"fails", func(_ *cluster, _ *node, u *upload) { u.line.CloseWithError(errors.New("the line is broken")) }, "the line is broken"},
 		{"hangs, and the next one comes", func(c *cluster, lead *node, u *upload) {
 			if err := lead.restoreTo("next"); err == nil || !strings.Contains(err.Error(), "another one is being restored") {
-				c.t.Errorf("a Restore beside one that has just begun: %v", err)
+				c.t.Errorf("a second Restore right after the first has begun: %v", err)
 			}
 			time.Sleep(time.Minute)
 			if err := lead.restoreTo("a", "b"); err != nil {
@@ -164,9 +167,10 @@ func TestNodeRestoreInVain(t *testing.T) {
 	}
 }
 
-// A cluster that is made anew from a backup uses no index that the lost one had, whatever that has written after the
-// backup, and whether or not its metadata is left: services make versions of indexes. Nor does the next one after that.
-func TestNodeRestoreGoesOnAbove(t *testing.T) {
+// A new cluster that is restored from a backup reuses no index of the lost cluster, because
+// services use indexes as versions. This holds however much the lost cluster wrote after the
+// backup, without the backup's metadata, and for repeated restores.
+func TestNodeRestoreReusesNoIndex(t *testing.T) {
 	var highest uint64
 	for round := range 3 {
 		bubble(t, options{size: 1, config: rarely}, func(t *testing.T, c *cluster) {
@@ -181,15 +185,16 @@ func TestNodeRestoreGoesOnAbove(t *testing.T) {
 			f := lead.Apply([]byte("first"), 0)
 			c.must(f)
 			if f.Index() <= highest {
-				t.Errorf("index %d comes again: the highest of the cluster before was %d", f.Index(), highest)
+				t.Errorf("index %d is reused: the previous cluster had reached %d", f.Index(), highest)
 			}
-			lead.fill(1000) // after the backup
+			lead.fill(1000) // these entries are not in the backup
 			highest = lead.LastIndex()
 		})
 	}
 }
 
-// A Restore that fails before it has begun to change anything changes nothing.
+// A Restore with an unsupported version, a wrong size or a failing reader changes nothing. A
+// Restore during a membership change waits for the change.
 func TestNodeRestoreRefused(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -234,8 +239,8 @@ type failingReader struct{}
 
 func (failingReader) Read([]byte) (int, error) { return 0, errors.New("no more") }
 
-// A Restore during which the leader is deposed fails; the state of the next leader
-// prevails, also on this server.
+// Restore fails if the leader is deposed meanwhile. All servers, including the old leader, end
+// up with the next leader's state.
 func TestNodeRestoreDeposed(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		old := c.leader()
@@ -266,7 +271,7 @@ func TestNodeRestoreFSMFails(t *testing.T) {
 	})
 }
 
-// A node shut down during a Restore answers it.
+// A pending Restore returns an error when the node is shut down.
 func TestNodeRestoreShutdown(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -282,14 +287,15 @@ func TestNodeRestoreShutdown(t *testing.T) {
 	})
 }
 
-// A node whose history was forked comes back with what it has acknowledged since.
+// A node whose failed Restore forked its history keeps, across a restart, the entries that it
+// has acknowledged since.
 func TestNodeForkedRestart(t *testing.T) {
 	bubble(t, options{config: trailing(2), prepare: shelves}, func(t *testing.T, c *cluster) {
 		old, _ := c.split()
 		old.fill(20)
 		c.converge()
 		for _, n := range c.nodes {
-			c.must(n.Snapshot()) // the next leader's newest, older than the fork's
+			c.must(n.Snapshot()) // gives the next leader a snapshot that is older than the fork
 		}
 		c.isolate(old)
 		if err := old.restoreTo("fork"); err == nil {

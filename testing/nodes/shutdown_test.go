@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file tests the end of a node: it is quick, and everything completes (R15).
+// This file tests the shutdown of a node: it is quick, and all pending calls complete (R15).
 
 // allCalls makes every call that returns a future or blocks, and returns their outcomes.
 func (n *node) allCalls() map[string]<-chan error {
@@ -54,7 +54,7 @@ func TestNodeShutdown(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		hold  func(c *cluster, n *node)
-		names string // what Shutdown's error names
+		names string // the text that Shutdown's error must contain
 	}{
 		{"nothing", func(*cluster, *node) {}, ""},
 		{"stores", func(_ *cluster, n *node) { n.disk.gate.Hold() }, "a write to the stores"},
@@ -112,7 +112,8 @@ func TestNodeShutdown(t *testing.T) {
 	}
 }
 
-// Calls on a node that has ended fail, and what can be read still can be.
+// After a shutdown, calls that need the node fail with ErrRaftShutdown, and the getters still
+// work.
 func TestNodeAfterShutdown(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		n := c.leader()
@@ -136,13 +137,13 @@ func TestNodeAfterShutdown(t *testing.T) {
 			t.Errorf("%v, last %d, configuration %d", n.Stats(), n.LastIndex(), n.GetConfiguration().Index())
 		}
 		if err := n.WaitApplied(t.Context(), last); err != nil {
-			t.Errorf("WaitApplied of what is applied: %v", err)
+			t.Errorf("WaitApplied for an entry that is already applied: %v", err)
 		}
 	})
 }
 
-// Of thousands of futures under way at a shutdown every one completes, with success only
-// if the command was applied.
+// Thousands of futures are pending at a shutdown. Every one completes, and succeeds only if
+// its command was applied.
 func TestNodeShutdownUnderLoad(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
 		for range 5 {
@@ -182,7 +183,7 @@ func TestNodeShutdownUnderLoad(t *testing.T) {
 	})
 }
 
-// Several callers may wait for the same end.
+// Several goroutines may call Shutdown and wait for it at the same time.
 func TestNodeShutdownAwaitedTwice(t *testing.T) {
 	bubble(t, options{size: 1, sync: 100 * time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -218,7 +219,7 @@ func TestNodeDone(t *testing.T) {
 			lead := c.leader()
 			select {
 			case <-lead.Done():
-				t.Errorf("%s: done before its end", tt.name)
+				t.Errorf("%s: Done is closed while the node still runs", tt.name)
 			default:
 			}
 			tt.end(c, lead)

@@ -9,8 +9,8 @@ import (
 
 // This file tests how a leader treats a server that does not answer.
 
-// Each heartbeat to it may cost a connection with a handshake, and an observation: they
-// become rare, whether there are reads or not.
+// Heartbeats to a dead server back off, even while reads are served, because each one may cost
+// a handshake and an observation.
 func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -21,15 +21,16 @@ func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 		for start := time.Now(); time.Since(start) < time.Minute; {
 			c.must(lead.VerifyLeader())
 		}
-		rare := 2 * int(time.Minute/(lead.conf.LeaderLeaseTimeout/2)) // one may follow another that is under way
+		rare := 2 * int(time.Minute/(lead.conf.LeaderLeaseTimeout/2)) // a heartbeat may start while the previous one is pending
 		if n := len(failures()) - before; n == 0 || n > rare {
 			t.Errorf("%d heartbeats to a dead server in a minute, want up to %d", n, rare)
 		}
 	})
 }
 
-// A server that is back hears of its leader before it stands, and counts for the leader's
-// lease as soon as it is needed, whenever that is.
+// Despite the heartbeat backoff, a server that returns at any moment hears from its leader
+// before it starts an election. The server also counts for the leader's lease as soon as it is
+// needed.
 func TestNodeSilentPeerIsBackInTime(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -48,7 +49,8 @@ func TestNodeSilentPeerIsBackInTime(t *testing.T) {
 	})
 }
 
-// Late failures of heartbeats do not make a peer seem silent again.
+// A heartbeat that fails late, after the peer has answered again, does not mark the peer as
+// silent once more.
 func TestNodeResumedOnce(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

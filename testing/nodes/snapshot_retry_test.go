@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotWire counts the snapshots that a server sends. While it hangs, each takes ten seconds to fail.
+// snapshotWire is a transport that counts the snapshots it sends. While hangs is set, each one
+// fails after ten seconds.
 type snapshotWire struct {
 	raft.Transport
 	sent  *atomic.Int32
@@ -63,7 +64,7 @@ func TestReturningServerGetsItsSnapshotAtOnce(t *testing.T) {
 		c.net.Heal()
 		w.hangs.Store(false)
 		if c.converge(); time.Since(began) > 12*time.Second {
-			c.t.Errorf("the server has caught up %v after an attempt began that hung for 10s", time.Since(began))
+			c.t.Errorf("the server caught up only %v after the start of an attempt that hung for 10s", time.Since(began))
 		}
 	})
 }

@@ -19,8 +19,9 @@ import (
 
 var errFull = errors.New("no space left on device")
 
-// A leader whose log store fails steps down, and another one leads. It neither stands nor
-// grants as long as the failure lasts, and takes part again without a restart.
+// A leader whose log store fails steps down, and another server takes over. The failed server
+// neither campaigns nor votes while the failure lasts, and afterwards rejoins without a
+// restart.
 func TestNodeLeaderDiskFull(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
 		sick, _ := c.split()
@@ -40,7 +41,7 @@ func TestNodeLeaderDiskFull(t *testing.T) {
 		term := lead.CurrentTerm()
 		time.Sleep(time.Minute)
 		if lead.State() != raft.Leader || lead.CurrentTerm() != term {
-			t.Errorf("the sick server disturbs: %v has term %d, was %d", lead, lead.CurrentTerm(), term)
+			t.Errorf("the failed server disturbs the cluster: %v has term %d, was %d", lead, lead.CurrentTerm(), term)
 		}
 		if sick.AppliedIndex() > sick.disk.last() {
 			t.Errorf("applied %d, durable %d", sick.AppliedIndex(), sick.disk.last())
@@ -48,7 +49,7 @@ func TestNodeLeaderDiskFull(t *testing.T) {
 		sick.disk.fail(nil)
 		c.converge()
 		if err := sick.Stats()["store_error"]; err != "" {
-			t.Errorf("it works again and says %q", err)
+			t.Errorf("the store works again, but Stats still reports %q", err)
 		}
 		c.must(lead.LeadershipTransferToServer(sick.id, sick.addr))
 		c.leaderOf(sick).apply("c")
@@ -62,7 +63,8 @@ func (d *disk) last() uint64 {
 	return last
 }
 
-// A follower whose log store fails is not counted, and catches up afterwards.
+// A follower whose log store fails does not count for commits, and catches up when the store
+// works again.
 func TestNodeFollowerDiskFull(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -81,7 +83,8 @@ func TestNodeFollowerDiskFull(t *testing.T) {
 	})
 }
 
-// A cluster of which all disks are full has no leader, and recovers by itself.
+// A cluster whose disks are all full has no leader, and recovers by itself when there is room
+// again.
 func TestNodeAllDisksFull(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, _ := c.split()
@@ -104,7 +107,8 @@ func TestNodeAllDisksFull(t *testing.T) {
 	})
 }
 
-// An I/O error stops the node: nothing is known of what its disk holds. The others go on.
+// An I/O error stops the node, because the contents of its disk are then unknown. The other
+// servers continue.
 func TestNodeStoreError(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -129,7 +133,7 @@ func TestNodeStoreError(t *testing.T) {
 					}
 				} else {
 					lead.apply("a")
-					c.must(lead.LeadershipTransferToServer(followers[1].id, followers[1].addr)) // a new term
+					c.must(lead.LeadershipTransferToServer(followers[1].id, followers[1].addr)) // forces a write of the new term
 					c.leaderOf(followers[1]).apply("b")
 				}
 				c.wait("the node to stop", func() bool { return broken.State() == raft.Shutdown })
@@ -144,9 +148,9 @@ func TestNodeStoreError(t *testing.T) {
 	}
 }
 
-// A server that can't store a new term promises nothing in it, and goes on when its disk has room
-// again.
-func TestNodeFullDiskUnderTheTerm(t *testing.T) {
+// A server that cannot store a new term acknowledges nothing in that term, and continues when
+// its disk has room again.
+func TestNodeFullDiskAtNewTerm(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
 		full, next := followers[0], followers[1]
@@ -157,9 +161,9 @@ func TestNodeFullDiskUnderTheTerm(t *testing.T) {
 		if term, _ := full.disk.GetUint64([]byte("CurrentTerm")); term >= next.CurrentTerm() {
 			t.Fatalf("the disk took term %d", term)
 		}
-		c.isolate(lead) // so that nothing is committed without the server in question
+		c.isolate(lead) // a commit now needs the server with the full disk
 		if f := next.Apply([]byte("b"), 0); outcome(f) == nil {
-			t.Error("a server that has forgotten its leader's term by the next start has counted for a write")
+			t.Error("a server that has not stored its leader's term has counted for a commit")
 		}
 		full.disk.failStable(nil)
 		c.leader().apply("c")
@@ -168,9 +172,9 @@ func TestNodeFullDiskUnderTheTerm(t *testing.T) {
 	})
 }
 
-// A server whose log store fails to read committed entries tries again, and stops if that
-// lasts: its FSM must neither skip an entry nor stay behind for good without anybody
-// knowing (R16). After a start entries are read, not in memory.
+// A server that cannot read committed entries retries, and stops if the failure lasts. Its FSM
+// must neither skip an entry nor stay behind unnoticed (R16). The test restarts the server so
+// that the entries are no longer in memory.
 func TestNodeUnreadableEntries(t *testing.T) {
 	errDecode := errors.New("input buffer too small")
 	for _, tt := range []struct {
@@ -199,7 +203,7 @@ func TestNodeUnreadableEntries(t *testing.T) {
 				}
 				if tt.stops {
 					if err := sick.Stats()["store_error"]; !strings.Contains(err, errDecode.Error()) {
-						t.Errorf("it stopped because of %q", err)
+						t.Errorf("the server stopped because of %q, want the read error", err)
 					}
 					sick.restart()
 				}
@@ -210,8 +214,9 @@ func TestNodeUnreadableEntries(t *testing.T) {
 	}
 }
 
-// A leader whose disk hangs, and whom nobody relieves, steps down, though its heartbeats are answered, and
-// another one leads that can write. It does not come back as long as that lasts.
+// A leader whose disk hangs steps down if its leadership transfer fails, although its
+// heartbeats are answered. Another server takes over, and the old leader does not return while
+// its disk hangs.
 func TestNodeHungDisk(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		hung, others := c.split()
@@ -226,7 +231,7 @@ func TestNodeHungDisk(t *testing.T) {
 		start := time.Now()
 		stop := make(chan struct{})
 		writes := make(chan struct{})
-		go func() { // the followers' disks commit it
+		go func() { // the followers' disks suffice to commit these writes
 			defer close(writes)
 			for {
 				select {
@@ -257,7 +262,7 @@ func TestNodeHungDisk(t *testing.T) {
 	})
 }
 
-// A follower with a hung disk is visible in Stats, and holds nothing up.
+// A follower with a hung disk shows that in Stats, and does not delay writes.
 func TestNodeHungFollower(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -301,7 +306,7 @@ func TestNodeRefusedAppend(t *testing.T) {
 			})
 			for i := range 300 {
 				switch i % 100 {
-				case 50: // what is under way is answered with an error, what follows refused
+				case 50: // requests in flight fail, and later ones are rejected
 					unlucky.disk.fail(errFull)
 				case 60:
 					unlucky.disk.fail(nil)
@@ -338,17 +343,18 @@ func TestNodeCatchUp(t *testing.T) {
 		c.net.Heal()
 		start := time.Now()
 		c.converge()
-		// Lost messages take their timeout; then there are a search and 2000 entries.
+		// The bound allows for the timeout of lost messages, the search for the matching
+		// entry, and sending 2000 entries.
 		if took := time.Since(start); took > wireTimeout+2*time.Second {
 			t.Errorf("took %v", took)
 		}
 	})
 }
 
-// R16. Nothing is written after the failed write that ends a node, not even what was
-// waiting its turn: it would lie behind a gap, or on top of what the failed write was to
-// delete, and the next start would take all of it for one log.
-func TestNoWriteAfterTheLast(t *testing.T) {
+// A node writes nothing after the failed write that stops it, not even writes that were
+// already queued (R16). Such a write would follow a gap, or entries that should have been
+// deleted, and the next start would mistake the result for a valid log.
+func TestNoWriteAfterAFatalWrite(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		conf := raft.DefaultConfig()
 		conf.LocalID, conf.LogOutput = "a", io.Discard
@@ -368,7 +374,7 @@ func TestNoWriteAfterTheLast(t *testing.T) {
 
 		store.fails.Store(true)
 		r.Apply([]byte("x"), 0)
-		synctest.Wait() // it is being written
+		synctest.Wait() // the write of "x" has begun
 		r.Apply([]byte("y"), 0)
 		time.Sleep(time.Minute)
 		if r.State() != raft.Shutdown {
@@ -383,7 +389,7 @@ func TestNoWriteAfterTheLast(t *testing.T) {
 	})
 }
 
-// lastWrite is a store of which one write takes a second and fails.
+// lastWrite is a store whose next write takes a second and fails, once fails is set.
 type lastWrite struct {
 	*raft.InmemStore
 	fails atomic.Bool

@@ -16,17 +16,17 @@ import (
 	"github.com/hashicorp/raft/internal/pipenet"
 )
 
-// This file tests clusters whose servers prove to each other who they are.
+// This file tests clusters whose servers authenticate each other with TLS.
 
-// tlsServer is what changes at a server with TLS.
+// tlsServer holds the TLS settings of a server, which a test can change.
 type tlsServer struct {
 	config atomic.Pointer[tls.Config]
 	trans  *raft.NetworkTransport
-	plain  bool // no TLS at its next start
-	both   bool // with and without
+	plain  bool // the next start uses no TLS
+	both   bool // the next start also allows plain connections
 }
 
-// tlsCluster has the servers of a bubble talk over connections.
+// tlsCluster connects the servers of a test cluster by NetworkTransport, over pipes in memory.
 type tlsCluster struct {
 	t       *testing.T
 	net     pipenet.Network[raft.ServerAddress]
@@ -63,7 +63,7 @@ func (c *tlsCluster) options() options {
 	}
 }
 
-// certify gives a server a new certificate, and says whom it trusts from now on.
+// certify gives a server a new certificate, and sets the authorities that it trusts.
 func (c *tlsCluster) certify(id raft.ServerID, by *certs.Authority, trusted ...*certs.Authority) {
 	cert, err := by.Issue(string(id))
 	if err != nil {
@@ -72,7 +72,7 @@ func (c *tlsCluster) certify(id raft.ServerID, by *certs.Authority, trusted ...*
 	c.servers[id].config.Store(&tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: certs.Pool(trusted...)})
 }
 
-// warnings collects the lines of a log that are more than information.
+// warnings collects all log lines except those at level INFO.
 type warnings struct {
 	mu    sync.Mutex
 	lines []string
@@ -103,8 +103,8 @@ func authority(t *testing.T, name string) *certs.Authority {
 	return a
 }
 
-// Certificates are replaced on all servers, and their authority too, while clients write: no
-// write fails, nobody is elected, and the log has no word of it.
+// The certificates and their authority are replaced on all servers while clients write. No
+// write fails, no election happens, and no warning is logged.
 func TestNodeTLSRotation(t *testing.T) {
 	all := newTLSCluster(t)
 	opts := all.options()
@@ -112,7 +112,7 @@ func TestNodeTLSRotation(t *testing.T) {
 	prepare := opts.prepare
 	opts.prepare = func(n *node) {
 		prepare(n)
-		if old == nil { // here, because time is another outside of the bubble
+		if old == nil { // certificates must be dated by the bubble's virtual clock
 			old, next = authority(t, "old"), authority(t, "next")
 		}
 		all.certify(n.id, old, old)
@@ -161,8 +161,8 @@ func TestNodeTLSRotation(t *testing.T) {
 	})
 }
 
-// A cluster gets TLS, and loses it again, in two rounds of restarts each: one server after the
-// other, and what is written in between is everywhere.
+// Two rolling restarts turn TLS on, and two more turn it off. The writes between the restarts
+// reach every server.
 func TestNodeTLSTurnedOn(t *testing.T) {
 	all := newTLSCluster(t)
 	opts := all.options()

@@ -17,7 +17,8 @@ func isTimeoutNow(req any) bool {
 	return ok
 }
 
-// The leader hands over in two round trips and a write, not in an election timeout.
+// A leadership transfer takes two round trips and a disk write, and does not wait for an
+// election timeout.
 func TestNodeTransfer(t *testing.T) {
 	const latency, sync = 3 * time.Millisecond, 10 * time.Millisecond
 	bubble(t, options{latency: latency, sync: sync}, func(t *testing.T, c *cluster) {
@@ -39,7 +40,7 @@ func TestNodeTransfer(t *testing.T) {
 	})
 }
 
-// Without a target the most advanced voter is asked.
+// A transfer without a target chooses the voter with the most complete log.
 func TestNodeTransferPicksTheBest(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -86,13 +87,13 @@ func TestNodeTransferRefused(t *testing.T) {
 	})
 }
 
-// While a transfer is under way nothing is accepted that the next leader would not have;
-// when it fails the leader goes on.
+// The leader refuses new entries while a transfer is under way. When the transfer fails, the
+// leader continues.
 func TestNodeTransferInProgress(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
 		term, to := lead.CurrentTerm(), followers[0]
-		to.disk.gate.Hold() // it can't catch up
+		to.disk.gate.Hold() // the target cannot catch up
 		lead.apply("a")
 		start := time.Now()
 		transfer := lead.LeadershipTransferToServer(to.id, to.addr)
@@ -123,8 +124,7 @@ func TestNodeTransferInProgress(t *testing.T) {
 	})
 }
 
-// A target that is asked and does nothing makes the transfer time out; one that can't be
-// reached makes it fail.
+// A transfer fails if TimeoutNow cannot be delivered to the target, and the leader continues.
 func TestNodeTransferUnanswered(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -139,7 +139,7 @@ func TestNodeTransferUnanswered(t *testing.T) {
 			t.Errorf("outcome %v", err)
 		}
 		lead.apply("a")
-		// Nobody lives at the address: the caller gave a wrong one.
+		// The caller gives an address at which no server listens.
 		c.net.Intercept(nil)
 		err = outcome(lead.LeadershipTransferToServer(followers[0].id, "elsewhere"))
 		if err == nil || !strings.Contains(err.Error(), "failed to make TimeoutNow RPC") {
@@ -150,8 +150,7 @@ func TestNodeTransferUnanswered(t *testing.T) {
 	})
 }
 
-// A leader that loses its leadership during a transfer, and wins another one, accepts
-// writes.
+// A leader that is deposed during a transfer accepts writes again when it is next elected.
 func TestNodeTransferInterrupted(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old, followers := c.split()
@@ -202,7 +201,7 @@ func TestNodeTransferToTheWrongOne(t *testing.T) {
 	})
 }
 
-// TimeoutNow is obeyed only by a voter, and only from its leader (R12).
+// A server obeys TimeoutNow only if it is a voter and the sender is its leader (R12).
 func TestNodeTimeoutNowFromAnyone(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -231,7 +230,7 @@ func TestNodeTimeoutNowFromAnyone(t *testing.T) {
 	})
 }
 
-// When a transfer's future completes the target is known to lead.
+// When a transfer's future completes, the old leader already reports the target as the leader.
 func TestNodeTransferStatus(t *testing.T) {
 	bubble(t, options{latency: 3 * time.Millisecond, sync: 10 * time.Millisecond}, func(t *testing.T, c *cluster) {
 		for range 50 {

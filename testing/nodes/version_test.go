@@ -47,7 +47,7 @@ func TestVersionIsRequiredOnceAllMembersHaveIt(t *testing.T) {
 		wantOld(t, followers[1].require(2), followers[0].id)
 		followers[0].stop()
 		wantOld(t, followers[1].require(2), followers[0].id)
-		followers[1].restartAs(1) // nothing has been stored
+		followers[1].restartAs(1) // succeeds, because the refused calls have stored no requirement
 		followers[1].restartAs(2)
 		followers[0].conf.Version = 2
 		followers[0].start()
@@ -71,7 +71,7 @@ func TestVersionIsRequiredOnceAllMembersHaveIt(t *testing.T) {
 		followers[0].start()
 		followers[1].start()
 		if err := followers[0].require(2); err != nil {
-			t.Errorf("a version that is required already needs a member that is down: %v", err)
+			t.Errorf("requiring the same version again fails while a member is down: %v", err)
 		}
 		if allocs := testing.AllocsPerRun(10, func() { _ = followers[0].RequireVersion(context.Background(), 2) }); allocs > 0 {
 			t.Errorf("a repeated call makes %v allocations", allocs)
@@ -86,7 +86,7 @@ func TestOldServerDoesNotJoin(t *testing.T) {
 			t.Fatal(err)
 		}
 		n := c.add()
-		wantOld(t, lead.AddVoter(n.id, n.addr, 0, 0).Error(), n.id) // not running
+		wantOld(t, lead.AddVoter(n.id, n.addr, 0, 0).Error(), n.id) // the server is not running, so its version is unknown
 		n.conf.Version = 1
 		n.start()
 		wantOld(t, lead.AddServer(t.Context(), n.id, n.addr), n.id)
@@ -99,7 +99,8 @@ func TestOldServerDoesNotJoin(t *testing.T) {
 	})
 }
 
-// A member that comes back empty and old is sent neither entries nor a snapshot, and would refuse them.
+// The leader sends neither entries nor a snapshot to a member that returns empty and with too
+// old a version. The member would also refuse them.
 func TestOldMemberGetsNothing(t *testing.T) {
 	for name, isCompacted := range map[string]bool{"entries": false, "snapshot": true} {
 		t.Run(name, func(t *testing.T) {
@@ -145,7 +146,8 @@ func TestOldMemberGetsNothing(t *testing.T) {
 	}
 }
 
-// An earlier release starts on any files and knows of no requirement, so only the leader can say why it gets nothing.
+// An earlier release knows no required version and starts on any files, so only the leader can
+// report why that member gets no entries.
 func TestLeaderNamesMemberThatWentBack(t *testing.T) {
 	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -168,7 +170,8 @@ func TestLeaderNamesMemberThatWentBack(t *testing.T) {
 	})
 }
 
-// A leader that has stored a version as its floor and then dies does not strand members that go back.
+// If RequireVersion fails after the leader has stored the version, members that are downgraded
+// afterwards still get entries.
 func TestUnfinishedRequirementStopsNoWrites(t *testing.T) {
 	bubble(t, options{config: version(2), latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -251,7 +254,7 @@ func TestBackupCarriesTheRequiredVersion(t *testing.T) {
 	})
 }
 
-// A call that began before the version was required, and has not asked the new server for its own, adds nobody.
+// A call that adds an old server is refused even if it began before the version was required.
 func TestOldServerDoesNotJoinByAnEarlierCall(t *testing.T) {
 	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
 		lead, old := c.leader(), c.add()
@@ -277,7 +280,7 @@ func TestOldServerDoesNotJoinByAnEarlierCall(t *testing.T) {
 		required := make(chan error, 1)
 		go func() { required <- lead.require(2) }()
 		synctest.Wait()
-		lead.AddVoter(lead.id, lead.addr, 0, 0) // the next change waits for this one, as RequireVersion does
+		lead.AddVoter(lead.id, lead.addr, 0, 0) // both the next change and RequireVersion wait for this change
 		added := lead.AddVoter(old.id, old.addr, 0, 0)
 		if err := <-required; err != nil {
 			t.Fatal(err)
