@@ -13,28 +13,27 @@ import (
 	"time"
 )
 
-// This file plays seeds in other processes. One that dies, because of an assertion, a
-// deadlock or a fault of the runtime, or that hangs, is a failure of its seed; the
-// others go on.
+// This file runs seeds in child processes. If a child crashes, deadlocks or hangs, only its
+// current seed fails, and the other seeds continue.
 
-// patience is how long, in real time, one seed may take. It is for seeds that hang.
+// patience is how long one seed may take, in real time, before it counts as hung.
 const patience = 10 * time.Minute
 
 // resultPrefix marks the lines of a player's output that are results.
 const resultPrefix = "RESULT "
 
-// player is a process that plays one seed after the other.
+// player is a child process that runs one seed after the other.
 type player struct {
 	command func() *exec.Cmd
 
-	cmd    *exec.Cmd // nil: none runs
+	cmd    *exec.Cmd // nil if no process is running
 	seeds  io.WriteCloser
 	output *bufio.Reader
-	said   bytes.Buffer // on its output, but for results
-	errors bytes.Buffer // whatever it wrote there; complete when it has ended
+	said   bytes.Buffer // the process's stdout, without the result lines
+	errors bytes.Buffer // the process's stderr; complete once the process has ended
 }
 
-// play plays a seed, and starts a process for that if there is none.
+// play runs a seed in the child process, and starts that process first if necessary.
 func (p *player) play(seed uint64) outcome {
 	if p.cmd == nil {
 		if err := p.start(); err != nil {
@@ -42,9 +41,9 @@ func (p *player) play(seed uint64) outcome {
 		}
 	}
 	process := p.cmd.Process
-	timer := time.AfterFunc(patience, func() { process.Signal(syscall.SIGQUIT) }) // it shows its goroutines
+	timer := time.AfterFunc(patience, func() { process.Signal(syscall.SIGQUIT) }) // SIGQUIT makes the process print its goroutines
 	defer timer.Stop()
-	fmt.Fprintln(p.seeds, seed) // if it fails there is no result either
+	fmt.Fprintln(p.seeds, seed) // a failed write shows up below as a missing result
 	o, err := p.result()
 	if err != nil {
 		err = fmt.Errorf("the process has ended or was killed after %v: %w", patience, p.end(err))
@@ -73,7 +72,7 @@ func (p *player) start() (err error) {
 	return nil
 }
 
-// result reads the next result. Whatever else the process says is kept.
+// result reads the next result line. All other output of the process is collected in said.
 func (p *player) result() (o outcome, err error) {
 	for {
 		line, err := p.output.ReadString('\n')
@@ -88,7 +87,8 @@ func (p *player) result() (o outcome, err error) {
 	}
 }
 
-// end ends the process, and says why it ended.
+// end waits for the process to exit. It returns the process's error, or err if the process
+// exited cleanly.
 func (p *player) end(err error) error {
 	if p.cmd == nil {
 		return err
@@ -106,7 +106,8 @@ func died(seed uint64, err error, output string) outcome {
 	return outcome{Seed: seed, Failures: []failure{{Property: "process died", Detail: err.Error()}}, Story: output}
 }
 
-// serve is the other side: it plays the seeds that it reads.
+// serve runs in the child process. It reads seeds from in, runs them, and writes their
+// outcomes to out.
 func serve(in io.Reader, out io.Writer, play func(uint64) outcome) error {
 	var seed uint64
 	for {
@@ -123,7 +124,7 @@ func serve(in io.Reader, out io.Writer, play func(uint64) outcome) error {
 	}
 }
 
-// keep writes what is known of a failure to a file, and returns its name.
+// keep writes the details of a failed seed to a file, and returns the file's name.
 func keep(dir string, o outcome) (string, error) {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return "", err

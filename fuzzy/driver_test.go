@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A process that dies fails the seed that it plays, and no other.
+// A child process that dies fails only the seed that it was running.
 func TestPlayerThatDies(t *testing.T) {
 	p := &player{command: func() *exec.Cmd { return exec.Command(os.Args[0], "-test.run=^$", "-test.v") }}
 	for seed := range uint64(2) {
@@ -17,7 +17,7 @@ func TestPlayerThatDies(t *testing.T) {
 			t.Errorf("outcome %+v", o)
 		}
 		if !strings.Contains(o.Story, "PASS") {
-			t.Errorf("what it said is lost: %q", o.Story)
+			t.Errorf("the output of the process is lost: %q", o.Story)
 		}
 	}
 }

@@ -15,24 +15,24 @@ import (
 )
 
 var (
-	hours    = flag.Float64("hours", 0, "virtual hours to play; 0 for as much as takes about half a minute")
+	hours    = flag.Float64("hours", 0, "virtual hours to simulate; 0 means a short run of about half a minute")
 	first    = flag.Uint64("first", 1, "the first seed")
-	minutes  = flag.Float64("minutes", 5, "virtual minutes of troubles in each seed")
-	nodes    = flag.Int("nodes", 0, "voters at the start; 0 for five, now and then three or seven")
+	minutes  = flag.Float64("minutes", 5, "virtual minutes of faults in each seed")
+	nodes    = flag.Int("nodes", 0, "voters at the start; 0 means mostly five, sometimes three or seven")
 	groups   = flag.Bool("groups", false, "batch heartbeats in every seed, as hosts of many groups do")
 	light    = flag.Bool("light", false, "few calls and faults, and long timeouts: more virtual hours for the same CPU time")
-	workers  = flag.Int("workers", 2, "processes that play at the same time")
-	failures = flag.String("failures", "failures", "the directory for what is known of failures")
-	seed     = flag.Uint64("seed", 0, "play this seed alone, and show what happens")
-	isPlayer = flag.Bool("player", false, "for the processes that TestFuzz, TestIdentity and TestRestores start")
+	workers  = flag.Int("workers", 2, "how many processes run seeds in parallel")
+	failures = flag.String("failures", "failures", "the directory for the reports of failed seeds")
+	seed     = flag.Uint64("seed", 0, "run only this seed, and print its events")
+	isPlayer = flag.Bool("player", false, "internal: marks the child processes that TestFuzz, TestIdentity and TestRestores start")
 	nodeLogs = flag.Bool("nodelogs", false, "with -seed: show the logs of the nodes, too")
 )
 
-// TestSeed plays the seed that -seed names. What happens at one instant happens in an
-// order that nobody draws, so a failure may take a few tries: -count=20.
+// TestSeed runs the seed that -seed names. The seed does not fix the order of simultaneous
+// events, so reproducing a failure may take a few tries: use -count=20.
 func TestSeed(t *testing.T) {
 	if *seed == 0 {
-		t.Skip("plays again the one seed that -seed names; TestFuzz plays many")
+		t.Skip("needs -seed, to replay one seed; TestFuzz runs many")
 	}
 	logger := hclog.NewNullLogger()
 	if *nodeLogs {
@@ -48,9 +48,8 @@ func TestSeed(t *testing.T) {
 
 func span() time.Duration { return time.Duration(*minutes * float64(time.Minute)) }
 
-// TestFuzz plays seeds until they add up to the virtual hours asked for. It fails if
-// something is wrong with any of them, and also if they have not gone through all that
-// can go wrong.
+// TestFuzz runs seeds until they add up to the requested virtual hours. It fails if any seed
+// violates a property, and also if some kind of fault or event never occurred.
 func TestFuzz(t *testing.T) {
 	wanted := time.Duration(*hours * float64(time.Hour))
 	if wanted == 0 {
@@ -58,7 +57,7 @@ func TestFuzz(t *testing.T) {
 	}
 	begin := time.Now()
 	long := *hours >= shortRun || *hours == 0 && !raceEnabled
-	isEnough := func(sum *total) bool { // a run that lacks a rare event by chance goes on for a while
+	isEnough := func(sum *total) bool { // the run is extended if a rare event has not occurred yet
 		return sum.virtual >= 3*wanted || sum.virtual >= wanted && (!long || len(sum.missing()) == 0)
 	}
 	sum := playAll(t, "", *failures, isEnough, func(sum *total) { fmt.Println(sum.progress(time.Since(begin))) })
@@ -68,8 +67,9 @@ func TestFuzz(t *testing.T) {
 	}
 }
 
-// playAll has the workers play seeds, and tells of the progress every few seconds. kind is a key of historyKinds, or
-// empty for the seeds of TestFuzz. Failures are kept in dir.
+// playAll runs seeds in the worker processes, and reports the progress every few seconds. kind
+// is a key of historyKinds, or empty for the seeds of TestFuzz. Reports of failures are
+// written to dir.
 func playAll(t *testing.T, kind, dir string, isEnough func(*total) bool, tell func(*total)) *total {
 	var mu sync.Mutex
 	sum, next := new(total), *first
@@ -117,11 +117,11 @@ func work(kind string, take func() (uint64, bool), done func(outcome)) {
 	p := &player{command: func() *exec.Cmd {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestPlayer$", "-test.timeout=0", "-player", "-kind="+kind,
 			fmt.Sprintf("-groups=%v", *groups), fmt.Sprintf("-light=%v", *light), fmt.Sprintf("-minutes=%v", *minutes), fmt.Sprintf("-nodes=%v", *nodes))
-		// A simulated cluster does one thing after the other, so more than one
-		// processor mostly makes goroutines wait for locks.
+		// A simulated cluster is mostly sequential, so a second processor would mainly add
+		// lock contention.
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 		if kind != "" {
-			cmd.Env = append(cmd.Env, "GOGC=800") // a history keeps little, and would collect garbage all the time
+			cmd.Env = append(cmd.Env, "GOGC=800") // a history has a small heap, so the default would collect too often
 		}
 		return cmd
 	}}
@@ -131,10 +131,10 @@ func work(kind string, take func() (uint64, bool), done func(outcome)) {
 	_ = p.end(nil)
 }
 
-// TestPlayer is what the other processes run.
+// TestPlayer is the entry point of the child processes that run seeds.
 func TestPlayer(t *testing.T) {
 	if !*isPlayer {
-		t.Skip("no test by itself: TestFuzz starts processes that run it, with -player")
+		t.Skip("runs only in the child processes that TestFuzz starts with -player")
 	}
 	err := serve(os.Stdin, os.Stdout, func(seed uint64) (o outcome) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -151,7 +151,7 @@ func TestPlayer(t *testing.T) {
 	}
 }
 
-// childrenCPU is the time that the processors have spent on the players.
+// childrenCPU returns the CPU time that the child processes have used.
 func childrenCPU() time.Duration {
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_CHILDREN, &usage); err != nil {

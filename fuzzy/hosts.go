@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest/hosttest"
 )
 
-// This file plays whole hosts of many groups, by hosttest.Simulate.
+// This file simulates whole hosts of many groups, with hosttest.Simulate.
 
 const restoredBackup event = "restore that succeeds"
 
@@ -23,7 +23,8 @@ func hostEvents() []event {
 	return events
 }
 
-// playHosts plays one seed. Every fourth has three hosts, which then have all groups in common.
+// playHosts runs one seed. Every fourth seed has only three hosts, so that every group is on
+// every host.
 func playHosts(t *testing.T, seed uint64, set historySettings) outcome {
 	opts := hosttest.Options{
 		Seed:    seed,

@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file plays a group that is deleted and founded again under its name, while some hosts keep old replicas.
+// This file simulates a group that is deleted and founded again under the same name, while
+// some hosts keep their old replicas.
 
 const (
 	groupFounded  event = "founding of a group"
@@ -23,7 +24,7 @@ const (
 
 var groupEvents = []event{groupFounded, minorityStays, majorityStays, leaderStays, rejoined, staleJoined, idled, crashed, restarted, isolated, healed, acknowledgedWrite}
 
-// namesakes is a history of groups with one name.
+// namesakes is a history of successive groups that have the same name.
 type namesakes struct {
 	*fleet
 	lineages []*lineage // the last one is in use, and the others are deleted
@@ -70,7 +71,8 @@ func (n *namesakes) settleCurrent() bool {
 	return !n.hasFailed() && n.settle(running(hosts))
 }
 
-// found founds the group on the first three hosts without a replica. So it shares hosts with its predecessor.
+// found founds the group on the first three hosts that have no replica. The new group
+// therefore reuses hosts of the deleted one.
 func (n *namesakes) found() {
 	l := &lineage{name: fmt.Sprint("g", len(n.lineages)+1)}
 	n.lineages = append(n.lineages, l)
@@ -84,7 +86,8 @@ func (n *namesakes) found() {
 	}
 }
 
-// delete removes the group from some of its hosts. One or two hosts miss that, as long as three hosts are left free.
+// delete removes the group from some of its hosts. Up to two hosts keep their replica, as long
+// as three hosts remain free for the next group.
 func (n *namesakes) delete() {
 	hosts := n.hostsOf(n.current())
 	n.rng.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
@@ -122,8 +125,8 @@ func (n *namesakes) rejoin() {
 	})
 }
 
-// joinWithOldReplica asks the current group to take in a host that has a replica of a deleted one. The replica must stay
-// what it is.
+// joinWithOldReplica asks the current group to admit a host that has a replica of a deleted
+// group. That replica must not become part of the current group.
 func (n *namesakes) joinWithOldReplica() {
 	h := n.victim()
 	if h.stored == n.current() || h.process == nil {
@@ -134,7 +137,8 @@ func (n *namesakes) joinWithOldReplica() {
 	n.open(h, h.stored, h.process.Join, addresses(n.hostsOf(n.current()))...)
 }
 
-// work writes to every group. A deleted group without a majority can commit only with the help of a namesake.
+// work writes to every group, including the deleted ones. The last replica of a deleted group
+// must not commit, because it could do so only with votes from another group of that name.
 func (n *namesakes) work() {
 	for _, l := range n.lineages {
 		hosts := n.hostsOf(l)
@@ -150,14 +154,15 @@ func (n *namesakes) work() {
 	}
 }
 
-// idle lets the groups rest until their heartbeats are batched, and a leader without followers has stepped down.
+// idle waits without writes until the groups batch their heartbeats, and until a leader
+// without followers has stepped down.
 func (n *namesakes) idle() {
 	n.note(idled)
 	time.Sleep(3 * electionTimeout)
 }
 
-// checkDeleted checks the replicas that have missed a deletion: a majority goes on as a group, and a minority has no
-// leader. No two groups have one ID.
+// checkDeleted checks the replicas that have missed a deletion: a majority continues as a
+// group, and a minority has no leader. No two groups may have the same cluster ID.
 func (n *namesakes) checkDeleted() {
 	var ids []raft.ClusterID
 	for _, l := range n.lineages {
@@ -167,7 +172,7 @@ func (n *namesakes) checkDeleted() {
 		}
 		st := left[0].Status()
 		if st.Cluster != 0 && slices.Contains(ids, st.Cluster) {
-			n.fail(foreignAnswer, "%s of %s has the ID %v of a namesake", left[0], l, st.Cluster)
+			n.fail(foreignAnswer, "%s of %s has the cluster ID %v, which belongs to another group of that name", left[0], l, st.Cluster)
 		}
 		ids = append(ids, st.Cluster)
 		switch {

@@ -15,7 +15,8 @@ import (
 	"github.com/hashicorp/raft/internal/race"
 )
 
-// This file has the frame of the short histories that test the cluster ID and restores: their random steps, and their record.
+// This file has the common parts of the short histories that test the cluster ID and restores:
+// it takes their random steps, and records what happens.
 
 const (
 	// electionTimeout is also the heartbeat timeout and the lease of every server in a history.
@@ -25,7 +26,7 @@ const (
 	settleTimeout = 90 * electionTimeout
 )
 
-// The properties that a history checks.
+// These constants name the violations that a history can report.
 const (
 	foreignCommand = "an FSM has applied another cluster's command"
 	foreignAnswer  = "a server has taken part in another cluster"
@@ -35,7 +36,8 @@ const (
 	failedCall     = "a call has failed"
 )
 
-// event is a kind of thing that happens in a history. A run must go through all events of its kind of history.
+// event is a kind of occurrence in a history, such as a crash. A run fails unless every event
+// of its historyKind has occurred.
 type event string
 
 // historyKind is a family of histories, one for each seed.
@@ -62,18 +64,19 @@ const (
 	mutatedIDs          // a restart changes the ID on a server's disk
 )
 
-// historySettings are the choices that a seed does not make. The zero value will do.
+// historySettings are the options that the seed does not determine. The zero value is valid.
 type historySettings struct {
 	sabotage sabotage
 	logger   hclog.Logger // receives the servers' logs
 }
 
-// history is one seed being played. One goroutine takes its steps; any goroutine may record.
+// history is the run of one seed. One goroutine takes its steps, and any goroutine may record
+// events and failures.
 type history struct {
 	historySettings
 	rng   *rand.Rand // for the goroutine that takes the steps
 	began time.Time
-	calls sync.WaitGroup // the calls that run beside the steps
+	calls sync.WaitGroup // the calls that run concurrently with the steps
 
 	mu       sync.Mutex
 	story    strings.Builder
@@ -87,7 +90,8 @@ func playHistory(t *testing.T, kind string, seed uint64, set historySettings) ou
 	return historyKinds[kind].play(t, seed, set)
 }
 
-// inBubble makes a kind of history out of its steps.
+// inBubble turns a function that takes a history's steps into one that runs a seed in virtual
+// time.
 func inBubble(play func(*history)) func(*testing.T, uint64, historySettings) outcome {
 	return func(t *testing.T, seed uint64, set historySettings) outcome { return playSteps(t, play, seed, set) }
 }
@@ -117,7 +121,7 @@ func (h *history) configure(conf *raft.Config) {
 	conf.ClusterIDDisabled = h.sabotage == withoutIDs
 }
 
-// tell adds a line to the story.
+// tell adds a line to the story, which is the trace that is printed after a failure.
 func (h *history) tell(format string, args ...any) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -131,7 +135,8 @@ func (h *history) count(e event) {
 	h.events[e]++
 }
 
-// note counts an event and tells it, with the servers or clusters that it concerns.
+// note counts an event and adds it to the story, with the servers or clusters that it
+// concerns.
 func (h *history) note(e event, subjects ...any) {
 	h.count(e)
 	h.tell("%s: %v", e, subjects)
@@ -165,7 +170,8 @@ func (h *history) hasFailed() bool {
 	return len(h.failures) > 0
 }
 
-// await polls until obstacle returns nil, and reports whether that has happened before any failure.
+// await polls until obstacle returns nil. It returns false if the history fails or
+// settleTimeout passes first.
 func (h *history) await(obstacle func() error) bool {
 	for deadline := time.Now().Add(settleTimeout); !h.hasFailed(); time.Sleep(electionTimeout / 5) {
 		err := obstacle()
@@ -182,7 +188,8 @@ func (h *history) await(obstacle func() error) bool {
 // pauses are the times between two steps: none, part of a round trip, a few round trips, and an election.
 var pauses = []time.Duration{0, 3 * time.Millisecond, 30 * time.Millisecond, electionTimeout / 3, 2 * electionTimeout}
 
-// takeSteps takes n steps at random, unless the history fails. between runs before the pause after each.
+// takeSteps takes n random steps, and stops early if the history fails. After each step it
+// calls between and then pauses.
 func (h *history) takeSteps(n int, between func(), steps ...func()) {
 	for ; n > 0 && !h.hasFailed(); n-- {
 		pick(h, steps)()

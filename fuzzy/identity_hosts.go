@@ -104,7 +104,7 @@ func (f *fleet) remove(h *host) {
 	h.stored = nil
 }
 
-// kill ends a host without a word to the others, if it runs.
+// kill stops a running host abruptly, so that no message reaches the other hosts.
 func (f *fleet) kill(h *host) {
 	if h.process == nil {
 		return

@@ -15,7 +15,8 @@ import (
 
 const acknowledgedWrite event = "acknowledged write"
 
-// lineage is a cluster as the history knows it, whatever its servers believe. A founding or a recovery begins one.
+// lineage is the true identity of a cluster, whatever cluster ID its servers have. Each
+// founding and each recovery begins a new lineage.
 type lineage struct {
 	name     string
 	parent   *lineage // the cluster that was recovered; nil after a founding
@@ -40,7 +41,7 @@ type replica struct {
 	fsm     recorder
 }
 
-// recorder is an FSM that tells the commands in its state.
+// recorder is an FSM that can list the commands in its state.
 type recorder interface{ Logs() [][]byte }
 
 func (r *replica) String() string { return r.name }
@@ -70,7 +71,8 @@ func (h *history) write(r *replica) error {
 	return nil
 }
 
-// writeBeside starts a write through one of the replicas, if there is any. The write may fail.
+// writeBeside starts a background write through a random one of the replicas, if there is any.
+// The write may fail.
 func (h *history) writeBeside(replicas []*replica) {
 	if len(replicas) > 0 {
 		r := pick(h, replicas)
@@ -87,8 +89,9 @@ func (h *history) checkCommands(r *replica) {
 	}
 }
 
-// settle waits until all replicas of a cluster have taken a write, applied the same commands and got one ID. It then
-// checks that no acknowledged write is missing, and reports whether the history is without failures.
+// settle waits until a cluster has accepted a write, and all its replicas have the same
+// commands and the same cluster ID. It then checks that no acknowledged write is missing, and
+// reports whether the history is free of failures.
 func (h *history) settle(replicas []*replica) bool {
 	h.mu.Lock()
 	kept := slices.Clone(replicas[0].lineage.kept)

@@ -9,8 +9,9 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// This file judges the refusals within one cluster. It excepts one lock-out: under an older version the holders of an ID
-// have become a minority, and a leader draws another ID while all of them are silent or removed.
+// This file checks that the members of one cluster do not refuse each other. One lock-out is
+// tolerated: the holders of a cluster ID have become a minority under an older version, and a
+// leader draws a new ID while all of them are silent or removed.
 
 const (
 	abandonedID event = "excepted: new ID while all holders of the old one are away"
@@ -20,17 +21,17 @@ const (
 // leadersPatience is how long a leader waits for a silent member before it draws an ID.
 const leadersPatience = 10 * electionTimeout
 
-// lockOuts is the judge of a history with one cluster.
+// lockOuts implements judge for a history with one cluster.
 type lockOuts struct {
 	*history
 
 	mu        sync.Mutex
-	drives    map[raft.ServerID]*drive // the disk with which each server has last been in a call
-	heard     map[contact]time.Time    // the last acknowledgement
+	drives    map[raft.ServerID]*drive // each server's disk at its last request
+	heard     map[contact]time.Time    // when each follower last acknowledged each leader
 	seen      map[clusterid.ID]bool    // the IDs that requests have carried
 	abandoned map[clusterid.ID]bool    // the IDs whose holders may be locked out
 	wasMixed  bool                     // a server has run an older version, or has dropped the field
-	isPending bool                     // an excepted refusal has happened since the last call of take
+	isPending bool                     // a tolerated refusal has happened since the last call of take
 }
 
 type contact struct {
@@ -45,7 +46,8 @@ func newLockOuts(h *history) *lockOuts {
 	}
 }
 
-// admits admits every request, and looks at the cluster when a request carries a new ID.
+// admits lets every request pass. When a request carries a new cluster ID, admits notes which
+// older IDs the leader could not have known.
 func (l *lockOuts) admits(c *call) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -66,7 +68,8 @@ func (l *lockOuts) admits(c *call) bool {
 	return true
 }
 
-// stillBinds reports whether an ID binds any server on whose disk no older version has begun a term since.
+// stillBinds reports whether any server is still bound to an ID. A binding lapses once an
+// older version has begun a new term on that server's disk.
 func (l *lockOuts) stillBinds(id clusterid.ID) bool {
 	for _, d := range l.drives {
 		term, _ := d.store.GetUint64([]byte("CurrentTerm")) // an error means that the key is missing
@@ -77,8 +80,8 @@ func (l *lockOuts) stillBinds(id clusterid.ID) bool {
 	return false
 }
 
-// isOutOfReach reports whether a leader can't learn an ID: its holders are no majority of the voters, and each of them is
-// removed or has been silent throughout the leader's patience.
+// isOutOfReach reports whether a leader cannot learn an ID: the ID's holders are no majority
+// of the voters, and each of them is removed or has been silent for leadersPatience.
 func (l *lockOuts) isOutOfReach(id clusterid.ID, leader *transport) bool {
 	r := leader.owner.Load()
 	if r == nil || r.State() != raft.Leader {
@@ -117,7 +120,7 @@ func (l *lockOuts) answered(c *call) {
 	l.fail(refusedMember, "%T of %s (tag %x) to %s (tag %x): %v", c.request, c.from, sender, c.to, receiver, c.err)
 }
 
-// take reports whether an excepted lock-out has happened since the last call.
+// take reports whether a tolerated lock-out has happened since the last call.
 func (l *lockOuts) take() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file plays one cluster whose members, versions and transports change. No member may be refused.
+// This file simulates one cluster whose members, versions and transports change. The cluster
+// ID must never cause a member to be refused.
 
 const (
 	upgraded     event = "upgrade"
@@ -107,7 +108,7 @@ func (m *members) run(srv *server, v version) {
 
 func (m *members) changeVersion() { m.run(m.victim(), m.drawVersion()) }
 
-// changeAllVersions gives all servers that run the same version.
+// changeAllVersions restarts all running servers with the same random version.
 func (m *members) changeAllVersions() {
 	v := m.drawVersion()
 	for _, srv := range m.servers {
@@ -125,9 +126,10 @@ func (m *members) wait() {
 	}
 }
 
-// dwindle plays the history that is most dangerous for an ID, which random steps rarely reach. Under an older version all
-// members but one are replaced, and the new ones are upgraded first. The last holder is down, or runs the older version
-// too, or comes back at some moment.
+// dwindle runs the sequence that is most likely to lose a cluster ID, and that random steps
+// rarely produce. Under an older version all members but one are replaced, and the new members
+// are upgraded first. The last holder of the ID is down, or runs the older version too, or
+// returns at a random moment.
 func (m *members) dwindle() {
 	keeper := pick(m.history, m.servers)
 	others := filter(m.servers, func(srv *server) bool { return srv != keeper })
@@ -182,8 +184,8 @@ func (m *members) change(e event, srv *server, f raft.Future) {
 	m.note(e, srv)
 }
 
-// remove takes the vote of a server, but leaves at least two voters. It waits while a voter has an empty disk, since the
-// rest might be no majority.
+// remove demotes or removes a server, but leaves at least two voters. It does nothing while a
+// voter has an empty disk, because the remaining voters might be no majority.
 func (m *members) remove(srv *server) {
 	switch leader, voters := m.leader(); {
 	case len(voters) < 3:
@@ -195,7 +197,8 @@ func (m *members) remove(srv *server) {
 	}
 }
 
-// outsiders returns the servers that need AddVoter to vote. An empty server with JoinCluster asks by itself.
+// outsiders returns the servers that need AddVoter to become voters. An empty server that uses
+// JoinCluster is not among them, because it asks to be added by itself.
 func (m *members) outsiders(voters []raft.ServerID) []*server {
 	return filter(m.servers, func(srv *server) bool { return !slices.Contains(voters, srv.id) && (srv.list == nil || srv.hasLog()) })
 }
@@ -208,8 +211,9 @@ func (m *members) addVoter() {
 	}
 }
 
-// renew brings an empty disk into the cluster. With JoinCluster srv gets it, if the other voters can do without that
-// server. Otherwise a new server does, because a former voter on an empty disk could vote twice.
+// renew brings an empty disk into the cluster. With JoinCluster, srv gets the disk if the
+// other voters can do without it. Without JoinCluster a new server gets the disk, because a
+// former voter on an empty disk could vote twice.
 func (m *members) renew(srv *server) {
 	switch leader, voters := m.leader(); {
 	case leader == nil:
@@ -238,15 +242,16 @@ func (m *members) areCurrent(leader *replica, voters []raft.ServerID) bool {
 	})
 }
 
-// gather works towards a cluster in which all servers are voters and agree, and returns an error until then. After an
-// excepted lock-out it takes the documented way out.
+// gather takes one step towards a cluster in which all servers are voters and agree, and
+// returns an error until that is reached. After a tolerated lock-out it applies the documented
+// remedy: one start with ClusterIDDisabled.
 func (m *members) gather() error {
 	if m.lockOuts.take() {
 		for _, v := range []version{{isIDDisabled: true}, {}} {
 			for _, srv := range m.servers {
 				m.run(srv, v)
 			}
-			time.Sleep(electionTimeout / 10) // the start writes to the disk
+			time.Sleep(electionTimeout / 10) // lets the starting servers write to their disks
 		}
 	}
 	leader, voters := m.leader()

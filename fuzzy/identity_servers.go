@@ -42,10 +42,10 @@ type site struct {
 	equip func(*server, *raft.Config) (raft.FSM, recorder, raft.SnapshotStore)
 }
 
-// place is the part of a server's settings that stays with its machine when disks are swapped.
+// place holds the settings of a server that stay with its machine when disks are swapped.
 type place struct {
 	addr raft.ServerAddress
-	list []raft.ServerAddress // the argument of JoinCluster; nil in a cluster that does without
+	list []raft.ServerAddress // the argument of JoinCluster; nil if the cluster was bootstrapped
 }
 
 // version is the software that a server runs.
@@ -69,12 +69,12 @@ type server struct {
 
 // drive is a disk with the data of one cluster.
 type drive struct {
-	name    string // is also the address on the rafttest.Network, so that a request never reaches another disk than meant
+	name    string // also the Network address, so that a request reaches only this disk
 	lineage *lineage
 	disk    *rafttest.Disk
 	store   *raft.InmemStore // the durable content
 	snaps   *raft.InmemSnapshotStore
-	isBound atomic.Bool // an ID has bound the server durably, and so must protect it
+	isBound atomic.Bool // a cluster ID is durably stored, and must keep other clusters out
 }
 
 func (d *drive) String() string { return d.name }
@@ -154,7 +154,7 @@ func (s *site) config(srv *server) *raft.Config {
 	return conf
 }
 
-// start starts a server, after a crash if it runs.
+// start starts a server. A server that is running is crashed first.
 func (s *site) start(srv *server) {
 	s.stop(srv)
 	if r := srv.record(); s.sabotage == mutatedIDs && r.Tag.Bound() != 0 {
@@ -205,7 +205,7 @@ func (s *site) repair() {
 	}
 }
 
-// replicas returns the runs of those servers that are up.
+// replicas returns the current replica of each server that is up.
 func replicas(servers []*server) (up []*replica) {
 	for _, srv := range servers {
 		if srv.isUp {
@@ -221,7 +221,7 @@ func (s *site) victim() *server {
 	return pick(s.history, append(leaders, s.servers...))
 }
 
-// The steps below belong to all histories of single servers.
+// The steps below are shared by all histories that use single servers rather than hosts.
 
 func (s *site) crash() {
 	srv := s.victim()
@@ -256,7 +256,8 @@ func (s *site) snapshot() {
 	}
 }
 
-// earlierKeys makes a server play a version without cluster IDs: it refuses their key, and leaves the stored value.
+// earlierKeys is a StableStore that makes a server behave like a version without cluster IDs.
+// It refuses to read or write the ID's key, and leaves the stored value unchanged.
 type earlierKeys struct{ raft.StableStore }
 
 var errUnknownKey = errors.New("unknown key")

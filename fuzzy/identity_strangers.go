@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file plays two clusters with the same server IDs, whose servers meet by accident.
+// This file simulates two clusters with the same server IDs, whose servers reach each other by
+// accident.
 
 const (
 	crossed          event = "address that leads to another cluster"
@@ -20,7 +21,7 @@ const (
 	refusedVote      event = "refusal of another cluster's candidate"
 	refusedForward   event = "refusal of another cluster's forwarded request"
 	refusedFormer    event = "refusal across a recovery"
-	shielded         event = "excepted: request kept from or of a server without an ID"
+	shielded         event = "excepted: blocked request to or from a server without an ID"
 )
 
 var strangerEvents = append([]event{
@@ -31,7 +32,7 @@ var strangerEvents = append([]event{
 type strangers struct {
 	*site
 	lineages []*lineage
-	swapID   raft.ServerID // only these servers swap disks: a cluster in which all have moved could not find itself
+	swapID   raft.ServerID // only servers with this ID swap disks: if all moved, a cluster could not find its members
 	swapped  []*server     // the two servers that are in each other's place, if any
 }
 
@@ -62,7 +63,8 @@ func (s *strangers) serversOf(l *lineage) []*server {
 	return filter(s.servers, func(srv *server) bool { return srv.lineage == l })
 }
 
-// work writes to each cluster, and looks after the servers that have replaced lost ones.
+// work writes to each cluster, and tries to add the empty servers that replace lost ones after
+// a recovery.
 func (s *strangers) work() {
 	for _, l := range s.lineages {
 		s.writeBeside(replicas(s.serversOf(l)))
@@ -70,7 +72,8 @@ func (s *strangers) work() {
 	}
 }
 
-// addNewServers has a recovered cluster add its empty servers, and returns an error until all are bound voters.
+// addNewServers asks a recovered cluster to add its empty servers. It returns an error until
+// all of them are voters and bound to the cluster ID.
 func (s *strangers) addNewServers(l *lineage) (pending error) {
 	if l.parent == nil {
 		return nil
@@ -104,8 +107,8 @@ func (s *strangers) settleAll() bool {
 	return true
 }
 
-// cross lets a server's address lead to its namesake in another cluster, until the server restarts. Half of the time
-// the opposite happens too.
+// cross routes a server's address to the server with the same ID in another cluster, until the
+// first server restarts. Half of the time the reverse route is set too.
 func (s *strangers) cross() {
 	a := s.victim()
 	namesakes := filter(s.servers, func(b *server) bool { return b.id == a.id && b != a })
@@ -121,7 +124,8 @@ func (s *strangers) cross() {
 	}
 }
 
-// swap boots two namesakes from each other's disks, or takes that back.
+// swap boots two servers with the same ID from each other's disks, or undoes the previous
+// swap.
 func (s *strangers) swap() {
 	if s.swapped != nil {
 		s.unswap()
@@ -197,8 +201,10 @@ func (s *strangers) recover() {
 	}
 }
 
-// admits makes the exception for servers that no ID binds. Such a server would ask any cluster to admit it, and answers
-// any server's questions. Unless it was started with JoinCluster it also follows any leader.
+// admits blocks the requests between clusters that the cluster ID cannot stop, because one
+// side is not yet bound to an ID. Such a server would ask any cluster to admit it, and would
+// answer any server's requests. Unless it was started with JoinCluster, it would also follow
+// any leader.
 func (s *strangers) admits(c *call) bool {
 	from, to := c.from.drive, c.to.drive
 	_, isForwarded := c.request.(*raft.ForwardRequest)

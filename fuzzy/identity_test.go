@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	histories = flag.Int("histories", 60, "how many histories of each kind TestIdentity plays; of groups it plays a fifth")
+	histories = flag.Int("histories", 60, "how many histories of each kind TestIdentity runs; the kind groups gets a fifth as many")
 	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members, restores or hosts")
 )
 
@@ -25,13 +25,13 @@ func TestIdentity(t *testing.T) {
 	}
 }
 
-// playKind plays histories of one kind. It fails if any has a finding, and also if they have not gone through every event
-// of their kind.
+// playKind runs histories of one kind. It fails if any history finds a violation, and also if
+// some event of that kind never occurred.
 func playKind(t *testing.T, name string, wanted int) {
 	missing := func(sum *total) []event {
 		return filter(historyKinds[name].events, func(e event) bool { return sum.events[e] == 0 })
 	}
-	isEnough := func(sum *total) bool { // a run that lacks a rare event by chance goes on for a while
+	isEnough := func(sum *total) bool { // the run is extended if a rare event has not occurred yet
 		return sum.seeds >= wanted && (len(missing(sum)) == 0 || len(sum.failed) > 0 || sum.seeds >= wanted+1000)
 	}
 	before := childrenCPU()
@@ -51,7 +51,7 @@ func playKind(t *testing.T, name string, wanted int) {
 // TestHistorySeed plays the history that -kind and -seed name.
 func TestHistorySeed(t *testing.T) {
 	if _, ok := historyKinds[*kind]; !ok || *seed == 0 {
-		t.Skip("plays again the one history that -kind and -seed name; TestIdentity and TestRestores play many")
+		t.Skip("needs -kind and -seed, to replay one history; TestIdentity and TestRestores run many")
 	}
 	var set historySettings
 	if *nodeLogs {
@@ -62,7 +62,8 @@ func TestHistorySeed(t *testing.T) {
 	}
 }
 
-// The histories notice servers that do without IDs, and a member whose ID has changed.
+// The histories detect two planted faults: servers with ClusterIDDisabled, and a member whose
+// stored cluster ID has changed.
 func TestIdentityFinds(t *testing.T) {
 	for _, tt := range []struct {
 		kind     string
@@ -80,11 +81,11 @@ func TestIdentityFinds(t *testing.T) {
 			for seed := range uint64(seeds) {
 				o := playHistory(t, tt.kind, seed+1, historySettings{sabotage: tt.sabotage})
 				if slices.ContainsFunc(o.Failures, func(f failure) bool { return f.Property == tt.property }) {
-					t.Logf("seed %d finds it", o.Seed)
+					t.Logf("seed %d detects the planted fault", o.Seed)
 					return
 				}
 			}
-			t.Errorf("none of %d histories finds it", seeds)
+			t.Errorf("none of %d histories detects the planted fault", seeds)
 		})
 	}
 }

@@ -30,7 +30,8 @@ type call struct {
 	err               error
 }
 
-// isAccepted reports whether the receiver has given its vote, its acknowledgement or its service.
+// isAccepted reports whether the receiver has granted a vote, acknowledged entries or a
+// snapshot, or served a forwarded request.
 func (c *call) isAccepted() bool {
 	if c.err != nil {
 		return false
@@ -55,7 +56,7 @@ func (c *call) isAccepted() bool {
 func (c *call) isRefused() bool {
 	const refusal = "belongs to another cluster"
 	resp, isForwarded := c.response.(*raft.ForwardResponse)
-	if c.err != nil { // the error of a forwarded request may tell of a third server
+	if c.err != nil { // a forwarded request's error may be about a third server
 		return !isForwarded && strings.Contains(c.err.Error(), refusal)
 	}
 	return isForwarded && strings.Contains(string(resp.Reason), refusal) || tagIn(c.request).Refuses(tagIn(c.response), false)
@@ -111,7 +112,8 @@ func (t *transport) resolve(addr raft.ServerAddress) *transport {
 // nowhere is an address of the rafttest.Network at which no server listens.
 const nowhere raft.ServerAddress = "nowhere"
 
-// exchange makes a call by send, which gets the receiver's address on the rafttest.Network.
+// exchange shows a call to the judge and makes it through send, which is given the receiver's
+// address on the Network.
 func exchange[Request any](t *transport, addr raft.ServerAddress, req *Request, resp any, send func(raft.ServerAddress, *Request) error) error {
 	c := &call{from: t, to: t.resolve(addr), request: req, response: resp}
 	if c.to == nil || !t.site.judge.admits(c) {

@@ -16,9 +16,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// kv is the FSM of the clusters: values by key. A command is "set KEY VALUE", which
-// answers with the value before, or "append KEY VALUE", which answers with the one
-// after.
+// kv is the FSM of the simulated clusters, a key-value store. The command "set KEY VALUE"
+// returns the old value, and "append KEY VALUE" returns the new value.
 type kv struct {
 	watch *watch
 
@@ -41,7 +40,7 @@ func (f *kv) Apply(e *raft.Log) any {
 	return c.response(before)
 }
 
-// get is the one query.
+// get returns the value of a key.
 func (f *kv) get(key string) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -96,7 +95,7 @@ func (s kvSnapshot) Persist(sink raft.SnapshotSink) error {
 
 func (kvSnapshot) Release() {}
 
-// command is what a client writes.
+// command is a client's write, in parsed form.
 type command struct{ op, key, value string }
 
 func parseCommand(data []byte) command {
@@ -105,7 +104,7 @@ func parseCommand(data []byte) command {
 	return command{op, key, value}
 }
 
-// apply is the value that the command makes of one.
+// apply returns a key's value after the command, given its value before.
 func (c command) apply(before string) string {
 	if c.op == "append" {
 		return before + c.value
@@ -130,9 +129,8 @@ const (
 	keyLifetime = 10 * time.Second
 )
 
-// drawKey draws one of the keys of the moment, rarely one of the moment before. A key is
-// in use for a short time only, so that the history of each is short enough for a
-// search through all orders.
+// drawKey draws a key of the current time slot, or rarely of the previous slot. Each key is in
+// use only briefly, which keeps its history short enough for the linearizability search.
 func drawKey(rng *rand.Rand) string {
 	slot := time.Now().Unix() / int64(keyLifetime.Seconds())
 	if rng.IntN(10) == 0 {
@@ -141,9 +139,9 @@ func drawKey(rng *rand.Rand) string {
 	return fmt.Sprintf("%d.%d", slot%1e6, rng.IntN(keysAtATime))
 }
 
-// drawCommand draws a command. Those of clients beyond the usual ones, who flood leaders
-// that are cut off, each have a key of their own: dozens of writes of unknown outcome on
-// one key are more than a search can bear.
+// drawCommand draws a random command. The extra clients that flood a partitioned leader use a
+// new key for each command, because dozens of writes of unknown outcome on one key would make
+// the search too slow.
 func drawCommand(rng *rand.Rand, client int) []byte {
 	op, key := "append", drawKey(rng)
 	if rng.IntN(3) == 0 {

@@ -17,12 +17,13 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file has the clients of the histories with restores, and checks what they have seen. To the search the whole
-// state is one key.
+// This file has the clients of the histories with restores, and checks what they have seen.
+// The linearizability search treats the whole state as one key.
 
 const stateKey = "state"
 
-// perform records a call to a replica. call returns the state that it has seen, if any.
+// perform makes a call to a replica and records it as an operation. The function call returns
+// the state that it has seen, if any.
 func (r *restores) perform(at *replica, op rafttest.Operation, call func(context.Context) (string, error)) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*electionTimeout)
 	defer cancel()
@@ -61,7 +62,8 @@ func (r *restores) append(at *replica) error {
 	})
 }
 
-// observe reads a replica's state in one of three ways. other gives the index for WaitApplied.
+// observe reads a replica's state after ReadIndex, after WaitApplied, or from a backup. For
+// WaitApplied the index comes from the replica other.
 func (r *restores) observe(at, other *replica, how event) error {
 	err := r.perform(at, rafttest.Operation{Kind: rafttest.Read, Query: stateKey, Via: string(how)}, func(ctx context.Context) (string, error) {
 		switch how {
@@ -99,7 +101,7 @@ func backUp(ctx context.Context, at *replica) (string, error) {
 	return string(state), err
 }
 
-// upload is the slow reader of a restore.
+// upload is a reader that delivers a restore's input slowly.
 type upload struct {
 	io.Reader
 	reached func(event)
@@ -141,8 +143,10 @@ func (r *restores) restoreAt(at *replica, state string, isArchive, isTruncated b
 
 // checkOperations fails the history unless its writes, restores and reads are linearizable.
 //
-// Open outcomes would multiply the orders to try, and the unique words decide them. A change that a client has seen has
-// taken effect by then, with the state up to its word as the response. One that nobody has seen explains nothing.
+// Operations of unknown outcome would multiply the orders to search, so they are resolved
+// first, by their unique words. If a client has seen the word, the operation took effect
+// before that client's call returned, and its response is the state up to the word. If no
+// client has seen the word, the operation is left out.
 func (r *restores) checkOperations() {
 	ops := r.operations.Operations()
 	decided := filter(ops, func(op rafttest.Operation) bool { return op.Outcome == rafttest.Done })

@@ -17,11 +17,12 @@ import (
 // This file has the FSMs of the histories with restores.
 
 const (
-	// foreignState begins a snapshot that every FSM refuses.
+	// foreignState is a prefix that makes every FSM refuse a snapshot.
 	foreignState = "!"
 
-	// restoreTime passes before and after an FSM replaces its state. So a read at the instant at which ReadIndex or
-	// WaitApplied returns cannot see a restore that began later.
+	// restoreTime is the delay before and after an FSM replaces its state. It ensures that a
+	// read made at the instant ReadIndex or WaitApplied returns cannot see a restore that
+	// began later.
 	restoreTime = time.Millisecond
 )
 
@@ -39,9 +40,9 @@ type image struct {
 // ledger is a plain FSM, and the base of the others. Its state is a sequence of words that end with a comma. A command
 // appends one, and its response is the new state. A ledger serves one run of a server.
 type ledger struct {
-	file    raft.StableStore // on the server's disk, so it shares its latency and crashes
+	file    raft.StableStore // is on the server's disk, and shares that disk's latency and crashes
 	reached func(event)      // is told of the steps of a restore
-	turn    chan struct{}    // orders changes; virtual time would stand still while a goroutine waits for a mutex
+	turn    chan struct{}    // a lock for changes; waiting for a sync.Mutex would stop virtual time
 
 	now, saved  atomic.Pointer[image]
 	refusesNext atomic.Bool // the next restore fails, although its snapshot is good
@@ -66,7 +67,8 @@ func (l *ledger) Logs() [][]byte {
 	return bytes.FieldsFunc([]byte(l.state()), func(r rune) bool { return r == ',' })
 }
 
-// hasCrashed reports whether the server has lost its power. No client hears what its goroutines still answer.
+// hasCrashed reports whether the server has lost power. Answers that its goroutines give after
+// that must not reach a client.
 func (l *ledger) hasCrashed() bool {
 	_, err := l.file.Get(keyImage)
 	return errors.Is(err, rafttest.ErrCrashed)
@@ -88,7 +90,8 @@ func (l *ledger) change(saves bool, edit func(*image)) string {
 	return next.State
 }
 
-// replace restores a snapshot, unless it refuses it.
+// replace restores a snapshot, or returns errRefused if the snapshot is foreign or refusesNext
+// is set.
 func (l *ledger) replace(r io.ReadCloser, saves bool, at raft.SnapshotMeta) error {
 	defer r.Close()
 	l.reached(lostRestoring)
@@ -113,7 +116,8 @@ func (l *ledger) Apply(e *raft.Log) any {
 
 func (l *ledger) Snapshot() (raft.FSMSnapshot, error) { return writing(l.state()), nil }
 
-// Digest returns the state itself as the sum, after long enough for a restore to arrive meanwhile.
+// Digest uses the state itself as the digest. It is slow on purpose, so that a restore can
+// arrive meanwhile.
 func (l *ledger) Digest() (string, func(context.Context) ([]byte, error)) {
 	state := l.state()
 	return "ledger/1", func(ctx context.Context) ([]byte, error) {

@@ -17,7 +17,7 @@ import (
 
 // This file plays histories in which restores succeed, fail, are refused by the FSM or lose their leader.
 
-// The properties that these histories add.
+// These constants name the further violations that histories with restores can report.
 const (
 	notLinearizable = "writes, restores and reads are not linearizable"
 	disputed        = "a server disputes its leader's log"
@@ -27,7 +27,7 @@ const (
 )
 
 const (
-	// The services, one of which all servers of a history run.
+	// These events name the kinds of service. All servers of a history run the same kind.
 	plainFiles   event = "service: plain FSM, FileSnapshotStore"
 	plainShelf   event = "service: plain FSM, a third party's store"
 	durableFiles event = "service: DurableFSM, FileSnapshotStore"
@@ -35,7 +35,8 @@ const (
 	likeVault    event = "service: the state is the only snapshot"
 	incremental  event = "service: incremental snapshots"
 
-	// The steps of a restore, after which its leader may be crashed or cut off.
+	// These events name the steps of a restore after which its leader may be crashed or cut
+	// off.
 	lostReading   event = "leader lost: the snapshot is being read"
 	lostRestoring event = "leader lost: an FSM begins to restore"
 	lostRestored  event = "leader lost: an FSM has restored"
@@ -69,19 +70,20 @@ var (
 	})
 )
 
-// restores is one cluster with fixed members.
+// restores is a history of one cluster whose members never change.
 type restores struct {
 	*site
 	lineage    *lineage
 	service    event
-	dir        string // has the servers' FileSnapshotStores
-	retained   int    // the number of snapshots that each of those keeps
+	dir        string // the directory of the servers' FileSnapshotStores
+	retained   int    // how many snapshots each FileSnapshotStore retains
 	shelves    map[*server]*shelf
 	operations *rafttest.History
 	ambush     atomic.Pointer[ambush] // nil unless the history waits for a step of a restore
 }
 
-// ambush waits for a step of a restore.
+// ambush signals when a restore reaches a chosen step, so that the history can depose the
+// leader there.
 type ambush struct {
 	step      event
 	isReached chan struct{}
@@ -154,7 +156,8 @@ func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, record
 	conf.CompareInterval = electionTimeout / 2
 	snaps := srv.disk.SnapshotStore()
 	if r.service == plainFiles || r.service == durableFiles {
-		// Not through the disk, whose wrapper would hide that this store can remove a refused snapshot.
+		// This store bypasses the simulated disk, whose wrapper would hide that the store can
+		// remove a refused snapshot.
 		snaps, err = raft.NewFileSnapshotStoreWithLogger(filepath.Join(r.dir, string(srv.id)), r.retained, conf.Logger)
 		r.succeeds(err, "NewFileSnapshotStore", srv)
 	}
@@ -205,7 +208,8 @@ func (r *restores) reached(step event) {
 	}
 }
 
-// supervise restarts the servers that have stopped by themselves, which only a refused snapshot excuses.
+// supervise restarts the servers that have stopped by themselves. Such a stop is a failure
+// unless the server's FSM has refused a snapshot.
 func (r *restores) supervise() {
 	for _, srv := range r.servers {
 		if !srv.isUp || srv.run.State() != raft.Shutdown {
@@ -219,7 +223,7 @@ func (r *restores) supervise() {
 	}
 }
 
-// between starts a write and a read beside the steps.
+// between runs between two steps. It starts a write and a read in the background.
 func (r *restores) between() {
 	r.supervise()
 	if up := replicas(r.servers); len(up) > 0 {
@@ -257,8 +261,9 @@ func (r *restores) mend(up []*server) {
 	}
 }
 
-// needMajority demands progress of a random majority. A store like Vault's cannot give up a tentative state while the
-// leader needs its server, so all of those servers run.
+// needMajority leaves only a random majority running, and requires it to acknowledge a write.
+// With a store like Vault's all servers keep running, because that store cannot discard a
+// tentative state while the leader needs its server.
 func (r *restores) needMajority() {
 	up := slices.Clone(r.servers)
 	r.rng.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] })
@@ -282,7 +287,8 @@ func (r *restores) fillDisk() {
 	time.AfterFunc(span, func() { srv.disk.Fail(nil) })
 }
 
-// spoilRestore makes a running FSM refuse its next snapshot, be it a user's, a leader's or its own.
+// spoilRestore makes a running FSM refuse the next snapshot that it is asked to restore,
+// whatever the snapshot's source.
 func (r *restores) spoilRestore() {
 	if srv := r.victim(); srv.isUp {
 		r.tell("%s will refuse a snapshot", srv)
@@ -290,7 +296,8 @@ func (r *restores) spoilRestore() {
 	}
 }
 
-// restore starts a restore on the leader. Mostly it then waits for one of its steps, and takes the leader away.
+// restore starts a restore on the leader. Usually it then waits for a random step of the
+// restore, and deposes the leader there.
 func (r *restores) restore() {
 	leader := leaderAmong(replicas(r.servers))
 	if leader == nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the snapshot stores of the histories with restores, two of which belong to their FSM.
+// This file has the snapshot stores of the histories with restores. Two of them, vault and
+// journal, are also the FSM.
 
 // shelf is a third party's SnapshotStore. It keeps every snapshot, and a node cannot remove one.
 type shelf struct {
@@ -87,8 +88,9 @@ func (s *shelfSink) Close() error {
 	return nil
 }
 
-// vault is an FSM and a SnapshotStore like Vault's. The state is a file, and the only snapshot that is listed. The FSM's
-// own snapshots copy nothing. A received one is a temporary file, which Restore moves over the first.
+// vault is an FSM and a SnapshotStore like Vault's. Its state is a file, and that file is the
+// only snapshot that List returns. The FSM's own snapshots copy nothing. A received snapshot
+// is a temporary file, which Restore moves over the state file.
 type vault struct {
 	*ledger
 	received shelf
@@ -111,7 +113,8 @@ func (v *vault) ApplyBatch(entries []*raft.Log) (responses []any) {
 	return responses
 }
 
-// Snapshot only records the position of entries that the FSM has not seen.
+// Snapshot copies no state. It only advances the stored index and term, which may lag because
+// the FSM is not given every type of entry.
 func (v *vault) Snapshot() (raft.FSMSnapshot, error) {
 	return persister(func(sink raft.SnapshotSink) error {
 		own := sink.(*shelfSink)
@@ -160,8 +163,9 @@ func (v *vault) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return &now.Meta, io.NopCloser(strings.NewReader(now.State)), nil
 }
 
-// journal is an FSM and a SnapshotStore with incremental snapshots, like rqlite's. Snapshot hands over the words since the
-// last Snapshot or Restore, and forgets them. Only a sink of the journal can add them to the snapshot that they continue.
+// journal is an FSM and a SnapshotStore with incremental snapshots, like rqlite's. Snapshot
+// returns only the words added since the last Snapshot or Restore, and returns them only once.
+// Only a sink of the journal itself can append them to the previous snapshot.
 type journal struct {
 	*ledger
 	raft.SnapshotStore // the shelf behind the server's disk
@@ -177,7 +181,8 @@ type journalSink struct {
 	journal *journal
 }
 
-// increment leads from one state of a journal to a later one. One that begins at the empty state is a full snapshot.
+// increment is an incremental snapshot: the change from one state of a journal to a later one.
+// An increment from the empty state is a full snapshot.
 type increment struct {
 	journal  *journal
 	from, to string
@@ -208,7 +213,7 @@ func (i increment) Release() {
 	}
 }
 
-// has reports whether an increment can continue a state.
+// has reports whether a state is stored, so that an increment can build on it.
 func (j *journal) has(state string) bool {
 	return state == "" || j.shelf.find(func(s *shelfSink) bool { return s.String() == state }) != nil
 }
@@ -227,7 +232,7 @@ func (j *journal) Create(version raft.SnapshotVersion, index, term uint64, c raf
 	return journalSink{sink, j}, nil
 }
 
-// noting returns the result of a call to the store, and asks for a full snapshot if that has failed.
+// noting returns err unchanged. If err is not nil, the next snapshot will be a full one.
 func (j *journal) noting(err error) error {
 	if err != nil {
 		j.needsFull.Store(true)

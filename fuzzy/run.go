@@ -14,24 +14,24 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// outcome is what a seed has come to.
+// outcome is the result of running one seed.
 type outcome struct {
 	Seed     uint64
 	Virtual  time.Duration
 	Counts   rafttest.SimulateCounts
 	Searches searches
-	Events   map[event]int // of a short history
-	Failures []failure     // nothing: all is well
-	Story    string        // of a failure
+	Events   map[event]int // the events of a short history
+	Failures []failure     // empty if the seed passed
+	Story    string        // the trace, if the seed failed
 }
 
-// settings are what a seed does not say. Of all but virtual the zero value will do.
+// settings are the options that the seed does not determine. Only virtual must be set.
 type settings struct {
-	virtual time.Duration // of troubles
-	nodes   int           // 0: five, or now and then three or seven
+	virtual time.Duration // how long faults are injected
+	nodes   int           // 0 means mostly five, sometimes three or seven
 	trace   io.Writer
 	logger  hclog.Logger
-	groups  bool // every seed has batched heartbeats, and not only each fourth
+	groups  bool // every seed batches heartbeats, not only every fourth
 	light   bool // clients are ten times slower, faults rarer and timeouts longer
 }
 
@@ -60,7 +60,7 @@ func run(t *testing.T, seed uint64, set settings) outcome {
 		Read:     func(fsm raft.FSM, query any) any { return fsm.(*kv).get(query.(string)) },
 		MakeStores: func(id raft.ServerID) (rafttest.Stores, error) {
 			if w.begin.IsZero() {
-				w.begin = time.Now() // in the bubble
+				w.begin = time.Now() // must be read from the bubble's virtual clock
 			}
 			return w.makeStores(id, batches), nil
 		},
@@ -91,7 +91,7 @@ func run(t *testing.T, seed uint64, set settings) outcome {
 // failure is a property that does not hold.
 type failure struct{ Property, Detail string }
 
-// violations takes joined errors apart.
+// violations splits a joined error into its failures.
 func violations(err error) (all []failure) {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, e := range joined.Unwrap() {

@@ -15,7 +15,7 @@ const searchLimit = time.Second
 
 // searches says how many histories of keys were searched.
 type searches struct {
-	Histories  int // of one key each
+	Histories  int // each history covers one key
 	Operations int
 	GaveUp     int // histories on which the search took too long
 }
@@ -26,19 +26,20 @@ func (s *searches) add(o searches) {
 	s.GaveUp += o.GaveUp
 }
 
-// input of an operation on one key: a command, or a read.
+// input is an operation on one key: a command or a read.
 type input struct {
 	command
 	read bool
 }
 
-// output is what a client was told; nothing is known of an operation of unknown outcome.
+// output is the result that a client got. known is false if the operation's outcome is
+// unknown.
 type output struct {
 	value string
 	known bool
 }
 
-// register is one key.
+// register is porcupine's model of one key.
 var register = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, in, out any) (bool, any) {
@@ -51,12 +52,11 @@ var register = porcupine.Model{
 	DescribeOperation: func(in, out any) string { return fmt.Sprintf("%v -> %v", in, out) },
 }
 
-// search has porcupine look for an order of the operations on each key that explains
-// all of them. It is given calls and returns only, and knows nothing of the log.
+// search has porcupine check that the operations on each key are linearizable. Porcupine sees
+// only calls and returns, and knows nothing of the log.
 //
-// Operations that were refused and reads that failed are left out. A write of unknown
-// outcome has no end: it may take effect at any time, or never, which is the same as
-// after everything else.
+// Refused operations and failed reads are left out. A write of unknown outcome has no return
+// time: it may take effect at any time, or never, which is the same as after everything else.
 func search(ops []rafttest.Operation) (done searches, err error) {
 	byKey := map[string][]porcupine.Operation{}
 	for i := range ops {

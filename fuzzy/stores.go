@@ -5,15 +5,15 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file is the stores of the clusters. They are in memory, under the Disk of
-// rafttest: what they are told is what has reached the disk.
+// This file has the stores of the simulated clusters. They are in memory, below a
+// rafttest.Disk, so they receive exactly the writes that have become durable.
 
-// makeStores returns empty stores of a server. With batches the stable store takes
-// several values in one step; without them a crash may come between two.
+// makeStores returns empty stores for a server. If batches is set, the stable store writes
+// several values atomically. Otherwise a crash may come between two values.
 func (w *watch) makeStores(server raft.ServerID, batches bool) rafttest.Stores {
 	logs := &logStore{InmemCommitTrackingStore: raft.NewInmemCommitTrackingStore(), watch: w, disk: w.open(server)}
 	s := rafttest.Stores{
-		Logs:      struct{ raft.CommitTrackingLogStore }{logs}, // and no stable store
+		Logs:      struct{ raft.CommitTrackingLogStore }{logs}, // the wrapper hides the StableStore methods
 		Stable:    &stableStore{StableStore: raft.NewInmemStore(), watch: w, disk: logs.disk},
 		Snapshots: &snapshotStore{SnapshotStore: raft.NewInmemSnapshotStore(), watch: w, disk: logs.disk},
 	}
@@ -43,12 +43,12 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	return err
 }
 
-// stored sees an entry on a disk.
+// stored checks and records an entry that has reached a disk.
 func (w *watch) stored(d *disk, e *raft.Log) {
 	if e.Term > d.term {
 		w.fail(entryBeforeTerm, "%s stores %d@%d in term %d", d.server, e.Index, e.Term, d.term)
 	}
-	base, isBased := d.bases[e.Index-1] // not the newest snapshot if that has joined what is on its way here
+	base, isBased := d.bases[e.Index-1] // any snapshot counts, since a newer one may have overtaken this write
 	if d.last != 0 && e.Index > d.last+1 && !isBased {
 		w.fail(gap, "%s stores %d@%d, its log ends at %d and its snapshot is %v", d.server, e.Index, e.Term, d.last, d.snapshot)
 	}
@@ -64,8 +64,9 @@ func (w *watch) stored(d *disk, e *raft.Log) {
 	d.log[e.Index], d.last = f, e.Index
 }
 
-// dropped sees an entry leave a disk. A committed one may do so if a majority has it
-// without this disk: it was there, but never acknowledged.
+// dropped records that an entry was deleted from a disk. Deleting a committed entry is allowed
+// if a majority has it without this disk, which may have stored the entry without
+// acknowledging it.
 func (w *watch) dropped(d *disk, f *fact) {
 	if f.index <= d.snapshot.index {
 		return
@@ -125,7 +126,8 @@ func (s *stableStore) SetUint64(key []byte, value uint64) error {
 	return err
 }
 
-// voted sees a vote on a disk.
+// voted records a vote that has reached a disk, and checks that it is the only one in its
+// term.
 func (w *watch) voted(d *disk, term uint64) {
 	if before, ok := d.votes[term]; ok && before != d.candidate {
 		w.fail(secondVote, "%s votes for %s and then for %s in term %d", d.server, before, d.candidate, term)
@@ -177,7 +179,7 @@ func (s *snapshotSink) Close() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil {
-		d.bases[s.at.index] = s.at // of an older one, too: a newer that has arrived may have been given up
+		d.bases[s.at.index] = s.at // older snapshots count too, because the node may have discarded a newer one
 	}
 	if err == nil && s.at.index >= d.snapshot.index {
 		w.happened(d, "snapshot", s.at, s.at)

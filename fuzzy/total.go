@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// total is what many seeds have come to.
+// total sums up the outcomes of many seeds.
 type total struct {
 	seeds    int
 	failed   []uint64
@@ -46,14 +46,14 @@ func (t *total) add(o outcome) {
 	}
 }
 
-// progress is one line.
+// progress returns a one-line report of the run so far.
 func (t *total) progress(real time.Duration) string {
 	return fmt.Sprintf("%6.0f s: %d seeds, %.2f virtual hours, %d elections, %d installs, %d comparisons, %d truncations, %d changes, %d writes, %d reads, %d failed seeds",
 		real.Seconds(), t.seeds, t.virtual.Hours(), t.counts.Elections, t.counts.Installs, t.counts.Comparisons, t.counts.Truncations, t.counts.Changes,
 		t.counts.Writes.Done, t.counts.Reads.Done, len(t.failed))
 }
 
-// summary is all of it.
+// summary returns the full report of a run.
 func (t *total) summary(real, cpu time.Duration) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d seeds, %.2f virtual hours in %v, %.0f virtual seconds per second of CPU\n",
@@ -68,8 +68,8 @@ func (t *total) summary(real, cpu time.Duration) string {
 	return b.String()
 }
 
-// missing names what a run should have gone through and has not: without it the run
-// shows nothing.
+// missing returns the kinds of faults and events that never occurred in the run. A run without
+// them proves too little.
 func (t *total) missing() (names []string) {
 	c := &t.counts
 	for _, f := range rafttest.AllFaults() {

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// The properties that a watch holds a cluster to. R1 to R19 are the rules of
+// These constants name the violations that a watch reports. R1 to R19 are rules in
 // docs/architecture.md.
 const (
 	electionSafety     = "two leaders of a term"
@@ -28,7 +28,7 @@ const (
 	entryBeforeTerm    = "entry stored before its term (R19)"
 	commitTooHigh      = "leader names a commit index beyond its request (R3)"
 	indexFell          = "commit or applied index fell"
-	wrongSnapshot      = "snapshot of what was not committed"
+	wrongSnapshot      = "snapshot of an entry that was not committed"
 )
 
 // id names an entry.
@@ -36,14 +36,14 @@ type id struct{ index, term uint64 }
 
 func (i id) String() string { return fmt.Sprintf("%d@%d", i.index, i.term) }
 
-// fact is an entry that was seen somewhere.
+// fact is a log entry that the watch has seen in a request or on a disk.
 type fact struct {
 	id
 	kind   raft.LogType
 	data   []byte
-	prev   *fact  // nil for the first, and if it is not known
+	prev   *fact  // the previous entry; nil for the first entry or if unknown
 	config *fact  // the configuration in force in a log that ends here, nil if not known
-	held   uint64 // servers that have it on disk or had when they lost that, a bit each
+	held   uint64 // one bit for each server that has the entry on disk, or had it when wiped
 	voters []raft.Server
 }
 
@@ -53,14 +53,14 @@ type commit struct {
 	known uint64 // the highest term that had a leader when it was first applied
 }
 
-// watch sees all requests and everything that reaches a disk or an FSM, and holds the
-// cluster to the properties of Figure 3 of the paper and to what rules can be seen from
-// outside. It is safe for any goroutine.
+// watch sees all requests, all disk writes and all applied entries. It checks the properties
+// in Figure 3 of the Raft paper, and those of this library's rules that are observable from
+// outside. It is safe for concurrent use.
 type watch struct {
 	begin time.Time
 
 	mu        sync.Mutex
-	broken    *rafttest.Violation // the first one that nobody has been told of
+	broken    *rafttest.Violation // the first violation that has not been reported yet
 	facts     map[id]*fact
 	configs   []*fact
 	committed []commit // by index, zero if not known
@@ -70,40 +70,40 @@ type watch struct {
 	disks     map[raft.ServerID]*disk
 	votes     map[ballot]raft.ServerAddress
 	lives     map[raft.ServerID]*life
-	asked     map[link]bool // what the receiver understands, by the sender
+	asked     map[link]bool // the sender has asked for the receiver's capabilities
 }
 
-// ballot is what a server may give one vote to.
+// ballot is a voter and a term. At most one vote may be cast for each ballot.
 type ballot struct {
 	voter raft.ServerID
 	term  uint64
 }
 
-// disk is what a server has on its disk. A server that was wiped has a new one.
+// disk mirrors the contents of a server's disk. A server that is wiped gets a new disk.
 type disk struct {
 	server    raft.ServerID
 	term      uint64
-	candidate string // of the vote that is being written
+	candidate string // the candidate of the vote that is being written
 	votes     map[uint64]string
 	log       map[uint64]*fact
 	last      uint64 // index of the log's last entry
 	snapshot  id
-	bases     map[uint64]id // all snapshots that there have been, by index
-	members   []raft.Server // of the snapshot
+	bases     map[uint64]id // all snapshots that were ever stored, by index
+	members   []raft.Server // the configuration in the newest snapshot
 	recent    []diskEvent
 }
 
-// diskEvent is something that reached a disk.
+// diskEvent is a write or a deletion that reached a disk.
 type diskEvent struct {
 	at     time.Duration
 	what   string
 	lo, hi id
 }
 
-// recentEvents is how many a disk keeps.
+// recentEvents is how many diskEvents the watch keeps for each disk.
 const recentEvents = 40
 
-// happened notes what reaches a disk, for the story of a failure.
+// happened records a disk event, for the report of a failure.
 func (w *watch) happened(d *disk, what string, lo, hi id) {
 	if len(d.recent) == recentEvents {
 		d.recent = append(d.recent[:0], d.recent[recentEvents/2:]...)
@@ -111,7 +111,7 @@ func (w *watch) happened(d *disk, what string, lo, hi id) {
 	d.recent = append(d.recent, diskEvent{time.Since(w.begin), what, lo, hi})
 }
 
-// story tells what reached the disks last.
+// story returns the most recent events of each disk, as text.
 func (w *watch) story() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -125,7 +125,7 @@ func (w *watch) story() string {
 	return b.String()
 }
 
-// life is what a running node has shown.
+// life holds the term and indexes that a running node last reported.
 type life struct {
 	raft                  *raft.Raft
 	term, commit, applied uint64
@@ -139,31 +139,32 @@ func newWatch() *watch {
 	}
 }
 
-// fail records a violation. It needs the lock, as does all below unless it says so.
+// fail records a violation. The caller must hold the lock, as for all methods below that do
+// not say otherwise.
 func (w *watch) fail(property, format string, args ...any) {
 	if w.broken == nil {
 		w.broken = &rafttest.Violation{Property: property, Detail: fmt.Sprintf(format, args...)}
 	}
 }
 
-// found returns what is wrong, once.
+// found returns the recorded violation, if any, and clears it.
 func (w *watch) found() error {
 	v := w.broken
 	w.broken = nil
 	if v == nil {
-		return nil // and not a nil pointer in an interface
+		return nil // returning v would give a non-nil error that holds a nil pointer
 	}
 	return v
 }
 
-// Found is found for who does not hold the lock.
+// Found takes the lock and calls found.
 func (w *watch) Found() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.found()
 }
 
-// open begins an empty disk.
+// open registers a new, empty disk for a server.
 func (w *watch) open(server raft.ServerID) *disk {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -175,8 +176,8 @@ func (w *watch) open(server raft.ServerID) *disk {
 	return d
 }
 
-// note records an entry that follows prev, nil if that is not known. Two logs that both
-// have it are equal up to it.
+// note records an entry and its predecessor prev, which is nil if unknown. It checks Log
+// Matching: two logs that have the same entry are equal up to that entry.
 func (w *watch) note(e *raft.Log, prev *fact) *fact {
 	at := id{e.Index, e.Term}
 	f := w.facts[at]
@@ -228,7 +229,8 @@ func (w *watch) isCommitted(at id) bool {
 	return at.index < uint64(len(w.committed)) && w.committed[at.index].term == at.term
 }
 
-// applied sees an entry that an FSM applies. It takes the lock.
+// applied records that an FSM has applied an entry, and checks that a majority has the entry
+// on disk. It takes the lock.
 func (w *watch) applied(e *raft.Log) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -237,7 +239,7 @@ func (w *watch) applied(e *raft.Log) {
 	}
 	c := &w.committed[e.Index]
 	if c.term != 0 {
-		return // that all apply the same is seen to by rafttest
+		return // rafttest checks that all FSMs apply the same entries
 	}
 	*c = commit{e.Term, w.newest}
 	f := w.facts[id{e.Index, e.Term}]
@@ -248,10 +250,10 @@ func (w *watch) applied(e *raft.Log) {
 	w.isKept(f)
 }
 
-// isKept holds a committed entry to R4: a majority has it on disk, of the voters of the
-// configuration in force at the entry, or of a later one by which it was counted. The
-// leader's latest one may be on no disk yet and have one voter less: half of an even
-// number of voters is a majority then.
+// isKept checks that a majority of voters has a committed entry on disk (R4). The voters are
+// those of the configuration at the entry, or of a later one under which the entry was
+// committed. Exactly half of the voters is accepted, because the leader's latest configuration
+// may have one voter less and be on no disk yet.
 func (w *watch) isKept(f *fact) {
 	enough := func(c *fact) bool {
 		return 2*w.count(c.voters, func(s raft.Server) bool { return w.has(s.ID, f) }) >= len(c.voters)
@@ -295,7 +297,8 @@ func names(servers []raft.Server) (all []raft.ServerID) {
 	return all
 }
 
-// started sees a node after its start. It takes the lock.
+// started checks that a node has not started in a lower term than its disk has. It takes the
+// lock.
 func (w *watch) started(server raft.ServerID, r *raft.Raft) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -306,7 +309,8 @@ func (w *watch) started(server raft.ServerID, r *raft.Raft) error {
 	return w.found()
 }
 
-// looked sees a node while it runs. It takes the lock.
+// looked checks that a running node's term, commit index and applied index never fall. It
+// takes the lock.
 func (w *watch) looked(server raft.ServerID, r *raft.Raft) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

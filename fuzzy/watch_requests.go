@@ -5,7 +5,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// request sees a request as it is sent. It takes the lock.
+// request checks a request at the moment it is sent. It takes the lock.
 func (w *watch) request(m rafttest.Message) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -22,8 +22,9 @@ func (w *watch) request(m rafttest.Message) error {
 	return w.found()
 }
 
-// sent looks at what a leader sends. A follower that it has asked what it understands may have said
-// since that it checks the commit index for itself.
+// sent checks a leader's AppendEntries request. The commit index may exceed the request's last
+// entry only after the leader has asked for the follower's capabilities, because the follower
+// may then have announced ChecksCommit.
 func (w *watch) sent(m rafttest.Message, req *raft.AppendEntriesRequest) {
 	prev := w.facts[id{req.PrevLogEntry, req.PrevLogTerm}]
 	for _, e := range req.Entries {
@@ -37,17 +38,18 @@ func (w *watch) sent(m rafttest.Message, req *raft.AppendEntriesRequest) {
 	}
 }
 
-// link is the way from one server to another.
+// link is the direction from one server to another.
 type link struct{ from, to raft.ServerAddress }
 
-// isTrue holds a snapshot to what was committed.
+// isTrue checks that a snapshot's term matches that of the committed entry at its index.
 func (w *watch) isTrue(server raft.ServerID, at id) {
 	if at.index < uint64(len(w.committed)) && w.committed[at.index].term != 0 && w.committed[at.index].term != at.term {
-		w.fail(wrongSnapshot, "%s has or sends one at %v, committed is %d@%d", server, at, at.index, w.committed[at.index].term)
+		w.fail(wrongSnapshot, "%s has or sends a snapshot at %v, but the committed entry is %d@%d", server, at, at.index, w.committed[at.index].term)
 	}
 }
 
-// claim holds who acts as leader of a term to Election Safety and Leader Completeness.
+// claim records that a server acts as the leader of a term, and checks Election Safety and
+// Leader Completeness.
 func (w *watch) claim(server raft.ServerID, addr raft.ServerAddress, term uint64) {
 	switch leader := w.leaders[term]; leader {
 	case server:
@@ -70,7 +72,7 @@ func (w *watch) elected(server raft.ServerID, addr raft.ServerAddress, term uint
 	for i := len(w.committed) - 1; i > 0; i-- {
 		c := w.committed[i]
 		if c.term == 0 || c.known >= term {
-			continue // by this leader or a later one
+			continue // unknown, or committed by this leader or a later one
 		}
 		if at := (id{uint64(i), c.term}); !d.covers(at) {
 			w.fail(leaderCompleteness, "%s leads term %d without %v (its log ends at %d, its snapshot is %v)", server, term, at, d.last, d.snapshot)
@@ -79,10 +81,10 @@ func (w *watch) elected(server raft.ServerID, addr raft.ServerAddress, term uint
 	}
 }
 
-// voters are those of the latest configuration on a disk, nil if that is not known.
+// voters returns the voters of the latest configuration on a disk, or nil if that is unknown.
 func (d *disk) voters() []raft.Server {
 	switch f := d.log[d.last]; {
-	case f == nil || f.index < d.snapshot.index: // it lies below and has not been deleted yet
+	case f == nil || f.index < d.snapshot.index: // the log is empty, or older than the snapshot and not deleted yet
 		return voters(d.members)
 	case f.config != nil:
 		return f.config.voters
@@ -91,7 +93,8 @@ func (d *disk) voters() []raft.Server {
 	}
 }
 
-// stands looks at a request for a vote: what it claims must be on disk.
+// stands checks a vote request: the candidate's term, own vote and last entry must be on its
+// disk.
 func (w *watch) stands(addr raft.ServerAddress, req *raft.RequestVoteRequest) {
 	server := raft.ServerID(req.ID)
 	d := w.disks[server]
@@ -100,7 +103,7 @@ func (w *watch) stands(addr raft.ServerAddress, req *raft.RequestVoteRequest) {
 	}
 	last := id{req.LastLogIndex, req.LastLogTerm}
 	if d.term > req.Term || w.leaders[req.Term] != "" {
-		return // it may have lost its log to that leader since
+		return // a leader may have truncated the candidate's log since
 	}
 	if f := w.facts[last]; last.index > d.snapshot.index && (f == nil || f.held&w.bit(server) == 0) {
 		w.fail(claimNotDurable, "%s claims a log up to %v, which is not on its disk", server, last)

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// stage is a watch with three servers, whose disks and messages are made by hand. All
-// begin in term 1 with a configuration of all three at 1@1.
+// stage is a watch over three servers whose disk writes and messages the test supplies. All
+// three begin in term 1, with their configuration as entry 1.
 type stage struct {
 	*watch
 	stores map[string]rafttest.Stores
@@ -30,10 +30,10 @@ func newStage() *stage {
 }
 
 func (s *stage) term(name string, term uint64) {
-	_ = s.stores[name].Stable.SetUint64([]byte("CurrentTerm"), term) // in memory, it can't fail
+	_ = s.stores[name].Stable.SetUint64([]byte("CurrentTerm"), term) // a write to memory cannot fail
 }
 
-// vote has some servers vote for one.
+// vote stores a vote for leader on the disks of the servers in from.
 func (s *stage) vote(term uint64, leader string, from ...string) {
 	for _, name := range from {
 		s.term(name, term)
@@ -62,7 +62,7 @@ func (s *stage) append(leader string, term, prev, prevTerm, commit uint64, entri
 		PrevLogEntry: prev, PrevLogTerm: prevTerm, Entries: entries, LeaderCommitIndex: commit})
 }
 
-// send keeps what is found for the end.
+// send shows a request to the watch, and keeps any violation for the check at the end.
 func (s *stage) send(from string, request any) {
 	var v *rafttest.Violation
 	if err := s.request(rafttest.Message{From: raft.ServerAddress("addr-" + from), Request: request}); errors.As(err, &v) {

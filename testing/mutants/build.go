@@ -15,16 +15,18 @@ import (
 	"time"
 )
 
-// build is the tests of the repository at root with other sources for some of its files. Its own files are in dir.
+// build compiles the tests of the repository at root, with some source files replaced. It
+// keeps its own files in dir.
 type build struct {
 	root, dir string
-	overlay   string // the file that makes the compiler take the other sources
+	overlay   string // the path of the file for go test -overlay
 
 	mu       sync.Mutex
 	binaries map[string]string // by package
 }
 
-// newBuild writes sources, by the file that each replaces or adds.
+// newBuild writes the replacement sources to dir. The keys of sources are the paths of the
+// files to replace or add.
 func newBuild(root, dir string, sources map[string]string) (*build, error) {
 	b := &build{root: root, dir: dir, overlay: filepath.Join(dir, "overlay.json"), binaries: map[string]string{}}
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -45,7 +47,7 @@ func newBuild(root, dir string, sources map[string]string) (*build, error) {
 	return b, os.WriteFile(b.overlay, overlay, 0o600)
 }
 
-// binary returns the tests of a package, which are built when they are first asked for.
+// binary returns the path of a package's test binary, and builds it on the first call.
 func (b *build) binary(ctx context.Context, pkg string) (string, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -56,17 +58,18 @@ func (b *build) binary(ctx context.Context, pkg string) (string, error) {
 	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-overlay", b.overlay, "-o", binary)
 	cmd.Dir = filepath.Join(b.root, filepath.FromSlash(pkg)) // some packages are in modules of their own
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("does not build: %w\n%s", err, out)
+		return "", fmt.Errorf("the tests do not build: %w\n%s", err, out)
 	}
 	b.binaries[pkg] = binary
 	return binary, nil
 }
 
-// limit bounds a stage. It takes seconds if nothing is wrong, so a stage that is not
-// done by then has caught something too.
+// limit is the timeout of a stage. A stage normally takes seconds, so a timeout counts as
+// catching the mutant.
 const limit = 4 * time.Minute
 
-// run runs a stage with a mutant switched on, "" for none, and returns what it has caught, "" for nothing.
+// run runs a stage with the named mutant switched on, or with none if the name is empty. It
+// returns the failure, or "" if the tests pass.
 func (b *build) run(ctx context.Context, s stage, mutant string) (caughtBy string, err error) {
 	binary, err := b.binary(ctx, s.pkg)
 	if err != nil {
@@ -97,8 +100,8 @@ var (
 	testName   = regexp.MustCompile(`^(Test|Fuzz|Example)`) // matches the verdicts that name a test
 )
 
-// verdict says in a few words how tests have failed: which of them, the innermost, or
-// the panic that ended them.
+// verdict summarizes the output of failed tests: it returns the name of the innermost failed
+// test, or the panic that ended the run.
 func verdict(out string) string {
 	if failed := failedTest.FindAllStringSubmatch(out, -1); len(failed) > 0 {
 		return failed[len(failed)-1][1]

@@ -10,13 +10,14 @@ import (
 	"strings"
 )
 
-// switchName is the variable, in the environment and in each package with mutants, that says which of them
-// is in force.
+// switchName names the environment variable that selects the active mutant. Each package with
+// mutants gets a Go variable of the same name.
 const switchName = "MUTANT"
 
-// combine returns a source with mutants in it, each behind a switch: building takes longer than most tests, so
-// all are built at once. A mutant is a copy of its function, which the function calls if the switch says so.
-// Those for which that is impossible are left out.
+// combine returns a source file that contains all the given mutants, each behind a switch,
+// because building takes longer than most tests. A mutant becomes a copy of its function, and
+// the original calls the copy when the switch names it. Mutants that cannot be switched this
+// way are returned in left.
 func combine(source string, all []mutant) (combined string, left []mutant, err error) {
 	original, err := parseDecls(source)
 	if err != nil {
@@ -56,13 +57,14 @@ type insertion struct {
 	text string
 }
 
-// decl is a declaration and where it stands in its source.
+// decl is a declaration together with the source that contains it.
 type decl struct {
 	ast.Decl
 	source string
 }
 
-// offset returns where a position is in the source: the file is the only one of its set, which begins at 1.
+// offset converts a position to an offset in the source. The file is the only one in its
+// FileSet, so positions begin at 1.
 func offset(p token.Pos) int { return int(p) - 1 }
 
 func (d decl) text(from, to token.Pos) string { return d.source[offset(from):offset(to)] }
@@ -79,7 +81,8 @@ func parseDecls(source string) ([]decl, error) {
 	return decls, nil
 }
 
-// switched returns what makes a mutant of original: changed, if the body of one function is all that differs.
+// switched returns the insertions that add a mutant to the original source, behind a switch.
+// It reports false unless the mutant changes only the body of one function.
 func switched(original, changed []decl, name string) ([]insertion, bool) {
 	if len(original) != len(changed) {
 		return nil, false
@@ -108,8 +111,9 @@ func switched(original, changed []decl, name string) ([]insertion, bool) {
 	return edits, len(edits) > 0
 }
 
-// callOf returns the statement by which a function hands its call to another of the same type, and ends. It is not
-// possible if a parameter has no name, or if the function recovers from panics, which only the deferred one itself can.
+// callOf returns a statement with which f passes its arguments to the function other and
+// returns. It reports false if a parameter has no name, or if f calls recover, which works
+// only directly in the deferred function.
 func callOf(f *ast.FuncDecl, other string) (call string, ok bool) {
 	ok = !recovers(f.Body)
 	names := func(l *ast.FieldList) (all []string) {
@@ -154,7 +158,8 @@ func recovers(body ast.Node) (found bool) {
 	return found
 }
 
-// switchSource returns the file that each package with mutants gets: the switch.
+// switchSource returns a Go file that declares the switch variable, in the same package as
+// source.
 func switchSource(source string) (string, error) {
 	f, err := parser.ParseFile(token.NewFileSet(), "", source, parser.PackageClauseOnly)
 	if err != nil {

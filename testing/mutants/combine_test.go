@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Each mutant is behind its switch, and nothing else is changed.
+// combine puts each mutant behind its switch, changes nothing else, and returns the mutants
+// that cannot be switched.
 func TestCombine(t *testing.T) {
 	const source = `package p
 

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// A hint survives a run, and its test comes before the full search without replacing it.
+// Hints survive saving and loading. A hinted test runs before the full search, and does not
+// replace that search.
 func TestHints(t *testing.T) {
 	kept, removed := mutant{name: "kept", file: "a.go"}, mutant{name: "removed", file: "a.go"}
 	h, err := readHints(filepath.Base(hintsFile))

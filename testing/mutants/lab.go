@@ -14,13 +14,13 @@ import (
 // lab tests mutants of the repository at root. Its files are in dir.
 type lab struct {
 	root, dir string
-	together  *build          // has all mutants that can be switched on
-	alone     map[string]bool // the names of the others
-	tests     string          // of the core that are run, all if empty
+	together  *build          // the build with all mutants that can be switched at run time
+	alone     map[string]bool // the names of the mutants that need a build of their own
+	tests     string          // a pattern for the root package's tests to run; empty for all tests
 	hints     *hints
 
 	mu        sync.Mutex
-	baselines map[string]func() error // see checkPasses; by package and arguments
+	baselines map[string]func() error // the results of checkPasses, by package and arguments
 }
 
 // newLab writes the sources of all mutants.
@@ -56,7 +56,7 @@ func newLab(root, dir, tests string, all []mutant) (*lab, error) {
 	return l, err
 }
 
-// source returns a file of the repository.
+// source returns the contents of a file of the repository.
 func (l *lab) source(file string) (string, error) {
 	b, err := os.ReadFile(filepath.Join(l.root, filepath.FromSlash(file)))
 	return string(b), err
@@ -68,11 +68,12 @@ type stage struct {
 	args []string
 }
 
-// slowTests are those of the core that take most of its time, but for the simulator.
+// slowTests matches the slowest tests of the root package, apart from the simulator.
 const slowTests = "^(FuzzNode|TestLeaderBoundsWhatItHolds|TestLogValuesAreReadable|TestDocumentedLogLines|Test.*Crash.*)$"
 
-// stages returns the tests that may catch a mutant, the quickest first: the test that caught it last time, the
-// tests of its own package, those of the core, and those of whole nodes and hosts.
+// stages returns the test runs that may catch a mutant, the quickest first: the test that
+// caught it last time, the tests of its own package, those of the root package, and those of
+// whole nodes and hosts.
 func (l *lab) stages(m mutant) (all []stage) {
 	if l.tests != "" {
 		return []stage{{".", []string{"-test.short=false", "-test.run", l.tests}}}
@@ -125,7 +126,7 @@ func (l *lab) test(ctx context.Context, m mutant) (caughtBy string, err error) {
 	return "", nil
 }
 
-// buildAlone returns a build with one mutant, which is always in force.
+// buildAlone returns a build with a single mutant, which is always active.
 func (l *lab) buildAlone(m mutant) (*build, error) {
 	source, err := l.source(m.file)
 	if err != nil {
@@ -138,7 +139,8 @@ func (l *lab) buildAlone(m mutant) (*build, error) {
 	return newBuild(l.root, filepath.Join(l.dir, m.name), map[string]string{m.file: mutated})
 }
 
-// checkPasses runs a stage once without any mutant: a test that always fails has caught nothing.
+// checkPasses checks once that a stage passes without any mutant, because a test that always
+// fails proves nothing.
 func (l *lab) checkPasses(ctx context.Context, s stage) error {
 	key := fmt.Sprint(s)
 	l.mu.Lock()
@@ -147,7 +149,7 @@ func (l *lab) checkPasses(ctx context.Context, s stage) error {
 		baseline = sync.OnceValue(func() error {
 			by, err := l.together.run(ctx, s, "")
 			if by != "" {
-				return fmt.Errorf("package %s fails without any fault, too: %s", s.pkg, by)
+				return fmt.Errorf("package %s also fails without any mutant: %s", s.pkg, by)
 			}
 			return err
 		})
@@ -161,7 +163,7 @@ func (l *lab) checkPasses(ctx context.Context, s stage) error {
 func moduleRoot(ctx context.Context) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-f", "{{.Root}}", "github.com/hashicorp/raft").Output()
 	if err != nil {
-		return "", fmt.Errorf("run it inside the repository: %w", err)
+		return "", fmt.Errorf("cannot find the module's root; run this command inside the repository: %w", err)
 	}
 	return strings.TrimSpace(string(out)), nil
 }

@@ -1,13 +1,14 @@
-// Mutants shows that the quick tests of this repository notice when something is
-// wrong: it breaks the code in small ways, one at a time, and runs the tests. The
-// faults are in mutants.txt; the sources on disk stay as they are.
+// Mutants checks that the quick tests of this repository detect bugs. It plants small faults
+// in the code, one at a time, and runs the tests. The faults are listed in mutants.txt, and
+// the sources on disk are not modified.
 //
-//	go run ./testing/mutants               # all of them
-//	go run ./testing/mutants -run read     # those whose name or file matches
-//	go run ./testing/mutants -tests '^TestExplore$'   # what these tests of the core notice by themselves
+//	go run ./testing/mutants                          # all mutants
+//	go run ./testing/mutants -run read                # mutants whose name or file matches
+//	go run ./testing/mutants -tests '^TestExplore$'   # only these tests of the root package
 //
-// It prints which test caught each fault, and fails if one survived. It notes these tests in hints.txt, and
-// the next run tries them first: commit that file when it changes.
+// The command prints which test caught each fault, and fails if a fault survived. It records
+// these tests in hints.txt, and the next run tries them first. Commit that file when it
+// changes.
 package main
 
 import (
@@ -25,8 +26,8 @@ import (
 
 func main() {
 	which := flag.String("run", "", "only mutants whose name or file matches this regular expression")
-	tests := flag.String("tests", "", "run only the tests of the core whose name matches this regular expression, and in full")
-	parallel := flag.Int("parallel", runtime.NumCPU(), "how many are tested at a time")
+	tests := flag.String("tests", "", "run only the root package's tests whose name matches this regular expression, without -short")
+	parallel := flag.Int("parallel", runtime.NumCPU(), "how many mutants are tested in parallel")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -36,8 +37,8 @@ func main() {
 	}
 }
 
-// check tests the mutants that match, with some tests or, if that is empty, with all, and reports those that survived
-// as an error.
+// check tests the mutants that match which, against the tests that match tests, or against all
+// tests if that is empty. It returns an error if a mutant survives.
 func check(ctx context.Context, which, tests string, parallel int) error {
 	match, err := regexp.Compile(which)
 	if err != nil {

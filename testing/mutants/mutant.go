@@ -10,17 +10,17 @@ import (
 //go:embed mutants.txt
 var list string
 
-// mutant is a deliberate fault: lines of a file and what stands there instead.
+// mutant is a deliberate fault: some lines of a file, and their replacement.
 type mutant struct {
 	name  string
 	file  string // relative to the root of the repository
-	rules string // that it breaks, if one has a number
+	rules string // the numbered rules of docs/architecture.md that it breaks
 	what  string
 	old   []string
 	new   []string
 }
 
-// parse reads a list of mutants; its head says what that looks like.
+// parse reads a list of mutants. The comment at the top of mutants.txt describes the format.
 func parse(list string) ([]mutant, error) {
 	var all []mutant
 	for _, block := range strings.Split(list, "\n\n") {
@@ -45,7 +45,7 @@ func parse(list string) ([]mutant, error) {
 func parseMutant(lines []string) (m mutant, err error) {
 	head := strings.Fields(lines[0])
 	if len(head) < 2 || len(lines) < 4 {
-		return m, fmt.Errorf("not a mutant: %q", lines)
+		return m, fmt.Errorf("a mutant needs a line with its name and file, a description, and - and + lines; got %q", lines)
 	}
 	m = mutant{name: head[0], file: head[1], rules: strings.Join(head[2:], " "), what: lines[1]}
 	for _, l := range lines[2:] {
@@ -55,11 +55,11 @@ func parseMutant(lines []string) (m mutant, err error) {
 		case '+':
 			m.new = append(m.new, l[1:])
 		default:
-			return m, fmt.Errorf("%s: neither removed nor added: %q", m.name, l)
+			return m, fmt.Errorf("%s: this line must begin with - or +: %q", m.name, l)
 		}
 	}
 	if len(m.old) == 0 || len(m.new) == 0 {
-		return m, fmt.Errorf("%s: nothing is replaced", m.name)
+		return m, fmt.Errorf("%s: a mutant needs at least one - line and one + line", m.name)
 	}
 	return m, nil
 }
@@ -73,12 +73,12 @@ func (m mutant) apply(source string) (string, error) {
 			continue
 		}
 		if at >= 0 {
-			return "", fmt.Errorf("%s: its lines stand in %s twice, at %d and %d", m.name, m.file, at+1, i+1)
+			return "", fmt.Errorf("%s: the lines to replace occur in %s twice, at %d and %d; quote more lines in mutants.txt", m.name, m.file, at+1, i+1)
 		}
 		at = i
 	}
 	if at < 0 {
-		return "", fmt.Errorf("%s: its lines are not in %s", m.name, m.file)
+		return "", fmt.Errorf("%s: the lines to replace are not in %s; update them in mutants.txt", m.name, m.file)
 	}
 	return strings.Join(slices.Replace(lines, at, at+len(m.old), m.new...), "\n"), nil
 }

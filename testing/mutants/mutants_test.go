@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The list can rot: the code that a mutant changes must still be there.
+// The lines that each mutant replaces must still exist in the source, exactly once.
 func TestMutantsApply(t *testing.T) {
 	all, err := parse(list)
 	if err != nil {
@@ -63,7 +63,7 @@ func TestApply(t *testing.T) {
 func TestParseRefuses(t *testing.T) {
 	for _, list := range []string{"name", "a f.go\nwhat\n-x\ny", "a f.go\nwhat\n-x\n-y", "a f.go\nw\n-x\n+y\n\na f.go\nw\n-x\n+y"} {
 		if all, err := parse(list); err == nil {
-			t.Errorf("%q was taken for %+v", list, all)
+			t.Errorf("the malformed list %q was accepted as %+v", list, all)
 		}
 	}
 }
