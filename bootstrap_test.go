@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
 // offline holds the stores of a node that is not running. Each store operation first calls the hook before, which may

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/race"
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // A server without a log decides by what all three have said in two rounds, a letter for each: "." has no log, "L" has

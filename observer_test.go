@@ -11,7 +11,7 @@ import (
 	"time"
 	"weak"
 
-	"github.com/hashicorp/raft/internal/race"
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // number is an observation that tests know by its number.

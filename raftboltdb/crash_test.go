@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/crashtest"
-	"github.com/hashicorp/raft/internal/storetest"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/storetest"
 	"github.com/hashicorp/raft/internal/vfs"
 	"go.etcd.io/bbolt"
 )

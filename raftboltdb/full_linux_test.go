@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/crashtest"
 	"github.com/hashicorp/raft/internal/reserve"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/testkit/certs"
 )
 
 // The groups of a dead machine get leaders at once, on both survivors, and the log is not flooded.

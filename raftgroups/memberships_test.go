@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/crashtest"
 	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
 // A host with a new disk learns its groups from one address, also those that the host there lacks, and joins them.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/crashtest"
 	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
 func (c *cluster) keepTrailing(entries uint64) {

@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/crashtest"
-	"github.com/hashicorp/raft/internal/storetest"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
 // This file tests that a crash of the machine, whatever its disk makes of what was being written, leaves a store

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/logentry"
-	"github.com/hashicorp/raft/internal/storetest"
+	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
 var (

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// A real log of hashicorp/raft-wal is taken over in testing/compat, which may import it.
+// A real log of hashicorp/raft-wal is taken over in testing/suites/compat, which may import it.
 
 // place creates a file below dir: a log in BoltDB if the name says so, and otherwise an empty one.
 func place(t *testing.T, dir, name string) {

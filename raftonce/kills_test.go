@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/race"
+	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftonce"
 	"github.com/hashicorp/raft/testing/rafttest"
 )

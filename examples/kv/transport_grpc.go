@@ -28,7 +28,7 @@ func (t grpcTransport) Close() error {
 	return err
 }
 
-// listen makes the transport between nodes. With the tag grpc it is [raftgrpc.Transport]: testing/process does to it what it
+// listen makes the transport between nodes. With the tag grpc it is [raftgrpc.Transport]: testing/suites/process does to it what it
 // does to the other.
 func listen(conf *config, log *slog.Logger) (raft.Transport, error) {
 	if conf.tlsCert != "" {

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/inflate"
-	"github.com/hashicorp/raft/internal/race"
+	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 

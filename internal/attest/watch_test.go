@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/certs"
-	"github.com/hashicorp/raft/internal/race"
+	"github.com/hashicorp/raft/internal/testkit/certs"
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 const day = 24 * time.Hour

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Files that hashicorp/raft-wal has written are read in testing/compat, which may import it.
+// Files that hashicorp/raft-wal has written are read in testing/suites/compat, which may import it.
 
 // No content of a segment ends the process, and no entry is returned from beyond the intact batches.
 func FuzzSegment(f *testing.F) {

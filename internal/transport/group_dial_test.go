@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/pipenet"
-	"github.com/hashicorp/raft/internal/race"
+	"github.com/hashicorp/raft/internal/testkit/pipenet"
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // slowNetwork is a Network that delays every dial by a configurable time.

@@ -23,8 +23,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/blackhole"
 	"github.com/hashicorp/raft/internal/hosthook"
+	"github.com/hashicorp/raft/internal/testkit/blackhole"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftgroups"

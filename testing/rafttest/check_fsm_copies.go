@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/race"
+	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/race"
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 var errFull = errors.New("no space left")

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/sample"
+	"github.com/hashicorp/raft/internal/testkit/sample"
 	"github.com/hashicorp/raft/raftgrpc/internal/pb"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/raft/internal/crashtest"
 	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
 	"github.com/hashicorp/raft/testing/internal/sim"

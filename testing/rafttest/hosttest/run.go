@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft/internal/simnet"
+	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/testing/internal/sim"
 	"github.com/hashicorp/raft/testing/rafttest"
 )

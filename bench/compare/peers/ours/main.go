@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/bench/compare/hashi"
-	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/testkit/certs"
 	"github.com/hashicorp/raft/raftgrpc"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"

@@ -1,0 +1,90 @@
+//go:build unix
+
+package child
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+// PollInterval is the pause between two requests for a server's status.
+const PollInterval = 50 * time.Millisecond
+
+// A Monitor polls the servers of a cluster, waits for conditions, and keeps the first failure, which ends every wait.
+// Its methods may be called from any goroutine.
+type Monitor struct {
+	epoch    time.Time
+	describe func() string
+	failed   context.Context // canceled with the first failure as its cause
+	fail     context.CancelCauseFunc
+}
+
+// NewMonitor starts a cluster's clock. describe returns the state of all servers, for the error of a wait that
+// times out.
+func NewMonitor(describe func() string) *Monitor {
+	m := &Monitor{epoch: time.Now(), describe: describe}
+	m.failed, m.fail = context.WithCancelCause(context.Background())
+	return m
+}
+
+// Now returns the time since the monitor was made.
+func (m *Monitor) Now() time.Duration { return time.Since(m.epoch) }
+
+// Fail records err, unless it is nil or a failure has been recorded before.
+func (m *Monitor) Fail(err error) {
+	if err != nil {
+		m.fail(err)
+	}
+}
+
+// Failure returns the error that Fail has recorded, or nil.
+func (m *Monitor) Failure() error { return context.Cause(m.failed) }
+
+// A Poll says when a status was requested, and from which process.
+type Poll struct {
+	At  time.Time
+	Run *Child
+}
+
+// IsCurrent reports whether the polled process is still the running process of s.
+func (p Poll) IsCurrent(s *Server) bool { return p.Run != nil && p.Run == s.Current() }
+
+// Watch calls poll repeatedly, whenever s is running, until ctx ends. A crash of s is a failure.
+func (m *Monitor) Watch(ctx context.Context, s *Server, poll func(Poll)) {
+	for ; ctx.Err() == nil; Sleep(ctx, PollInterval) {
+		if err := s.CheckAlive(); err != nil {
+			m.Fail(err)
+			return
+		}
+		if p := (Poll{time.Now(), s.Current()}); p.Run != nil {
+			poll(p)
+		}
+	}
+}
+
+// Await waits until cond holds. It returns an error after timeout, after a failure, or when ctx ends. what
+// describes the condition.
+func (m *Monitor) Await(ctx context.Context, timeout time.Duration, what string, cond func() bool) error {
+	deadline := time.After(timeout)
+	for !cond() {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-m.failed.Done():
+			return m.Failure()
+		case <-deadline:
+			return fmt.Errorf("waited %v in vain until %s\n%s", timeout, what, m.describe())
+		case <-time.After(PollInterval / 2):
+		}
+	}
+	return nil
+}
+
+// Sleep pauses for d, or until ctx ends.
+func Sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}

@@ -1,0 +1,175 @@
+//go:build unix
+
+package child
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"sync"
+	"time"
+)
+
+// A Server is a member of a test cluster: a sequence of processes that share a log file, of which at most one runs
+// at a time. Its methods may be called from any goroutine.
+type Server struct {
+	LogPath string // receives the standard error of every process
+
+	mu       sync.Mutex
+	name     string // of the latest process, for messages
+	live     *Child // nil while the server is down
+	runs     int
+	mayFail  bool // see AllowFailure
+	failures int
+}
+
+// ErrDown is the error of a call that needs a running process.
+var ErrDown = errors.New("process is down")
+
+// Start runs cmd as the server's next process, and returns without waiting for it to answer. A data race ends the
+// process. The log and errors refer to the process by name.
+func (s *Server) Start(name string, cmd *exec.Cmd) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.live != nil {
+		return fmt.Errorf("%s runs already", s.name)
+	}
+	log, err := os.OpenFile(s.LogPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	s.name = name
+	s.runs++
+	fmt.Fprintf(log, "=== run %d of %s\n", s.runs, name)
+	// The wrapper makes exec use a pipe, so that a limit on the size of the process's files does not affect the log.
+	cmd.Stderr = struct{ *os.File }{log}
+	cmd.Env = append(cmd.Environ(), "GORACE=halt_on_error=1")
+	if s.live, err = Start(cmd); err != nil {
+		log.Close()
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	go func(c *Child) {
+		<-c.Exited()
+		log.Close()
+	}(s.live)
+	return nil
+}
+
+// Current returns the running process, or nil while the server is down.
+func (s *Server) Current() *Child {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.live
+}
+
+// Signal sends a signal that does not end the process, such as SIGSTOP or SIGCONT.
+func (s *Server) Signal(sig os.Signal) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.live == nil {
+		return s.explain(ErrDown)
+	}
+	return s.live.Signal(sig)
+}
+
+// Kill ends the process, if there is one, with SIGKILL. It returns an error if the process had crashed before.
+func (s *Server) Kill() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	err := s.checkAlive()
+	if s.live != nil {
+		s.live.Kill()
+		s.live = nil
+	}
+	return err
+}
+
+// stopTimeout bounds an orderly exit.
+const stopTimeout = 30 * time.Second
+
+// Stop sends a signal and waits until the process exits, which it must do with the given code.
+func (s *Server) Stop(sig os.Signal, code int) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.live == nil {
+		return s.explain(ErrDown)
+	}
+	if err := s.live.Signal(sig); err != nil {
+		return s.explain(err)
+	}
+	select {
+	case <-s.live.Exited():
+	case <-time.After(stopTimeout):
+		return s.explain(fmt.Errorf("did not end within %v of %v", stopTimeout, sig))
+	}
+	state := s.live.cmd.ProcessState
+	s.live = nil
+	if state.ExitCode() != code {
+		return s.explain(fmt.Errorf("ended with %v", state))
+	}
+	return nil
+}
+
+// AllowFailure sets whether the process may exit with code 1, as it does when it cannot go on with a full disk.
+// After such an exit the server is down, and CheckAlive reports no error.
+func (s *Server) AllowFailure(allow bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mayFail = allow
+}
+
+// AllowedFailures returns the number of exits that AllowFailure has excused.
+func (s *Server) AllowedFailures() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failures
+}
+
+// CheckAlive returns an error if the process has ended by itself.
+func (s *Server) CheckAlive() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.checkAlive()
+}
+
+func (s *Server) checkAlive() error {
+	if s.live == nil {
+		return nil
+	}
+	switch state := s.live.Crashed(); {
+	case state == nil:
+		return nil
+	case s.mayFail && state.ExitCode() == 1:
+		s.live = nil
+		s.failures++
+		return nil
+	default:
+		return s.explain(fmt.Errorf("ended by itself: %v", state))
+	}
+}
+
+func (s *Server) explain(err error) error {
+	return fmt.Errorf("%s: %w, see %s", s.name, err, s.LogPath)
+}
+
+// LogSize returns the current length of the log.
+func (s *Server) LogSize() int64 {
+	info, err := os.Stat(s.LogPath)
+	if err != nil {
+		return 0
+	}
+	return info.Size()
+}
+
+// LogSince returns the log from an offset that LogSize has returned.
+func (s *Server) LogSince(offset int64) (string, error) {
+	f, err := os.Open(s.LogPath)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	rest, err := io.ReadAll(io.NewSectionReader(f, offset, 1<<62))
+	return string(rest), err
+}

@@ -1,9 +1,0 @@
-package compat
-
-import (
-	"testing"
-
-	"github.com/hashicorp/raft/internal/leaks"
-)
-
-func TestMain(m *testing.M) { leaks.Main(m) }

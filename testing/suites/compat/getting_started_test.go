@@ -1,0 +1,94 @@
+//go:build unix
+
+package compat
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/child"
+)
+
+// TestGettingStarted does what docs/getting-started.md says, from an empty folder outside of the repository. What a
+// command prints is compared with its comment.
+func TestGettingStarted(t *testing.T) {
+	if _, err := exec.LookPath("curl"); err != nil {
+		t.Skipf("the guide asks its reader for curl: %v", err)
+	}
+	guide, err := os.ReadFile("../../../docs/getting-started.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	repository, err := filepath.Abs("../../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := strings.Replace(string(guide), "github.com/OWNER/raft@VERSION", repository, 1)
+	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllStringFunc(text, otherAddress(t))
+
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	bash := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", script(text))
+	bash.Dir = t.TempDir()
+	bash.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=mod")
+	bash.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	bash.Cancel = func() error { return syscall.Kill(-bash.Process.Pid, syscall.SIGKILL) }
+	output, err := os.Create(filepath.Join(t.TempDir(), "output")) // no pipe: the servers would hold it
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer output.Close()
+	bash.Stdout, bash.Stderr = output, output
+	err = bash.Run()
+	_ = bash.Cancel() // whatever it has left running
+	if err != nil {
+		out, _ := os.ReadFile(output.Name())
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
+// otherAddress returns a function that has a free address for each one of the guide.
+func otherAddress(t *testing.T) func(string) string {
+	addresses := map[string]string{}
+	return func(addr string) string {
+		if addresses[addr] == "" {
+			free, err := child.FreeAddr()
+			if err != nil {
+				t.Fatal(err)
+			}
+			addresses[addr] = free
+		}
+		return addresses[addr]
+	}
+}
+
+var (
+	block  = regexp.MustCompile("(?ms)^```(sh|go)\n(.*?)^```$")
+	file   = regexp.MustCompile("`(\\w+\\.go)`:\n\n$")
+	prints = regexp.MustCompile(`(?m)^(.*\S)\s+# prints (.*)$`)
+)
+
+// script is what the reader of a guide does: he runs what is for the shell, and writes Go code to the file that the
+// line before it names.
+func script(guide string) string {
+	var b strings.Builder
+	b.WriteString("set -x\n")
+	for _, m := range block.FindAllStringSubmatchIndex(guide, -1) {
+		kind, text := guide[m[2]:m[3]], guide[m[4]:m[5]]
+		if kind == "sh" {
+			b.WriteString(prints.ReplaceAllString(text, `[ "$$($1)" = "$2" ]`))
+			continue
+		}
+		name := file.FindStringSubmatch(guide[:m[0]])
+		fmt.Fprintf(&b, "cat >%s <<'END OF FILE'\n%sEND OF FILE\n", name[1], text)
+	}
+	return b.String()
+}

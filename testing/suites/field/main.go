@@ -1,0 +1,84 @@
+// Field runs the tests of public modules that use hashicorp/raft, as their authors wrote
+// them, with hashicorp/raft v1.8.0 and with this library in its place, and prints a table.
+// It fails if a test has another result with this library.
+//
+//	go run .                                # all modules: takes up to an hour
+//	go run . -module vault -test Snapshot   # tests of the modules whose names match
+//
+// The list is in modules.go. The modules come from the module cache or its proxy; nothing
+// of them is in this repository. See README.md.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"regexp"
+	"syscall"
+)
+
+func main() {
+	moduleName := flag.String("module", "", "only modules whose path matches this regular expression")
+	testName := flag.String("test", "", "only tests whose name matches this regular expression")
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := compareAll(ctx, *moduleName, *testName); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+// compareAll prints the table, each row when it is known. Its error has what the tests said
+// that have another result with this library, and why a module could not be judged.
+func compareAll(ctx context.Context, moduleName, testName string) error {
+	match, err := regexp.Compile(moduleName)
+	if err != nil {
+		return err
+	}
+	chosen, err := regexp.Compile(testName)
+	if err != nil {
+		return err
+	}
+	root, err := filepath.Abs("../../..")
+	if err != nil {
+		return err
+	}
+	fmt.Print(tableHead)
+	var failures []error
+	for _, m := range modules {
+		if !match.MatchString(m.path) {
+			continue
+		}
+		theirs, ours, err := judgeBoth(ctx, m, root, chosen)
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case errors.Is(err, errNotServed):
+			fmt.Println(emptyRow(m, errNotServed.Error()))
+		case err != nil:
+			fmt.Println(emptyRow(m, "not judged, see below"))
+			failures = append(failures, fmt.Errorf("\n%s %w", m.path, err))
+		default:
+			fmt.Println(row(m, theirs, ours))
+			for _, r := range differing(theirs, ours) {
+				failures = append(failures, fmt.Errorf("\n%s %s with this library:\n%s", r.test, r.outcome, tail(r.output)))
+			}
+		}
+	}
+	return errors.Join(failures...)
+}
+
+func judgeBoth(ctx context.Context, m module, root string, chosen *regexp.Regexp) (theirs, ours []result, err error) {
+	if theirs, err = judge(ctx, m, hashicorpRaft, chosen); err != nil {
+		return nil, nil, fmt.Errorf("with hashicorp/raft: %w", err)
+	}
+	if ours, err = judge(ctx, m, thisLibrary(root), chosen); err != nil {
+		return nil, nil, fmt.Errorf("with this library: %w", err)
+	}
+	return theirs, ours, nil
+}

@@ -1,0 +1,123 @@
+// Package suite builds the cases of testing/suites/safety or testing/suites/seams with either Raft library, and runs each case in
+// a process of its own, so that a library may hang or panic.
+package suite
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft/testing/suites/internal/program"
+)
+
+// These are the libraries with which a suite is built.
+const (
+	Ours   = "ours"
+	Theirs = "upstream-1.8.0" // hashicorp/raft; testing/suites has a module file of this name
+)
+
+// Timeout bounds one case. It is far above the longest wait of any case.
+const Timeout = 90 * time.Second
+
+// A Program is a suite linked with one library. It prints its cases for -list, and the outcome of one case for
+// -run NAME, both as JSON.
+type Program struct{ path string }
+
+// Build compiles the command in the directory source into dir. The working directory must be the suite's own.
+func Build(ctx context.Context, dir, source, library string, race bool) (Program, error) {
+	var flags []string
+	if library != Ours {
+		modFile, err := program.ModFile(library)
+		if err != nil {
+			return Program{}, err
+		}
+		flags = append(flags, modFile)
+	}
+	path, err := program.Build(ctx, source, filepath.Join(dir, library), race, flags...)
+	return Program{path}, err
+}
+
+// List decodes the program's list of cases into list.
+func (p Program) List(ctx context.Context, list any) error {
+	out, err := exec.CommandContext(ctx, p.path, "-list").Output()
+	if err != nil {
+		return fmt.Errorf("%s: %w", p.path, err)
+	}
+	return json.Unmarshal(out, list)
+}
+
+// A Result says how the process of one case ended.
+type Result struct {
+	Stdout, Stderr string
+	Exit           error // nil for exit code 0
+	TimedOut       bool
+}
+
+// Decode decodes the outcome that the process printed. It fails unless the process exited normally.
+func (r Result) Decode(outcome any) error {
+	if r.Exit != nil {
+		return r.Exit
+	}
+	return json.Unmarshal([]byte(r.Stdout), outcome)
+}
+
+// Crash returns the first line of a panic, a fatal error or a race report, or "" if there is none.
+func (r Result) Crash() string {
+	for line := range strings.Lines(r.Stderr) {
+		line = strings.TrimSpace(line)
+		for _, sign := range []string{"panic: ", "fatal error: ", "WARNING: DATA RACE"} {
+			if strings.HasPrefix(line, sign) {
+				return line
+			}
+		}
+	}
+	return ""
+}
+
+// Run runs the named cases, up to parallel at a time, and returns their results in the same order. An error means
+// that a case could not be run; a process that fails is a result.
+func (p Program) Run(ctx context.Context, names []string, parallel int) ([]Result, error) {
+	results, errs := make([]Result, len(names)), make([]error, len(names))
+	slots := make(chan struct{}, max(parallel, 1))
+	var wg sync.WaitGroup
+	for i, name := range names {
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			results[i], errs[i] = p.run(ctx, name)
+		})
+	}
+	wg.Wait()
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	return results, errors.Join(errs...)
+}
+
+func (p Program) run(ctx context.Context, name string) (Result, error) {
+	tmp, err := os.MkdirTemp(filepath.Dir(p.path), "case")
+	if err != nil {
+		return Result{}, err
+	}
+	defer os.RemoveAll(tmp)
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	var stdout, stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, p.path, "-run", name)
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	// By default the race detector delays every exit by a second.
+	cmd.Env = append(os.Environ(), "TMPDIR="+tmp, "GORACE=halt_on_error=1 atexit_sleep_ms=0")
+	if err := cmd.Start(); err != nil {
+		return Result{}, fmt.Errorf("%s: %w", name, err)
+	}
+	exit := cmd.Wait()
+	return Result{stdout.String(), stderr.String(), exit, ctx.Err() != nil}, nil
+}

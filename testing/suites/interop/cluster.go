@@ -1,0 +1,255 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/testing/suites/interop/node/control"
+)
+
+// cluster is the servers and what is known of them. One goroutine per server,
+// watch, keeps the knowledge fresh; everybody else reads it.
+type cluster struct {
+	*child.Monitor
+	dir     string
+	byAddr  bool // IDs are addresses, as protocol versions below 3 want it
+	flags   func(lib string) []string
+	joined  chan *process
+	covered *coverage
+
+	mu      sync.Mutex
+	procs   []*process // the present members; replaced, never changed
+	laidOut int        // how many there ever were
+	gone    []former
+	leaders leaders
+	view    map[string]seen
+	stats   stats
+}
+
+// seen is the last status that a server gave, and when it was asked for.
+type seen struct {
+	control.Status
+	child.Poll
+}
+
+// former is a server that was taken out for good, and what it had applied.
+type former struct {
+	id      string
+	applied []control.Record
+}
+
+const (
+	pollTimeout = 2 * time.Second
+	// fresh is how old a status may be to be believed.
+	fresh = 500 * time.Millisecond
+)
+
+// newCluster lays out one server for each name in mix; none runs yet.
+func newCluster(dir string, o options, libs map[string]library) (*cluster, error) {
+	c := &cluster{
+		dir: dir, byAddr: o.byAddr, flags: o.flags, covered: o.covered,
+		joined: make(chan *process),
+		view:   map[string]seen{}, stats: newStats(),
+	}
+	c.Monitor = child.NewMonitor(c.describe)
+	var first []string
+	for _, name := range o.mix {
+		p, err := c.layOut(libs[name])
+		if err != nil {
+			return nil, err
+		}
+		p.setFlags(o.flags(name))
+		first = append(first, p.id+"="+p.addr)
+		c.procs = append(c.procs, p)
+	}
+	for _, p := range c.procs {
+		p.bootstrap = strings.Join(first, ",")
+	}
+	return c, nil
+}
+
+// layOut makes a server with an ID, an address and a directory of its own.
+func (c *cluster) layOut(lib library) (*process, error) {
+	addr, err := child.FreeAddr()
+	if err != nil {
+		return nil, err
+	}
+	c.laidOut++
+	name := fmt.Sprintf("n%d", c.laidOut)
+	p := &process{id: name, addr: addr, dir: filepath.Join(c.dir, name), lib: lib}
+	p.LogPath = filepath.Join(p.dir, "log")
+	if c.byAddr {
+		p.id = addr
+	}
+	return p, os.MkdirAll(p.dir, 0o755)
+}
+
+// members returns the present servers.
+func (c *cluster) members() []*process {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.procs
+}
+
+// setMembers changes the servers that clients, waits and checks deal with. The cluster's
+// configuration stays as it is.
+func (c *cluster) setMembers(members []*process) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.procs = members
+}
+
+// add lays out a server that is in no configuration yet, with the flags and the
+// library of another. From now on it counts as a member.
+func (c *cluster) add(ctx context.Context, like *process) (*process, error) {
+	p, err := c.layOut(like.library())
+	if err != nil {
+		return nil, err
+	}
+	p.setFlags(like.flags())
+	c.mu.Lock()
+	c.procs = append(slices.Clip(c.procs), p)
+	c.mu.Unlock()
+	select {
+	case c.joined <- p:
+		return p, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// retire takes p out for good and keeps in mind what it had applied.
+func (c *cluster) retire(ctx context.Context, p *process) error {
+	recs, err := p.applied(ctx)
+	if err != nil {
+		return fmt.Errorf("what did %s apply: %w", p.id, err)
+	}
+	c.mu.Lock()
+	c.gone = append(c.gone, former{p.id, recs})
+	c.procs = slices.DeleteFunc(slices.Clone(c.procs), func(q *process) bool { return q == p })
+	c.mu.Unlock()
+	return p.Kill()
+}
+
+// retired returns the servers that were taken out.
+func (c *cluster) retired() []former {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clip(c.gone)
+}
+
+// count changes the statistics.
+func (c *cluster) count(change func(*stats)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change(&c.stats)
+}
+
+// killAll ends every process.
+func (c *cluster) killAll() {
+	for _, p := range c.members() {
+		c.Fail(p.Kill())
+	}
+}
+
+// observe watches all servers, also those that join later, until ctx ends.
+func (c *cluster) observe(ctx context.Context) {
+	var group sync.WaitGroup
+	defer group.Wait()
+	for _, p := range c.members() {
+		group.Go(func() { c.watch(ctx, p) })
+	}
+	for {
+		select {
+		case p := <-c.joined:
+			group.Go(func() { c.watch(ctx, p) })
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// watch asks p for its status until ctx ends, and holds it against what is known.
+func (c *cluster) watch(ctx context.Context, p *process) {
+	c.Watch(ctx, &p.Server, func(poll child.Poll) {
+		if st, err := p.status(ctx, pollTimeout); err == nil {
+			c.learn(p, seen{st, poll})
+		}
+	})
+}
+
+// learn takes in a status. hashicorp/raft is known to let its term fall while it runs
+// (hazard S3): of a peer that is counted, of this library it is a fault.
+func (c *cluster) learn(p *process, now seen) {
+	lib := p.library()
+	c.mu.Lock()
+	isNew, err := c.leaders.see(now.Status)
+	if isNew {
+		c.stats.elected[lib.name]++
+	}
+	old := c.view[p.id]
+	if errors.Is(err, errTermFell) && lib.peer() && old.Run == now.Run {
+		c.stats.fallen++
+		err = nil
+	}
+	if old.Run == now.Run && now.Installs > old.Installs || old.Run != now.Run && now.Installs > 0 {
+		c.noteInstall(p, now, max(now.Installs-old.Installs, 1))
+	}
+	c.view[p.id] = now
+	c.mu.Unlock()
+	if err != nil {
+		c.Fail(fmt.Errorf("%s (%s): %w", p.id, lib.name, err))
+	}
+}
+
+// noteInstall counts snapshots that p got from the leader that it names.
+func (c *cluster) noteInstall(p *process, now seen, n int) {
+	from := "unknown"
+	for _, q := range c.procs {
+		if q.id == now.Leader {
+			from = q.library().name
+		}
+	}
+	c.stats.installs[from+" -> "+p.library().name] += n
+}
+
+// last returns the last status of p and whether it is of its present run.
+func (c *cluster) last(p *process) (seen, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.view[p.id]
+	return s, s.IsCurrent(&p.Server)
+}
+
+// leader returns the server that was lately seen to lead the highest term, nil if
+// none.
+func (c *cluster) leader() *process {
+	var best *process
+	var term uint64
+	for _, p := range c.members() {
+		if s, ok := c.last(p); ok && s.State == "Leader" && s.Term > term && time.Since(s.At) < fresh {
+			best, term = p, s.Term
+		}
+	}
+	return best
+}
+
+// describe is the state of all servers on a few lines.
+func (c *cluster) describe() string {
+	var b strings.Builder
+	for _, p := range c.members() {
+		s, up := c.last(p)
+		fmt.Fprintf(&b, "  %s %-14s up=%-5v %-9s term=%d leader=%-3s log=%d..%d commit=%d applied=%d count=%d chain=%s snapshot=%d seen %v ago %v\n",
+			p.id, p.library().name, up, s.State, s.Term, s.Leader, s.First, s.Last, s.Commit, s.Applied, s.Count,
+			s.Chain, s.Snapshot, time.Since(s.At).Round(time.Millisecond), s.Servers)
+	}
+	return b.String()
+}

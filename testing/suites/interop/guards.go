@@ -1,0 +1,187 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft/testing/suites/interop/node/control"
+)
+
+// This file has the story in which two servers of this library compare states and require a version, beside a server
+// whose library can do neither.
+
+const (
+	guardsUnused     = "version announced, nothing changes"
+	tooOld           = "RequireVersion names the old server"
+	notCompared      = "CompareStates names the old server"
+	guardsAfterwards = "version required after an upgrade"
+
+	versionFlag    = "-version=2"
+	comparableFlag = "-comparable"
+)
+
+// guardJobs returns the clusters that show guardCells.
+func guardJobs(others []string) []job {
+	var all []job
+	for _, name := range others {
+		all = append(all, job{"guards " + name, []string{name, ours, ours}, func(o *options) {
+			o.story, o.ourFlags, o.duration = guards, []string{versionFlag}, 0
+		}})
+	}
+	return all
+}
+
+// guardCells returns the cells that clusters with the given libraries have to show.
+func guardCells(others []string) []cell {
+	var cells []cell
+	for _, name := range others {
+		for _, scenario := range []string{guardsUnused, tooOld, notCompared} {
+			cells = append(cells, cell{scenario, ours, name}, cell{scenario, name, ours})
+		}
+		cells = append(cells, cell{guardsAfterwards, ours, name})
+	}
+	return cells
+}
+
+// guards is the story of a cluster whose first server is the old one.
+func guards(s *session) []step {
+	n, members := s.nemesis, s.c.members()
+	old, own := members[0], members[1:]
+	other := old.library()
+	underEither := func(name string, f func(n *nemesis, ctx context.Context, leader, old *process, own []*process) error) []step {
+		sc := scenario{name, led(func(n *nemesis, ctx context.Context, p, _ *process) error { return f(n, ctx, p, old, own) })}
+		return []step{n.show(sc, s.libs[ours], other), n.show(sc, other, s.libs[ours])}
+	}
+	beComparable := func(servers ...*process) step {
+		return step{"make FSMs comparable", func(ctx context.Context) error {
+			for _, p := range servers {
+				p.setFlags(append(p.flags(), comparableFlag))
+				if err := n.restart(ctx, p, n.stop); err != nil {
+					return err
+				}
+			}
+			return nil
+		}}
+	}
+	return slices.Concat(
+		underEither(guardsUnused, nothingChanges),
+		underEither(tooOld, refusesVersion),
+		[]step{{"go back and forth", func(ctx context.Context) error { return n.takeOver(ctx, own[0], other) }}, beComparable(own...)},
+		underEither(notCompared, comparesWithout),
+		[]step{
+			s.roll(s.libs[ours], n.stop), beComparable(old),
+			{"require and compare", func(ctx context.Context) error { return n.guardAll(ctx) }},
+			{"go back after the gate", func(ctx context.Context) error { return n.starve(ctx, old, own[0], other) }},
+			s.shown(guardsAfterwards),
+		})
+}
+
+// nothingChanges: all servers apply commands, and none has heard of a required version or a comparison.
+func nothingChanges(n *nemesis, ctx context.Context, _, old *process, own []*process) error {
+	for _, p := range append([]*process{old}, own...) {
+		if err := n.follow(ctx, p); err != nil {
+			return err
+		}
+		if st, _ := n.c.last(p); st.Required != 0 || st.Compared != 0 {
+			return fmt.Errorf("%s requires version %d, and knows of a comparison at %d", p.id, st.Required, st.Compared)
+		}
+	}
+	return nil
+}
+
+// onEach makes a call on each server, until the result is as wanted. An election may spoil a few results.
+func (n *nemesis) onEach(ctx context.Context, servers []*process, path string, isWanted func(control.Result) bool) error {
+	for _, p := range servers {
+		var res control.Result
+		err := n.c.Await(ctx, recovery, p.id+" answers "+path, func() bool {
+			res = p.do(ctx, callTimeout, path, nil, nil)
+			return isWanted(res)
+		})
+		if err != nil {
+			return fmt.Errorf("the last answer is %+v: %w", res, err)
+		}
+	}
+	return nil
+}
+
+// refusesVersion: RequireVersion fails without an effect, and names the old server.
+func refusesVersion(n *nemesis, ctx context.Context, leader, old *process, own []*process) error {
+	err := n.onEach(ctx, own, control.Require, func(res control.Result) bool {
+		return res.Outcome == control.Refused && res.IsTooOld && strings.Contains(res.Error, old.id) && !strings.Contains(res.Error, "does not answer")
+	})
+	if err != nil {
+		return err
+	}
+	return nothingChanges(n, ctx, leader, old, own)
+}
+
+// comparesWithout: the old server is missing from a comparison. If that server leads, the call is unsupported.
+func comparesWithout(n *nemesis, ctx context.Context, _, old *process, own []*process) error {
+	err := n.onEach(ctx, own, control.Compare, func(res control.Result) bool {
+		if n.c.leader() == old {
+			return res.IsUnsupported && strings.Contains(res.Error, old.id)
+		}
+		return isOneSet(res, own) && strings.Contains(res.Missing[old.id], "cannot compare states")
+	})
+	if err != nil {
+		return err
+	}
+	return n.follow(ctx, old)
+}
+
+// isOneSet reports whether a comparison has found exactly these servers, and found them equal.
+func isOneSet(res control.Result, servers []*process) bool {
+	return len(res.Equal) == 1 && slices.EqualFunc(res.Equal[0], servers, func(id string, p *process) bool { return id == p.id })
+}
+
+// guardAll requires the version and compares the states on each server of a cluster that is upgraded.
+func (n *nemesis) guardAll(ctx context.Context) error {
+	all := n.c.members()
+	if err := n.onEach(ctx, all, control.Require, func(res control.Result) bool { return res.Outcome == control.Acked }); err != nil {
+		return err
+	}
+	return n.onEach(ctx, all, control.Compare, func(res control.Result) bool { return isOneSet(res, all) })
+}
+
+// starve runs lib on the data of p, although the cluster requires a version. p must get no entry until it is upgraded again.
+func (n *nemesis) starve(ctx context.Context, p, witness *process, lib library) error {
+	usual := p.library()
+	if err := n.stop(p); err != nil {
+		return err
+	}
+	if err := n.follow(ctx, witness); err != nil { // p is now behind, and cannot be elected
+		return err
+	}
+	n.writers.pause() // their calls on p would hang
+	defer n.writers.resume()
+	p.setLibrary(lib)
+	p.setFlags(n.c.flags(lib.name))
+	if err := p.start(); err != nil {
+		return err
+	}
+	before, err := p.status(ctx, callTimeout)
+	if err != nil {
+		return err
+	}
+	var after seen
+	barriers := 0
+	err = n.c.Await(ctx, recovery, p.id+" hears the leader, which commits further entries", func() bool {
+		var isUp bool
+		if after, isUp = n.c.last(p); !isUp || after.Leader == "" {
+			return false
+		}
+		if lead := n.c.leader(); lead != nil && lead.do(ctx, callTimeout, control.Barrier, nil, nil).Outcome == control.Acked {
+			barriers++
+		}
+		return barriers == 30
+	})
+	if err != nil {
+		return err
+	}
+	if ahead, _ := n.c.last(witness); after.Last != before.Last || after.Count >= ahead.Count {
+		return fmt.Errorf("%s (%s) has got entries: its log ended at %d and ends at %d\n%s", p.id, lib.name, before.Last, after.Last, n.c.describe())
+	}
+	return n.replace(ctx, p, usual, n.stop)
+}

@@ -1,0 +1,38 @@
+// The node with this repository's library and package raftgrpc.
+package main
+
+import (
+	"net"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftboltdb"
+	"github.com/hashicorp/raft/raftgrpc"
+	"github.com/hashicorp/raft/testing/suites/interop/node"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+)
+
+func main() {
+	node.Main(node.Library{
+		Open:           func(path string) (node.Store, error) { return raftboltdb.NewBoltStore(path) },
+		Listen:         listen,
+		DisablePreVote: func(c *raft.Config) { c.PreVoteDisabled = true },
+		Configure:      func(c *raft.Config) { c.LeaseReads = true }, // the others must put up with what it sends
+		Propose:        (*raft.Raft).Propose,
+		NoEffect:       raft.ErrNoEffect,
+		ClusterID:      func(r *raft.Raft) uint64 { return uint64(r.Status().Cluster) },
+	})
+}
+
+func listen(addr string) (node.Transport, error) {
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	t := raftgrpc.New(raft.ServerAddress(addr), grpc.WithTransportCredentials(insecure.NewCredentials()), raftgrpc.WithCallTimeout(5*time.Second))
+	server := grpc.NewServer(grpc.MaxRecvMsgSize(64 << 20)) // leaders of hashicorp/raft send 64 entries at once, however large
+	t.Register(server)
+	go server.Serve(l)
+	return t, nil
+}

@@ -1,0 +1,15 @@
+// This program is the node with a release of hashicorp/raft that has pre-votes. The build's -modfile selects the release.
+package main
+
+import (
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"github.com/hashicorp/raft/testing/suites/interop/node"
+)
+
+func main() {
+	node.Main(node.Library{
+		Open:           func(path string) (node.Store, error) { return raftboltdb.NewBoltStore(path) },
+		DisablePreVote: func(c *raft.Config) { c.PreVoteDisabled = true },
+	})
+}

@@ -1,0 +1,206 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/testing/suites/interop/node/control"
+)
+
+// process is one server of the cluster: an ID, an address and a data directory
+// that stay, and the operating system's process that runs on them now, if any.
+type process struct {
+	child.Server
+	id, addr, dir string
+	bootstrap     string
+
+	mu    sync.Mutex
+	lib   library
+	wrote library  // what ran last on the data
+	extra []string // flags of its own
+	base  string   // URL of the control interface of the latest run
+}
+
+// startTimeout bounds the time until a started node answers: it opens its store,
+// restores a snapshot, and the machine may be busy.
+const startTimeout = 60 * time.Second
+
+// start runs the process and returns when it answers.
+func (p *process) start() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	cmd := exec.Command(p.lib.binary, append(p.args(), "-bootstrap", p.bootstrap)...)
+	stdout, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	name := fmt.Sprintf("%s (%s)", p.id, p.lib.name)
+	if err := p.Start(name, cmd); err != nil {
+		return err
+	}
+	greeting := make(chan error, 1)
+	var hello control.Hello
+	go func() { greeting <- json.NewDecoder(stdout).Decode(&hello) }()
+	select {
+	case err = <-greeting:
+	case <-time.After(startTimeout):
+		err = fmt.Errorf("no greeting within %v", startTimeout)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("%s did not start: %w", name, err), p.Kill())
+	}
+	p.base, p.wrote = "http://"+hello.Control, p.lib
+	return nil
+}
+
+// args are the flags that every run has.
+func (p *process) args() []string {
+	return append([]string{"-id", p.id, "-raft", p.addr, "-dir", filepath.Join(p.dir, "data")}, p.extra...)
+}
+
+// forced is an element of a peers.json.
+type forced struct {
+	ID      string `json:"id"`
+	Address string `json:"address"`
+}
+
+// recover lets a library's RecoverCluster write a configuration to the data of p,
+// which is down.
+func (p *process) recover(ctx context.Context, lib library, servers []forced) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	file, err := json.Marshal(servers)
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(p.dir, "peers.json")
+	if err := os.WriteFile(path, file, 0o644); err != nil {
+		return err
+	}
+	out, err := exec.CommandContext(ctx, lib.binary, append(p.args(), "-recover", path)...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("%s recovers the data of %s (%s): %w\n%s", lib.name, p.id, p.wrote.name, err, out)
+	}
+	p.wrote = lib
+	return nil
+}
+
+// stop ends the process as its operator would: it shuts Raft down and closes its
+// store.
+func (p *process) stop() error { return p.Stop(syscall.SIGTERM, 0) }
+
+// library returns what the process runs, or ran last.
+func (p *process) library() library {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.lib
+}
+
+// setLibrary changes what the process runs from its next start on.
+func (p *process) setLibrary(lib library) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lib = lib
+}
+
+// flags returns the flags of its own that p runs with from its next start on.
+func (p *process) flags() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Clip(p.extra)
+}
+
+// setFlags changes them.
+func (p *process) setFlags(flags []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.extra = flags
+}
+
+// writer returns the library that ran last on the data of p.
+func (p *process) writer() library {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.wrote
+}
+
+var client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 32}}
+
+// call sends a request to the control interface and decodes the answer into out.
+func (p *process) call(ctx context.Context, method, path string, params url.Values, body []byte, out any) error {
+	p.mu.Lock() // waits for a start to complete
+	base, isDown := p.base, p.Current() == nil
+	p.mu.Unlock()
+	if isDown {
+		return child.ErrDown
+	}
+	req, err := http.NewRequestWithContext(ctx, method, base+path+"?"+params.Encode(), bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s %s: %s", method, path, resp.Status)
+	}
+	return json.NewDecoder(resp.Body).Decode(out)
+}
+
+// do asks for a change and returns what became of it. No answer, whatever the
+// reason, is an unknown outcome.
+func (p *process) do(ctx context.Context, timeout time.Duration, path string, params url.Values, body []byte) control.Result {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var res control.Result
+	err := p.call(ctx, http.MethodPost, path, params, body, &res)
+	switch {
+	case errors.Is(err, child.ErrDown):
+		return control.Result{Outcome: control.Refused, Error: err.Error()}
+	case err != nil:
+		return control.Result{Outcome: control.Unknown, Error: err.Error()}
+	}
+	return res
+}
+
+// status asks the node what it thinks of itself.
+func (p *process) status(ctx context.Context, timeout time.Duration) (control.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var st control.Status
+	err := p.call(ctx, http.MethodGet, control.GetState, nil, nil, &st)
+	return st, err
+}
+
+// applied asks the node for all that its state machine has seen.
+func (p *process) applied(ctx context.Context) ([]control.Record, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	var recs []control.Record
+	err := p.call(ctx, http.MethodGet, control.Applied, nil, nil, &recs)
+	return recs, err
+}
+
+// log asks the node for what is in its log store.
+func (p *process) log(ctx context.Context) ([]control.Entry, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	var entries []control.Entry
+	err := p.call(ctx, http.MethodGet, control.GetLog, nil, nil, &entries)
+	return entries, err
+}

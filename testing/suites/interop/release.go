@@ -1,0 +1,121 @@
+package main
+
+import (
+	"archive/zip"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/hashicorp/raft/testing/suites/internal/program"
+)
+
+// This file builds today's node with an earlier release of this library, which it takes from the repository's history.
+// Any cluster can name such a library in its mix.
+
+// releasePrefix and a commit are the name of an earlier release.
+const releasePrefix = "release-"
+
+// ownReleases are the earlier releases of this library, the newest first.
+var ownReleases = []string{releasePrefix + "bfce0d3", releasePrefix + "55ead08", releasePrefix + "3b0332f"}
+
+// git runs a command in the repository whose peers/ is at the given path, and returns the output.
+func git(ctx context.Context, peers string, args ...string) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, "git", args...)
+	cmd.Dir = filepath.Join(peers, "..", "..", "..", "..")
+	var complaint bytes.Buffer
+	cmd.Stderr = &complaint
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("git %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(complaint.Bytes()))
+	}
+	return out, nil
+}
+
+// checkRelease returns an error if the repository's history lacks a release, as that of a shallow clone does.
+func checkRelease(ctx context.Context, peers, name string) error {
+	commit := strings.TrimPrefix(name, releasePrefix)
+	if _, err := git(ctx, peers, "cat-file", "-e", commit+"^{commit}"); err != nil {
+		return fmt.Errorf("%s is built from the commit %s, which needs git and a clone with the whole history: %w", name, commit, err)
+	}
+	return nil
+}
+
+// releaseSource returns a directory with the files of a commit. The directory is in the user's cache, because Go's build
+// cache serves only sources that stay at one path.
+func releaseSource(ctx context.Context, peers, commit string) (string, error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Join(cache, "raft-interop", commit)
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return dir, err
+	}
+	archive, err := git(ctx, peers, "archive", "--format=zip", "-0", commit)
+	if err != nil {
+		return "", err
+	}
+	files, err := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
+	if err != nil {
+		return "", err
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+		return "", err
+	}
+	partial, err := os.MkdirTemp(filepath.Dir(dir), "partial-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(partial)
+	if err := os.CopyFS(partial, files); err != nil {
+		return "", err
+	}
+	if err := os.Rename(partial, dir); err != nil && !errors.Is(err, fs.ErrExist) { // another cluster may have been faster
+		return "", err
+	}
+	return dir, nil
+}
+
+// releaseFlags returns the flags of go build that turn peers/ours into the node of a release: the library and main.go are
+// the release's, and package node is today's. The flags name files that are written to dir.
+func releaseFlags(ctx context.Context, peers, commit, dir string) ([]string, error) {
+	source, err := releaseSource(ctx, peers, commit)
+	if err != nil {
+		return nil, err
+	}
+	if dir, err = filepath.Abs(dir); err != nil {
+		return nil, err
+	}
+	mainFile, modFile, suites := filepath.Join(dir, "main.go"), filepath.Join(dir, "go.mod"), filepath.Join(peers, "..", "..")
+	mainText, mainErr := releaseMain(source)
+	mod, modErr := os.ReadFile(filepath.Join(suites, "go.mod"))
+	sum, sumErr := os.ReadFile(filepath.Join(suites, "go.sum"))
+	err = errors.Join(mainErr, modErr, sumErr, os.MkdirAll(dir, 0o755),
+		os.WriteFile(mainFile, mainText, 0o644), os.WriteFile(modFile, mod, 0o644), os.WriteFile(filepath.Join(dir, "go.sum"), sum, 0o644))
+	if err != nil {
+		return nil, err
+	}
+	edit := exec.CommandContext(ctx, "go", "mod", "edit", "-replace=github.com/hashicorp/raft="+source, modFile)
+	if out, err := edit.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("go mod edit %s: %w\n%s", modFile, err, out)
+	}
+	overlay, err := program.Overlay(dir, filepath.Join(peers, ours, "main.go"), mainFile)
+	return []string{"-modfile=" + modFile, "-mod=mod", overlay}, err
+}
+
+// releaseMain returns the file peers/ours/main.go of the release whose files are in the directory source. Some releases
+// have this suite in testing/interop; their imports are changed to its present path.
+func releaseMain(source string) ([]byte, error) {
+	const present, earlier = "testing/suites/interop", "testing/interop"
+	text, err := os.ReadFile(filepath.Join(source, present, "peers", ours, "main.go"))
+	if errors.Is(err, fs.ErrNotExist) {
+		text, err = os.ReadFile(filepath.Join(source, earlier, "peers", ours, "main.go"))
+	}
+	return bytes.ReplaceAll(text, []byte(earlier), []byte(present)), err
+}

@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/child"
+)
+
+// lies are well-formed messages in the leader's name. Without TLS nothing tells them from
+// the leader's own, and they are believed.
+func lies() []attack {
+	return []attack{
+		{"lie: the leader's snapshot", (*stranger).sendOldStateAsNew},
+		{"lie: the leader's next entry", (*stranger).sendEntry},
+		{"lie: a dead leader's heartbeats", (*stranger).sendHeartbeats},
+	}
+}
+
+// sendOldStateAsNew sends the followers the state of some time ago as that of a high index.
+func (s *stranger) sendOldStateAsNew(ctx context.Context) error {
+	var state []byte
+	err := s.c.await(ctx, "there is a snapshot", func() bool {
+		all, _ := filepath.Glob(filepath.Join(s.c.nodes[0].disk.dir, "snapshots", "*-*-*[0-9]", "state.bin"))
+		if len(all) > 0 {
+			state, _ = os.ReadFile(all[0])
+		}
+		return len(state) > 0
+	})
+	if err != nil {
+		return err
+	}
+	now, err := s.scene(ctx)
+	if err != nil {
+		return err
+	}
+	for _, n := range now.followers {
+		s.tell(ctx, n, append(now.snapshotHeader(int64(len(state))), state...))
+	}
+	return nil
+}
+
+// whileLeaderIsSilent stops the leader, waits until the others have told what they have,
+// and calls f.
+func (s *stranger) whileLeaderIsSilent(ctx context.Context, f func(scene)) (err error) {
+	now, err := s.scene(ctx)
+	if err != nil {
+		return err
+	}
+	if err := now.lead.Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, now.lead.Signal(syscall.SIGCONT)) }()
+	stopped := time.Now()
+	err = s.c.await(ctx, fmt.Sprintf("the others have told what they have without %s", now.lead.id), func() bool {
+		for _, n := range now.followers {
+			if seen, _ := s.c.last(n); seen.At.Before(stopped) {
+				return false
+			}
+		}
+		return true
+	})
+	if err == nil {
+		f(now)
+	}
+	return err
+}
+
+// sendEntry sends one follower an entry that the leader does not have.
+func (s *stranger) sendEntry(ctx context.Context) error {
+	return s.whileLeaderIsSilent(ctx, func(now scene) {
+		victim := now.victim()
+		has, _ := s.c.last(victim)
+		const command = "\x01\x03lie" + "a value that nobody wrote" // the service's way to set a key
+		s.tell(ctx, victim, encode(appendEntries, now.lead.identity(), fields{"Term": has.Term,
+			"PrevLogEntry": has.Last, "PrevLogTerm": has.Term, "LeaderCommitIndex": has.Last + 1,
+			"Entries": []fields{{"Index": has.Last + 1, "Term": has.Term, "Data": command}}}))
+	})
+}
+
+// sendHeartbeats keeps followers from electing another leader for some time.
+func (s *stranger) sendHeartbeats(ctx context.Context) error {
+	return s.whileLeaderIsSilent(ctx, func(now scene) {
+		const pause = electionTimeout / 10
+		for range 30 {
+			for _, n := range now.followers {
+				s.tell(ctx, n, heartbeat(now.lead.identity(), now.Term))
+			}
+			child.Sleep(ctx, pause)
+		}
+	})
+}

@@ -1,0 +1,80 @@
+package main
+
+import (
+	"crypto/tls"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/child"
+)
+
+// TestTargets holds that strangers connect to running nodes of their own cluster, on this host,
+// and to nothing else.
+func TestTargets(t *testing.T) {
+	start := func(n *node) *node {
+		n.LogPath = filepath.Join(t.TempDir(), "log")
+		if err := n.Start(n.id, exec.Command("cat")); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(n.Current().Kill)
+		return n
+	}
+	running := start(&node{id: "running", raft: "127.0.0.1:1", http: "127.0.0.1:2"})
+	remote := start(&node{id: "remote", raft: "192.0.2.1:1", http: "localhost:2"})
+	starting := start(&node{id: "starting", raft: "127.0.0.1:3"})
+	crashed := start(&node{id: "crashed", raft: "127.0.0.1:4"})
+	foreign := start(&node{id: "foreign", raft: "127.0.0.1:5"})
+	down := &node{id: "down", raft: "127.0.0.1:6"}
+	c := &cluster{nodes: []*node{running, remote, starting, crashed, down}, view: map[*node]seen{}}
+	for _, n := range []*node{running, remote, crashed, foreign, down} {
+		c.view[n] = seen{Poll: child.Poll{Run: n.Current()}}
+	}
+	if err := crashed.Signal(syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	<-crashed.Current().Exited()
+	for _, tt := range []struct {
+		n    *node
+		addr string
+		ok   bool
+	}{
+		{running, running.raft, true},
+		{running, running.http, true},
+		{running, starting.raft, false},
+		{running, "", false},
+		{remote, remote.raft, false},
+		{remote, remote.http, false},
+		{starting, starting.raft, false},
+		{crashed, crashed.raft, false},
+		{foreign, foreign.raft, false},
+		{down, down.raft, false},
+	} {
+		if err := c.checkTarget(tt.n, tt.addr); (err == nil) != tt.ok {
+			t.Errorf("%q of the node %s: %v", tt.addr, tt.n.id, err)
+		}
+	}
+}
+
+// TestMayAsk holds which requests a node with TLS has to refuse.
+func TestMayAsk(t *testing.T) {
+	anonymous, member := disguise{tls: &tls.Config{}}, identity{"n1", "127.0.0.1:1"}
+	good := disguise{tls: &tls.Config{}, proven: outsider.id}
+	for _, tt := range []struct {
+		name string
+		as   disguise
+		from identity
+		want bool
+	}{
+		{"without TLS", disguise{}, outsider, false},
+		{"without a certificate", anonymous, nobody, false},
+		{"in the name that was proved", good, outsider, true},
+		{"in no name", good, nobody, true},
+		{"in a member's name", good, member, false},
+	} {
+		if got := tt.as.mayAsk(heartbeat(tt.from, 1)); got != tt.want {
+			t.Errorf("%s: %v", tt.name, got)
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
+	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
+)
+
+// play runs the scenarios whose ID matches, some at a time, and returns them with their verdicts.
+func play(ctx context.Context, p suite.Program, only *regexp.Regexp, parallel int) (list []verdict.Scenario, verdicts []verdict.Verdict, err error) {
+	if err := p.List(ctx, &list); err != nil {
+		return nil, nil, err
+	}
+	list = slices.DeleteFunc(list, func(s verdict.Scenario) bool { return !only.MatchString(s.ID) })
+	var ids []string
+	for _, s := range list {
+		ids = append(ids, s.ID)
+	}
+	results, err := p.Run(ctx, ids, parallel)
+	for _, r := range results {
+		verdicts = append(verdicts, judge(r))
+	}
+	return list, verdicts, err
+}
+
+// judge returns the verdict that a process printed, or else one that says how the process ended.
+func judge(r suite.Result) (v verdict.Verdict) {
+	switch {
+	case r.TimedOut:
+		return verdict.Verdict{Kind: verdict.Hangs, Detail: fmt.Sprintf("no verdict within %v", suite.Timeout)}
+	case r.Decode(&v) == nil:
+		return v
+	case r.Crash() != "":
+		return verdict.Verdict{Kind: verdict.Panics, Detail: strings.TrimPrefix(r.Crash(), "panic: ")}
+	default:
+		return verdict.Verdict{Kind: verdict.Killed}
+	}
+}

@@ -1,0 +1,35 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"regexp"
+	"strings"
+)
+
+// The table of differences on purpose is the one that users read.
+const (
+	document = "../../../docs/compatibility.md"
+	section  = "\n## At the seams\n"
+)
+
+var difference = regexp.MustCompile(`(?m)^\| (\w+) \| (.+?) \| (.+) \|$`)
+
+// explanations returns why facts do not hold here, by part and fact.
+func explanations() (map[[2]string]string, error) {
+	text, err := os.ReadFile(document)
+	if err != nil {
+		return nil, err
+	}
+	_, rest, found := strings.Cut(string(text), section)
+	if !found {
+		return nil, errors.New("no section on the seams in " + document)
+	}
+	rest, _, _ = strings.Cut(rest, "\n## ")
+	reasons := map[[2]string]string{}
+	for _, m := range difference.FindAllStringSubmatch(rest, -1) {
+		reasons[[2]string{m[1], m[2]}] = m[3]
+	}
+	delete(reasons, [2]string{"part", "what it can rely on with hashicorp/raft alone"})
+	return reasons, nil
+}

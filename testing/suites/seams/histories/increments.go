@@ -1,0 +1,93 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file has the FSM's and the SnapshotStore's halves of incremental snapshots, after the model of rqlite.
+//
+// FSM.Snapshot hands over the commands since the last Snapshot or Restore, and forgets them. The store adds them to the
+// snapshot that it lists first. So a snapshot is wrong if an earlier result of FSM.Snapshot has not reached the store, or if
+// the store lists another snapshot first than the one that the FSM has restored.
+
+// incrementMark begins what Persist writes of an increment. A whole state is a list in JSON.
+const incrementMark = "+"
+
+// handOver returns how many commands of the state the next snapshot leaves out, and begins the next increment. The caller
+// holds m.mu.
+func (m *machine) handOver() (omitted int) {
+	if m.service.incremental {
+		omitted, m.saved = m.saved, len(m.state)
+	}
+	return omitted
+}
+
+// encode returns what Persist writes. An increment that leaves nothing out is a whole state.
+func (p *picture) encode() ([]byte, error) {
+	data, err := json.Marshal(p.state[p.omitted:])
+	if p.omitted > 0 {
+		data = append([]byte(incrementMark), data...)
+	}
+	return data, err
+}
+
+// complete turns an increment in the sink into a whole state, and records whether that is the FSM's. The caller holds the
+// disk's lock.
+func (s *sink) complete() {
+	data, isIncrement := bytes.CutPrefix(s.file.state, []byte(incrementMark))
+	if !isIncrement {
+		return
+	}
+	var state, added []string
+	base := "nothing"
+	if stored := s.store.disk.snapshots; len(stored) > 0 {
+		base = stored[0].meta.ID
+		_ = json.Unmarshal(stored[0].state, &state) // the comparison below shows a base that is no state
+	}
+	e := s.store.called("increment", s.file.meta.Index, "on "+base)
+	if err := json.Unmarshal(data, &added); err != nil {
+		e.returns(err)
+	}
+	if state = append(state, added...); !slices.Equal(state, s.pictured) {
+		e.returns(fmt.Errorf("%d commands, and the FSM had %d", len(state), len(s.pictured)))
+	}
+	var err error
+	s.file.state, err = json.Marshal(state)
+	e.returns(err)
+}
+
+// newestFirst is the order in which a store of increments lists its snapshots.
+func newestFirst(a, b *snapshotFile) int {
+	return cmp.Or(cmp.Compare(b.meta.Term, a.meta.Term), cmp.Compare(b.meta.Index, a.meta.Index))
+}
+
+// proveSnapshots has each server add to its snapshots and start from the result. All must then have all commands.
+func (s *story) proveSnapshots(all ...*service) {
+	s.write(5, all...)
+	s.agree(all...)
+	for _, v := range all {
+		s.must("Snapshot", v.ask("Snapshot", "", func() raft.Future { return v.Snapshot() }))
+	}
+	for _, v := range all {
+		v.stop()
+	}
+	for _, v := range all {
+		v.start()
+	}
+	s.write(1, all...)
+	s.agree(all...)
+}
+
+// proven returns a history that goes on with proveSnapshots for the servers that run at its end.
+func proven(tell func(*story)) func(*story) {
+	return func(s *story) {
+		tell(s)
+		s.proveSnapshots(slices.DeleteFunc(slices.Clone(s.services), func(v *service) bool { return v.Raft == nil })...)
+	}
+}

@@ -1,0 +1,163 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+)
+
+// machine is a raft.FSM whose state is the list of commands that it was given.
+type machine struct {
+	part
+	service *service
+	raft    atomic.Pointer[raft.Raft]
+
+	handles sync.WaitGroup // snapshots that have not been released
+
+	refusesOnce atomic.Bool // the next Restore discards the state and fails
+
+	mu    sync.Mutex
+	state []string
+	saved int // how many commands of the state the next increment leaves out
+}
+
+func (m *machine) Apply(l *raft.Log) any {
+	m.asksRaft(l)
+	e := m.called("Apply", l.Index, fmt.Sprintf("%d %q %q %d", l.Term, l.Data, l.Extensions, l.AppendedAt.UnixNano()))
+	e.keeps(func() string { return contents([]*raft.Log{l}) })
+	m.apply(l)
+	e.returns(whole(l))
+	return l.Index
+}
+
+// whole is nil for a command with all that a FSM may use of it.
+func whole(l *raft.Log) error {
+	if string(l.Extensions) != extension || l.AppendedAt.IsZero() {
+		return fmt.Errorf("its Extensions are %q, AppendedAt is %v", l.Extensions, l.AppendedAt)
+	}
+	return nil
+}
+
+func (m *machine) apply(l *raft.Log) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.state = append(m.state, string(l.Data))
+	if m.service.changesCommands {
+		clear(l.Data)
+	}
+}
+
+// asksRaft calls all of raft that does not wait for the FSM, if the service does so.
+func (m *machine) asksRaft(l *raft.Log) {
+	r := m.raft.Load()
+	if !m.service.asksFromFSM || r == nil {
+		return
+	}
+	_, _, _ = r.State(), r.Leader(), r.Stats()
+	_ = r.GetConfiguration().Error()
+	_ = r.ReloadConfig(r.ReloadableConfig())
+	if !strings.HasSuffix(string(l.Data), "'") {
+		r.ApplyLog(raft.Log{Data: append(slices.Clone(l.Data), '\''), Extensions: l.Extensions}, 0)
+	}
+}
+
+func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
+	e := m.called("Snapshot", 0, "")
+	m.handles.Add(1)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return &picture{m.record.part(m.server, "FSMSnapshot"), m, slices.Clone(m.state), m.handOver()}, e.returns(nil)
+}
+
+func (m *machine) commands() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.state)
+}
+
+func (m *machine) Restore(from io.ReadCloser) error {
+	e := m.called("Restore", 0, "")
+	defer from.Close()
+	if m.service.locksState {
+		m.handles.Wait()
+	}
+	var state []string
+	err := json.NewDecoder(from).Decode(&state)
+	if m.refusesOnce.Swap(false) {
+		state, err = nil, errors.New("refused")
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.state, m.saved = state, len(state)
+	if m.service.wholeAfterRestore {
+		m.saved = 0
+	}
+	return e.returns(err)
+}
+
+// picture is a raft.FSMSnapshot.
+type picture struct {
+	part
+	machine *machine
+	state   []string
+	omitted int // how many commands of the state Persist leaves out
+}
+
+func (p *picture) Persist(to raft.SnapshotSink) error {
+	e := p.called("Persist", 0, "")
+	if own, ok := to.(*sink); ok {
+		own.pictured = p.state
+	} else {
+		e.returns(fmt.Errorf("to a %T", to))
+	}
+	data, err := p.encode()
+	if err == nil {
+		_, err = to.Write(data)
+	}
+	if err != nil {
+		e.returns(nil) // the sink's event has the error
+		return err
+	}
+	if p.machine.service.leavesSinkOpen {
+		return e.returns(nil)
+	}
+	return e.returns(to.Close())
+}
+
+func (p *picture) Release() {
+	p.called("Release", 0, "").returns(nil)
+	p.machine.handles.Done()
+}
+
+// configured is a machine that is a raft.ConfigurationStore, too.
+type configured struct{ *machine }
+
+func (m configured) StoreConfiguration(index uint64, c raft.Configuration) {
+	e := m.called("StoreConfiguration", index, fmt.Sprint(len(c.Servers), " servers"))
+	e.keeps(func() string { return fmt.Sprint(c) })
+	e.returns(nil)
+}
+
+// batching is a machine that is a raft.BatchingFSM, too.
+type batching struct{ configured }
+
+func (m batching) ApplyBatch(logs []*raft.Log) []any {
+	e := m.called("ApplyBatch", logs[0].Index, fmt.Sprint(len(logs)))
+	e.keeps(func() string { return contents(logs) })
+	responses := make([]any, len(logs))
+	for i, l := range logs {
+		responses[i] = l.Index
+		if l.Type == raft.LogCommand {
+			m.apply(l)
+		}
+	}
+	e.returns(nil)
+	return responses
+}

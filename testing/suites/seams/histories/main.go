@@ -1,0 +1,55 @@
+// This program takes services through plain histories, with parts of their own that record
+// what raft does to them. The build's -modfile selects the library.
+package main
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"testing"
+	"testing/synctest"
+)
+
+// main lists the histories, or runs one history and prints its findings.
+func main() {
+	list := flag.Bool("list", false, "list the histories")
+	name := flag.String("run", "", "go through the history with this name")
+	timeline := flag.Bool("timeline", false, "write the timeline, and what the library logs, to standard error")
+	flag.Parse()
+	if *list {
+		var names []string
+		for _, h := range histories {
+			names = append(names, h.name)
+		}
+		write(names)
+		return
+	}
+	i := slices.IndexFunc(histories, func(h history) bool { return h.name == *name })
+	if i < 0 {
+		fmt.Fprintf(os.Stderr, "no history %q\n", *name)
+		os.Exit(1)
+	}
+	// Time is virtual in a bubble, and a bubble is had by tests only.
+	test := func(t *testing.T) {
+		synctest.Test(t, func(*testing.T) {
+			log := io.Discard
+			if *timeline {
+				log = os.Stderr
+			}
+			write(histories[i].through(log))
+			os.Exit(0) // a library may leave goroutines behind
+		})
+	}
+	all := func(string, string) (bool, error) { return true, nil }
+	testing.Main(all, []testing.InternalTest{{Name: "history", F: test}}, nil, nil)
+}
+
+func write(v any) {
+	if err := json.NewEncoder(os.Stdout).Encode(v); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}

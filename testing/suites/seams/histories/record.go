@@ -1,0 +1,119 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// record is the timeline of a history: every call that raft makes to a part of a service, what
+// it tells observers, and every call that the service makes to raft.
+type record struct {
+	start     time.Time
+	scribbled bool // the service itself changes what it is given
+
+	mu     sync.Mutex
+	places int // of the beginnings and ends of events, in their order
+	parts  map[string]int
+	events []*event
+	kept   []kept
+}
+
+// event is one call from its beginning to its end.
+type event struct {
+	part
+	call  string
+	index uint64        // the log entry that it is about, or the first of several
+	text  string        // whatever else matters of its arguments
+	at    time.Duration // since the start of the history
+	until time.Duration
+	begin int
+	end   int // 0: the call has not returned
+	err   error
+
+	commit uint64 // in a request: the leader's commit index
+	last   uint64 // in StoreLogs: the last entry
+}
+
+// part is one part of a service. After a restart a server has new ones.
+type part struct {
+	record *record
+	server raft.ServerID
+	kind   string // as in the table of facts
+	number int    // among those of its kind on its server
+}
+
+// kept is memory that was handed over, and what it held then.
+type kept struct {
+	event *event
+	now   func() string
+	then  string
+}
+
+func newRecord() *record { return &record{start: time.Now(), parts: map[string]int{}} }
+
+func (r *record) part(server raft.ServerID, kind string) part {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	name := fmt.Sprint(server, kind)
+	r.parts[name]++
+	return part{r, server, kind, r.parts[name]}
+}
+
+// called records the beginning of a call.
+func (p part) called(call string, index uint64, text string) *event {
+	r := p.record
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.places++
+	e := &event{part: p, call: call, index: index, text: text, at: time.Since(r.start), begin: r.places}
+	r.events = append(r.events, e)
+	return e
+}
+
+// returns records the end of a call. A second end counts for nothing.
+func (e *event) returns(err error) error {
+	e.record.mu.Lock()
+	defer e.record.mu.Unlock()
+	if e.end > 0 {
+		return err
+	}
+	e.record.places++
+	e.end, e.until, e.err = e.record.places, time.Since(e.record.start), err
+	return err
+}
+
+// keeps notes what memory holds that the call was given, as a part may that keeps it.
+func (e *event) keeps(now func() string) {
+	if e.record.scribbled {
+		return
+	}
+	then := now()
+	e.record.mu.Lock()
+	defer e.record.mu.Unlock()
+	e.record.kept = append(e.record.kept, kept{e, now, then})
+}
+
+func (e *event) String() string {
+	s := fmt.Sprintf("%v %s %s%d.%s", e.at, e.server, e.kind, e.number, e.call)
+	if e.index > 0 {
+		s += fmt.Sprint(" ", e.index)
+	}
+	if e.text != "" {
+		s += " " + e.text
+	}
+	if e.err != nil {
+		s += fmt.Sprintf(" (%v)", e.err)
+	}
+	return s
+}
+
+// print writes the timeline, a line for each event, with its places in the order.
+func (r *record) print(to io.Writer) {
+	for _, e := range r.events {
+		fmt.Fprintf(to, "%5d-%-5d %v\n", e.begin, e.end, e)
+	}
+}

@@ -1,0 +1,296 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+)
+
+// habits are what real services and their parts do, though no document of raft provides for it.
+type habits struct {
+	reusesBuffer      bool // callers encode each command into the same buffer
+	changesCommands   bool // the FSM decodes commands in place
+	asksFromFSM       bool // the FSM calls raft
+	locksState        bool // the FSM's snapshots are read transactions, and Restore waits for their end
+	leavesSinkOpen    bool // Persist closes the sink only when it fails
+	batches           bool // the FSM takes batches, and is told configurations
+	configured        bool // the FSM is told configurations
+	incremental       bool // snapshots are increments, see increments.go
+	wholeAfterRestore bool // the first snapshot after a Restore is no increment
+	tracksCommit      bool // the LogStore is a raft.CommitTrackingLogStore, though RestoreCommittedLogs is not set
+	readsRanges       bool // the LogStore tracks the commit index, and is this library's RangeLogStore
+	countsFirst       bool // FirstIndex is the index after the last deleted one even in a gap, as in hashicorp/raft's InmemStore
+	smallWrites       bool // the LogStore takes some entries at a time, as transactions of databases do
+	noGaps            bool // the LogStore is a raft.MonotonicLogStore
+	cachesLogs        bool // the LogStore is behind a raft.LogCache
+	threeKeys         bool // the StableStore has a field for each key of hashicorp/raft
+	fullAtFirst       bool // the StableStore has no room for a vote in the first seconds
+	namesLate         bool // the SnapshotStore names snapshots when they are closed
+	tapsAnew          bool // Consumer makes a channel and a goroutine to look at requests
+	noPipelines       bool // the transport has none, and says so in its own words
+	brokenPipelines   bool // something between the servers ends long streams
+	hangsUpFirst      bool // the service closes the transport before Shutdown
+	bareTransport     bool // the transport is no more than a raft.Transport
+	namesNobody       bool // messages lose the sender's ID and address on the way
+	encodesPeers      bool // the transport has a form of its own for addresses in messages
+	packsSnapshots    bool // the transport sends fewer bytes than the snapshot has
+	reusesRequests    bool // the transport uses the memory of a request again once it is answered
+}
+
+// service is a server with parts of its own, all of which are recorded.
+type service struct {
+	*raft.Raft // nil while it is down
+	habits
+
+	story   *story
+	id      raft.ServerID
+	addr    raft.ServerAddress
+	conf    *raft.Config
+	disk    *disk
+	machine *machine
+	trans   *transport
+	parts   parts // of the present start
+	client  part  // what the service calls
+	buffer  []byte
+}
+
+func (s *story) service(id raft.ServerID) *service {
+	conf := raft.DefaultConfig()
+	conf.LocalID, conf.TrailingLogs = id, 10
+	conf.Logger = hclog.New(&hclog.LoggerOptions{Name: string(id), Output: s.log})
+	v := &service{habits: s.habits, story: s, id: id, addr: addressOf(id), conf: conf, disk: newDisk(),
+		client: s.part(id, "service")}
+	s.services = append(s.services, v)
+	return v
+}
+
+func (v *service) part(kind string) part { return v.story.part(v.id, kind) }
+
+// parts are what a service hands to raft.
+type parts struct {
+	fsm    raft.FSM
+	logs   raft.LogStore
+	stable raft.StableStore
+	snaps  raft.SnapshotStore
+	trans  raft.Transport
+}
+
+func (v *service) newParts() parts {
+	old := v.machine
+	v.machine = &machine{part: v.part("FSM"), service: v}
+	if v.conf.NoSnapshotRestoreOnStart {
+		v.machine.state = old.commands()
+	}
+	v.trans = newTransport(v)
+	logs := &logStore{v.part("LogStore"), v.disk, v}
+	p := parts{v.machine, logs, &stableStore{v.part("StableStore"), v.disk, v},
+		&snapshotStore{v.part("SnapshotStore"), v.disk, v}, v.trans}
+	switch {
+	case v.readsRanges:
+		p.logs = rangeStore{trackingStore{logs}}
+	case v.tracksCommit:
+		p.logs = trackingStore{logs}
+	}
+	if v.cachesLogs {
+		cache, err := raft.NewLogCache(16, p.logs)
+		v.story.must("NewLogCache", err)
+		p.logs = cache
+	}
+	if v.bareTransport {
+		p.trans = bare{p.trans}
+	}
+	switch {
+	case v.batches:
+		p.fsm = batching{configured{v.machine}}
+	case v.configured:
+		p.fsm = configured{v.machine}
+	}
+	v.parts = p
+	return p
+}
+
+// start starts the server on what its disk holds, as one of a new cluster if there are voters.
+func (v *service) start(voters ...raft.Server) *service {
+	p := v.newParts()
+	if len(voters) > 0 {
+		v.story.must("bootstrap", raft.BootstrapCluster(v.conf, p.logs, p.stable, p.snaps, p.trans, raft.Configuration{Servers: voters}))
+	}
+	changes := make(chan bool, 1000)
+	v.conf.NotifyCh = changes
+	e := v.client.called("NewRaft", 0, "")
+	r, err := raft.NewRaft(v.conf, p.fsm, p.logs, p.stable, p.snaps, p.trans)
+	v.story.must("NewRaft", e.returns(err))
+	v.Raft = r
+	v.machine.raft.Store(r)
+	go listen(v.part("NotifyCh"), r, changes)
+	go listen(v.part("LeaderCh"), r, r.LeaderCh())
+	r.RegisterObserver(raft.NewObserver(nil, false, observer(v.part("Observer"), r)))
+	return v
+}
+
+// recover makes the server, which is down, the only one of its cluster.
+func (v *service) recover() {
+	p := v.newParts()
+	c := raft.Configuration{Servers: []raft.Server{{ID: v.id, Address: v.addr}}}
+	e := v.client.called("RecoverCluster", 0, "")
+	v.story.must("RecoverCluster", e.returns(raft.RecoverCluster(v.conf, p.fsm, p.logs, p.stable, p.snaps, p.trans, c)))
+	v.trans.Close()
+}
+
+// listen records what a channel says, and what raft says when it is asked then.
+func listen(p part, r *raft.Raft, changes <-chan bool) {
+	for leads := range changes {
+		p.called(fmt.Sprint(leads), 0, "").returns(differs(leads, r.State() == raft.Leader))
+	}
+}
+
+// observer returns a filter that records what raft tells, and what it says when it is asked then.
+func observer(p part, r *raft.Raft) raft.FilterFn {
+	return func(o *raft.Observation) bool {
+		switch d := o.Data.(type) {
+		case raft.RaftState:
+			p.called("RaftState", 0, d.String()).returns(differs(d, r.State()))
+		case raft.LeaderObservation:
+			_, leader := r.LeaderWithID()
+			p.called("LeaderObservation", 0, string(d.LeaderID)).returns(differs(d.LeaderID, leader))
+		case raft.PeerObservation:
+			p.called("PeerObservation", 0, fmt.Sprint(d.Peer.ID, d.Removed)).returns(nil)
+		case raft.FailedHeartbeatObservation:
+			e := p.called("FailedHeartbeatObservation", 0, string(d.PeerID))
+			if d.LastContact.IsZero() {
+				e.returns(errors.New("no LastContact"))
+			}
+			e.returns(nil)
+		}
+		return false
+	}
+}
+
+func differs[T comparable](want, is T) error {
+	if want != is {
+		return fmt.Errorf("in fact %v", is)
+	}
+	return nil
+}
+
+var errSilent = errors.New("no answer in a minute")
+
+// ask makes a call to raft and waits for its future.
+func (v *service) ask(call, text string, ask func() raft.Future) error {
+	e := v.client.called(call, 0, text)
+	future, done := ask(), make(chan error, 1)
+	go func() {
+		err := future.Error()
+		if f, ok := future.(raft.IndexFuture); ok && err == nil {
+			e.index = f.Index()
+		}
+		done <- e.returns(err)
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(time.Minute):
+		return errSilent
+	}
+}
+
+// apply has the server replicate the next command.
+func (v *service) apply() error {
+	command := fmt.Sprintf("command %04d", v.story.number.Add(1))
+	data := []byte(command)
+	if v.reusesBuffer {
+		v.buffer = append(v.buffer[:0], command...)
+		data = v.buffer
+	}
+	var f raft.ApplyFuture
+	err := v.ask("Apply", command, func() raft.Future {
+		f = v.ApplyLog(raft.Log{Data: data, Extensions: []byte(extension)}, 0)
+		return f
+	})
+	if err == nil {
+		v.story.acknowledged(command)
+		v.client.called("Response", f.Index(), "").returns(differs(f.Response(), any(f.Index())))
+	}
+	return err
+}
+
+// extension comes with each command, as services have it that cut large ones into pieces.
+const extension = "piece 1 of 1"
+
+// snapshot takes a snapshot that replaces all of the log but for some entries, and looks at the log.
+func (v *service) snapshot() {
+	const trailing = 3
+	reloadable := v.ReloadableConfig()
+	shorter := reloadable
+	shorter.TrailingLogs = trailing
+	v.story.must("ReloadConfig", v.ReloadConfig(shorter))
+	v.story.must("Snapshot", v.ask("Snapshot", "", func() raft.Future { return v.Snapshot() }))
+	first, last := v.disk.bounds()
+	v.client.called("log after Snapshot", first, "").returns(differs(last-trailing+1, first))
+	v.story.must("ReloadConfig", v.ReloadConfig(reloadable))
+}
+
+// member has the leader change what another server is.
+func (v *service) member(call string, of *service) {
+	v.story.must(call, v.ask(call, string(of.id), func() raft.Future {
+		switch call {
+		case "AddVoter":
+			return v.AddVoter(of.id, of.addr, 0, 0)
+		case "AddNonvoter":
+			return v.AddNonvoter(of.id, of.addr, 0, 0)
+		case "DemoteVoter":
+			return v.DemoteVoter(of.id, 0, 0)
+		default:
+			return v.RemoveServer(of.id, 0, 0)
+		}
+	}))
+}
+
+// stop shuts the server down, and gives what comes too late the time to come.
+func (v *service) stop() {
+	if v.hangsUpFirst {
+		v.trans.Close()
+	}
+	v.story.must("Shutdown", v.ask("Shutdown", "", func() raft.Future {
+		f := v.Shutdown()
+		v.client.called("State after Shutdown", 0, "").returns(differs(raft.Shutdown, v.State()))
+		return f
+	}))
+	if v.bareTransport {
+		v.trans.Close()
+	}
+	time.Sleep(10 * time.Second)
+	v.Raft = nil
+}
+
+// look records what raft says of itself.
+func (v *service) look() {
+	f, e := v.GetConfiguration(), v.client.called("GetConfiguration", 0, "")
+	v.story.must("GetConfiguration", f.Error())
+	e.index = f.Index()
+	if applied := v.AppliedIndex(); e.index > applied {
+		e.returns(fmt.Errorf("applied is %d", applied))
+	}
+	e.returns(nil)
+	if addr, id := v.LeaderWithID(); id != "" {
+		v.client.called("LeaderWithID", 0, string(id)).returns(differs(addressOf(id), addr))
+	}
+}
+
+func addressOf(id raft.ServerID) raft.ServerAddress { return "at-" + raft.ServerAddress(id) }
+
+// backup returns the state in a new snapshot.
+func (v *service) backup() []byte {
+	f := v.Snapshot()
+	v.story.must("Snapshot", f.Error())
+	_, data, err := f.Open()
+	v.story.must("Open", err)
+	defer data.Close()
+	state, err := io.ReadAll(data)
+	v.story.must("ReadAll", err)
+	return state
+}

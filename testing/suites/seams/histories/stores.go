@@ -1,0 +1,351 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// disk is what a server finds again after a restart. It keeps copies, as disks do.
+type disk struct {
+	mu             sync.Mutex
+	first, last    uint64 // of logs
+	staged, commit uint64 // the commit index for the next StoreLogs, and that of the last one
+	logs           map[uint64]raft.Log
+	values         map[string][]byte
+	numbers        map[string]uint64
+	snapshots      []*snapshotFile // newest first
+
+	noRoomForLogs, noRoomForSnapshots atomic.Bool
+}
+
+type snapshotFile struct {
+	meta     raft.SnapshotMeta
+	state    []byte
+	isLocked bool // Open fails, though an increment can continue it
+}
+
+func newDisk() *disk {
+	return &disk{logs: map[uint64]raft.Log{}, values: map[string][]byte{}, numbers: map[string]uint64{}}
+}
+
+func (d *disk) bounds() (first, last uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.first, d.last
+}
+
+// lockSnapshots makes Open fail for the present snapshots.
+func (d *disk) lockSnapshots() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, f := range d.snapshots {
+		f.isLocked = true
+	}
+}
+
+// write changes what is on the disk. That takes a moment, which shows who does not wait for it.
+func (d *disk) write(change func()) error {
+	time.Sleep(time.Millisecond)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	change()
+	return nil
+}
+
+// logStore is a raft.LogStore.
+type logStore struct {
+	part
+	disk    *disk
+	service *service
+}
+
+func (s *logStore) FirstIndex() (uint64, error) {
+	first, _ := s.disk.bounds()
+	return first, nil
+}
+
+func (s *logStore) LastIndex() (uint64, error) {
+	_, last := s.disk.bounds()
+	return last, nil
+}
+
+func (s *logStore) GetLog(index uint64, l *raft.Log) error {
+	e := s.called("GetLog", index, "")
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	found, ok := s.disk.logs[index]
+	if !ok {
+		return e.returns(raft.ErrLogNotFound)
+	}
+	*l = copied(&found)
+	return e.returns(nil)
+}
+
+func copied(l *raft.Log) raft.Log {
+	c := *l
+	c.Data, c.Extensions = slices.Clone(l.Data), slices.Clone(l.Extensions)
+	return c
+}
+
+func (s *logStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
+
+func (s *logStore) StoreLogs(logs []*raft.Log) error {
+	last := logs[len(logs)-1].Index
+	e := s.called("StoreLogs", logs[0].Index, fmt.Sprintf("to %d, %v first", last, logs[0].Type))
+	e.last = last
+	e.keeps(func() string { return contents(logs) })
+	if _, has := s.disk.bounds(); has >= logs[0].Index || has > 0 && s.IsMonotonic() && has+1 < logs[0].Index {
+		return e.returns(fmt.Errorf("the last entry is %d", has))
+	}
+	if s.service.smallWrites && len(logs) > 100 {
+		e.returns(nil)
+		return errors.New("too many entries for a transaction")
+	}
+	if s.disk.noRoomForLogs.Load() {
+		e.returns(nil)
+		return syscall.ENOSPC
+	}
+	return e.returns(s.disk.write(func() {
+		for _, l := range logs {
+			s.disk.logs[l.Index] = copied(l)
+		}
+		if s.disk.first == 0 {
+			s.disk.first = logs[0].Index
+		}
+		s.disk.last, s.disk.commit = last, s.disk.staged
+	}))
+}
+
+// IsMonotonic makes the store a raft.MonotonicLogStore.
+func (s *logStore) IsMonotonic() bool { return s.service.noGaps }
+
+func contents(logs []*raft.Log) (s string) {
+	for _, l := range logs {
+		s += fmt.Sprintf("%d@%d %d %q %q\n", l.Index, l.Term, l.Type, l.Data, l.Extensions)
+	}
+	return s
+}
+
+func (s *logStore) DeleteRange(first, last uint64) error {
+	e, d := s.called("DeleteRange", first, fmt.Sprint("to ", last)), s.disk
+	if first > d.first && last < d.last {
+		return e.returns(errors.New("neither the log's beginning nor its end"))
+	}
+	return e.returns(d.write(func() {
+		maps.DeleteFunc(d.logs, func(i uint64, _ raft.Log) bool { return first <= i && i <= last })
+		if first <= d.first {
+			d.first = last + 1
+		}
+		if last >= d.last {
+			d.last = first - 1
+		}
+		if d.first > d.last {
+			d.first, d.last = 0, 0
+		}
+		if len(d.logs) > 0 && !s.service.countsFirst {
+			d.first = slices.Min(slices.Collect(maps.Keys(d.logs)))
+		}
+	}))
+}
+
+// trackingStore is a logStore that is a raft.CommitTrackingLogStore, too.
+type trackingStore struct{ *logStore }
+
+func (s trackingStore) StageCommitIndex(index uint64) error {
+	s.called("StageCommitIndex", index, "").returns(nil)
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	s.disk.staged = index
+	return nil
+}
+
+func (s trackingStore) GetCommitIndex() (uint64, error) {
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	return s.disk.commit, nil
+}
+
+// rangeStore is a trackingStore that is this library's RangeLogStore, too.
+type rangeStore struct{ trackingStore }
+
+func (s rangeStore) ReadsLogsOf() raft.LogStore { return s }
+
+func (s rangeStore) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
+	for i := first; i <= last; i++ {
+		var l raft.Log
+		if err := s.GetLog(i, &l); err != nil || !visit(&l) {
+			return err
+		}
+	}
+	return nil
+}
+
+// stableStore is a raft.StableStore.
+type stableStore struct {
+	part
+	disk    *disk
+	service *service
+}
+
+// isOfThree reports whether hashicorp/raft has a key.
+func isOfThree(key string) bool {
+	return slices.Contains([]string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"}, key)
+}
+
+var errNotFound = errors.New("not found")
+
+// knows is nil for the keys that hashicorp/raft has, or if the store takes all.
+func (s *stableStore) knows(key []byte) error {
+	if s.service.threeKeys && !isOfThree(string(key)) {
+		return fmt.Errorf("this store has no field %q", key)
+	}
+	return nil
+}
+
+func (s *stableStore) Set(key, value []byte) error {
+	e := s.called("Set", 0, string(key))
+	e.keeps(func() string { return string(key) + string(value) })
+	if err := s.knows(key); err != nil {
+		return e.returns(err)
+	}
+	if s.service.fullAtFirst && e.at < 3*time.Second {
+		return e.returns(syscall.ENOSPC)
+	}
+	return e.returns(s.disk.write(func() { s.disk.values[string(key)] = slices.Clone(value) }))
+}
+
+func (s *stableStore) SetUint64(key []byte, value uint64) error {
+	e := s.called("SetUint64", 0, fmt.Sprintf("%s %d", key, value))
+	if err := s.knows(key); err != nil {
+		return e.returns(err)
+	}
+	return e.returns(s.disk.write(func() { s.disk.numbers[string(key)] = value }))
+}
+
+func (s *stableStore) Get(key []byte) ([]byte, error) { return get(s, s.disk.values, key) }
+
+func (s *stableStore) GetUint64(key []byte) (uint64, error) { return get(s, s.disk.numbers, key) }
+
+func get[T any](s *stableStore, from map[string]T, key []byte) (value T, err error) {
+	if err := s.knows(key); err != nil {
+		return value, err
+	}
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	value, ok := from[string(key)]
+	if !ok {
+		err = errNotFound
+	}
+	return value, err
+}
+
+// snapshotStore is a raft.SnapshotStore. Each sink, and each snapshot that is opened, is a part
+// of its own.
+type snapshotStore struct {
+	part
+	disk    *disk
+	service *service
+}
+
+func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration,
+	configuredAt uint64, trans raft.Transport) (raft.SnapshotSink, error) {
+	e := s.called("Create", index, fmt.Sprintf("term %d", term))
+	if trans != s.service.parts.trans {
+		e.returns(fmt.Errorf("with a %T", trans))
+	}
+	e.returns(nil)
+	return &sink{part: s.record.part(s.server, "SnapshotSink"), store: s, file: &snapshotFile{meta: raft.SnapshotMeta{
+		Version: version, Index: index, Term: term, Configuration: c, ConfigurationIndex: configuredAt}}}, nil
+}
+
+func (s *snapshotStore) List() (list []*raft.SnapshotMeta, err error) {
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	for _, f := range s.disk.snapshots {
+		meta := f.meta
+		list = append(list, &meta)
+	}
+	return list, nil
+}
+
+func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	e := s.called("Open", 0, id)
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	for _, f := range s.disk.snapshots {
+		if f.meta.ID == id && !f.isLocked {
+			meta := f.meta
+			e.returns(nil)
+			return &meta, &reader{s.record.part(s.server, "snapshot reader"), bytes.NewReader(f.state)}, nil
+		}
+	}
+	return nil, nil, e.returns(fmt.Errorf("no snapshot %q", id))
+}
+
+// reader is a snapshot that was opened.
+type reader struct {
+	part
+	state *bytes.Reader
+}
+
+func (r *reader) Read(p []byte) (int, error) {
+	e := r.called("Read", 0, "")
+	n, err := r.state.Read(p)
+	e.returns(err)
+	return n, err
+}
+
+func (r *reader) Close() error { return r.called("Close", 0, "").returns(nil) }
+
+// sink has a name from the start, or only when it is closed.
+type sink struct {
+	part
+	store *snapshotStore
+	file  *snapshotFile
+
+	pictured []string // the FSM's whole state, to check an increment against
+}
+
+func (s *sink) Write(p []byte) (int, error) {
+	e := s.called("Write", 0, "")
+	if s.store.disk.noRoomForSnapshots.Load() {
+		return 0, e.returns(syscall.ENOSPC)
+	}
+	return len(p), e.returns(s.store.disk.write(func() { s.file.state = append(s.file.state, p...) }))
+}
+
+func (s *sink) ID() string {
+	s.called("ID", 0, "").returns(nil)
+	if s.store.service.namesLate {
+		return s.file.meta.ID
+	}
+	return s.name()
+}
+
+func (s *sink) name() string {
+	return fmt.Sprintf("%d-%d-%d", s.file.meta.Term, s.file.meta.Index, s.number)
+}
+
+func (s *sink) Close() error {
+	e, d := s.called("Close", 0, ""), s.store.disk
+	return e.returns(d.write(func() {
+		s.complete()
+		s.file.meta.ID, s.file.meta.Size = s.name(), int64(len(s.file.state))
+		d.snapshots = slices.Insert(d.snapshots, 0, s.file)
+		if s.store.service.incremental {
+			slices.SortStableFunc(d.snapshots, newestFirst)
+		}
+	}))
+}
+
+func (s *sink) Cancel() error { return s.called("Cancel", 0, "").returns(nil) }

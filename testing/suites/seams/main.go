@@ -1,0 +1,92 @@
+// Seams takes services with parts of their own (stores, FSMs, transports, observers) through the same
+// histories with hashicorp/raft v1.8.0 and with this library, and prints what those parts can rely on
+// with each, as a table.
+//
+//	go run .                  # all histories; takes some seconds
+//	go run . -run 'snapshot'  # those whose name matches
+//
+// See README.md.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
+)
+
+func main() {
+	only := flag.String("run", "", "go through the histories whose name matches this regular expression")
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	rows, err := compare(ctx, *only, false)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	fmt.Println("| part | fact | hashicorp/raft v1.8.0 | this library | |\n| --- | --- | --- | --- | --- |")
+	bad := false
+	for _, r := range rows {
+		fmt.Println(r)
+		bad = bad || r.bad()
+	}
+	if bad {
+		os.Exit(1)
+	}
+}
+
+// compare returns a row for each fact that showed.
+func compare(ctx context.Context, only string, race bool) ([]*row, error) {
+	pattern, err := regexp.Compile(only)
+	if err != nil {
+		return nil, err
+	}
+	explained, err := explanations()
+	if err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp("", "seams")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	var rows []*row
+	for column, library := range []string{suite.Theirs, suite.Ours} {
+		p, err := suite.Build(ctx, dir, "histories", library, race && library == suite.Ours)
+		if err != nil {
+			return nil, err
+		}
+		var histories []string
+		if err := p.List(ctx, &histories); err != nil {
+			return nil, err
+		}
+		histories = slices.DeleteFunc(histories, func(h string) bool { return !pattern.MatchString(h) })
+		results, err := p.Run(ctx, histories, 2)
+		if err != nil {
+			return nil, err
+		}
+		for i, result := range results {
+			for _, f := range findings(histories[i], result) {
+				r := &row{part: f.Part, fact: f.Fact, explained: explained[[2]string{f.Part, f.Fact}]}
+				if at := slices.IndexFunc(rows, r.same); at >= 0 {
+					r = rows[at]
+				} else {
+					rows = append(rows, r)
+				}
+				if !f.Holds {
+					r.broken[column] = append(r.broken[column], breach{histories[i], f.Example})
+				}
+			}
+		}
+	}
+	slices.SortStableFunc(rows, func(a, b *row) int { return strings.Compare(a.part, b.part) })
+	return rows, nil
+}

@@ -1,0 +1,60 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft/testing/suites/seams/histories/finding"
+)
+
+// row is a fact and where it did not hold: with hashicorp/raft, and with this library.
+type row struct {
+	part, fact string
+	broken     [2][]breach
+	explained  string // why it need not hold here
+}
+
+// breach is a history in which a fact did not hold, and the event that shows it.
+type breach struct{ history, example string }
+
+func (r *row) same(other *row) bool { return r.part == other.part && r.fact == other.fact }
+
+// differences returns where a fact holds with hashicorp/raft alone. A history must work here even if it does not there.
+func (r *row) differences() []breach {
+	return slices.DeleteFunc(slices.Clone(r.broken[1]), func(here breach) bool {
+		return r.fact != finding.Works(here.history) &&
+			slices.ContainsFunc(r.broken[0], func(there breach) bool { return there.history == here.history })
+	})
+}
+
+// bad reports whether there is a difference that nobody explains.
+func (r *row) bad() bool { return len(r.differences()) > 0 && r.explained == "" }
+
+func (r *row) verdict() string {
+	switch {
+	case r.bad():
+		return "**differs**"
+	case len(r.differences()) > 0:
+		return r.explained
+	case len(r.broken[0]) > 0 && len(r.broken[1]) == 0:
+		return "better"
+	default:
+		return "same"
+	}
+}
+
+func (r *row) String() string {
+	return fmt.Sprintf("| %s | %s | %s | %s | %s |", r.part, r.fact, cell(r.broken[0]), cell(r.broken[1]), r.verdict())
+}
+
+func cell(broken []breach) string {
+	if len(broken) == 0 {
+		return "yes"
+	}
+	text := fmt.Sprintf("no: %s: %s", broken[0].history, broken[0].example)
+	if len(broken) > 1 {
+		text += fmt.Sprintf(" (and %d more)", len(broken)-1)
+	}
+	return strings.ReplaceAll(text, "|", `\|`)
+}
