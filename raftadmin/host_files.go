@@ -9,7 +9,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/sharedlog"
 )
 
@@ -18,7 +18,7 @@ import (
 // isHostDir reports whether dir is the data directory of a raftgroups.Host rather than of a single server. Both
 // may have a log subdirectory, but only a single server has a snapshots directory directly in dir.
 func isHostDir(dir string) bool {
-	return exists(hostdir.Log(dir)) && !exists(filepath.Join(dir, snapshotsName))
+	return exists(layout.SharedLog(dir)) && !exists(filepath.Join(dir, snapshotsName))
 }
 
 // findGroup locates the files of a group in a host's directory.
@@ -29,8 +29,8 @@ func findGroup(dir, group string) (stored, error) {
 	case group == "":
 		return stored{}, fmt.Errorf("%s belongs to a host of many groups: choose one with -group NAME", dir)
 	}
-	s := stored{log: hostdir.Log(dir), group: group}
-	if own := hostdir.Group(dir, group); exists(filepath.Join(own, snapshotsName)) {
+	s := stored{log: layout.SharedLog(dir), group: group}
+	if own := layout.GroupDir(dir, group); exists(filepath.Join(own, snapshotsName)) {
 		s.snapshots = own
 	}
 	return s, nil
@@ -101,7 +101,7 @@ func confirmHost(dir string) (host *inspection, groups []*inspection, err error)
 // problems of the shared log and of all groups.
 func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 	host = new(inspection)
-	log, err := sharedlog.Open(hostdir.Log(dir), sharedlog.Options{ReadOnly: true})
+	log, err := sharedlog.Open(layout.SharedLog(dir), sharedlog.Options{ReadOnly: true})
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, nil, err
 	}

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -25,7 +25,9 @@ const (
 )
 
 // archiveName returns the name of a group's file in a backup. It is escaped like the group's directory on a host.
-func archiveName(group string) string { return filepath.Base(hostdir.Group("", group)) + archiveSuffix }
+func archiveName(group string) string {
+	return filepath.Base(layout.GroupDir("", group)) + archiveSuffix
+}
 
 func (j *archiveJob) backUpHosts(ctx context.Context) error {
 	if len(j.hosts.Groups) == 0 {

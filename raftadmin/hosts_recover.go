@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/hostcall"
-	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/sharedlog"
 )
 
@@ -178,7 +178,7 @@ func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 		if logs[r.path] != nil {
 			continue
 		}
-		log, err := sharedlog.Open(hostdir.Log(r.path), sharedlog.Options{})
+		log, err := sharedlog.Open(layout.SharedLog(r.path), sharedlog.Options{})
 		if err != nil {
 			return fmt.Errorf("nothing is changed: stop the host of %s if it runs: %w", r.path, err)
 		}

@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/wal"
 )
 
 // flip flips a bit of a text in the first file of a host's log.
 func (c *cluster) flip(m *machine, text []byte) {
-	f, err := m.drive.OpenReadWrite(wal.SegmentName(hostdir.Log(c.config.Dir), 1))
+	f, err := m.drive.OpenReadWrite(wal.SegmentName(layout.SharedLog(c.config.Dir), 1))
 	must(c, err)
 	content, err := io.ReadAll(f)
 	must(c, err)
@@ -65,7 +65,7 @@ func TestDamageThatWasMovedFailsOpen(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		c.kill("a")
-		if _, err := m.drive.Open(wal.SegmentName(hostdir.Log(c.config.Dir), 1)); err == nil {
+		if _, err := m.drive.Open(wal.SegmentName(layout.SharedLog(c.config.Dir), 1)); err == nil {
 			c.Fatal("the first file was not cleaned")
 		}
 		m = c.boot("a", m.drive.Restart())

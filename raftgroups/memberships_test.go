@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/hostcall"
-	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
@@ -43,7 +43,7 @@ func TestMemberships(t *testing.T) {
 }
 
 func TestDescribeInPages(t *testing.T) {
-	if len(hostcall.Group) <= hostdir.MaxName {
+	if len(hostcall.Group) <= layout.MaxGroupName {
 		t.Error("a group can have the name of the requests to hosts")
 	}
 	virtual(t, func(c *cluster) {

@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -41,7 +41,7 @@ func (h *Host) Remove(group string) error {
 // erase deletes a group's snapshots, and then its log with the mark.
 func (h *Host) erase(group string) error {
 	h.forgetFaults(group)
-	dir := hostdir.Group(h.config.Dir, group)
+	dir := layout.GroupDir(h.config.Dir, group)
 	if err := h.files.RemoveAll(dir); err != nil {
 		return err
 	}
@@ -100,5 +100,5 @@ func (h *Host) withReplica(group string, use func(replica) error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(use(replica{store, h.files, hostdir.Group(h.config.Dir, group)}), store.Close())
+	return errors.Join(use(replica{store, h.files, layout.GroupDir(h.config.Dir, group)}), store.Close())
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
@@ -132,11 +132,11 @@ func (c *cluster) forgetBase(id, group string) {
 var losses = map[string]func(drive *crashtest.Disk, dir string) error{
 	"directory": (*crashtest.Disk).RemoveAll,
 	"snapshots": func(drive *crashtest.Disk, dir string) error {
-		return errors.Join(drive.RemoveAll(hostdir.Snapshots(dir)), drive.Mkdir(hostdir.Snapshots(dir)))
+		return errors.Join(drive.RemoveAll(layout.GroupSnapshots(dir)), drive.Mkdir(layout.GroupSnapshots(dir)))
 	},
 	"newest": func(drive *crashtest.Disk, dir string) error {
-		all, err := drive.ReadDir(hostdir.Snapshots(dir))
-		return errors.Join(err, drive.RemoveAll(filepath.Join(hostdir.Snapshots(dir), all[len(all)-1].Name())))
+		all, err := drive.ReadDir(layout.GroupSnapshots(dir))
+		return errors.Join(err, drive.RemoveAll(filepath.Join(layout.GroupSnapshots(dir), all[len(all)-1].Name())))
 	},
 }
 
@@ -181,7 +181,7 @@ func TestHalfRemovedReplica(t *testing.T) {
 				if test.isOld {
 					c.forgetBase("a", group)
 				}
-				must(c, losses[test.loss](c.hosts["a"].drive, hostdir.Group("/data", group)))
+				must(c, losses[test.loss](c.hosts["a"].drive, layout.GroupDir("/data", group)))
 				if test.isWhole {
 					c.expectCount(4, group)
 				} else {
@@ -210,7 +210,7 @@ func TestHalfRemovedReplicaThatHadReceivedASnapshot(t *testing.T) {
 		time.Sleep(time.Second)
 		must(c, c.hosts["c"].Node(group).Shutdown(c.Context()))
 		c.forgetBase("c", group)
-		must(c, losses["snapshots"](c.hosts["c"].drive, hostdir.Group("/data", group)))
+		must(c, losses["snapshots"](c.hosts["c"].drive, layout.GroupDir("/data", group)))
 		c.expectHalfRemoved("c", group)
 		c.join("c", group, abc...)
 		must(c, c.waitJoined("c", group, time.Minute))

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/sharedlog"
 	"github.com/hashicorp/raft/internal/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
@@ -100,7 +100,7 @@ func (p position) isBefore(q position) bool {
 // newestSnapshot returns the ID of the newest snapshot that ends at or before an index, or noBase. It goes by the names
 // alone, because the node reports damaged snapshots.
 func (r replica) newestSnapshot(upTo uint64) (string, error) {
-	entries, err := r.files.ReadDir(hostdir.Snapshots(r.dir))
+	entries, err := r.files.ReadDir(layout.GroupSnapshots(r.dir))
 	id := noBase
 	for _, e := range entries {
 		if p := positionOf(e.Name()); p.index <= upTo && positionOf(id).isBefore(p) {

@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hostdir"
 	"github.com/hashicorp/raft/internal/layout"
 )
 
@@ -35,7 +34,7 @@ func findForeignLog(dir string) (foreignLog, error) {
 	for _, home := range layout.Homes(dir) {
 		for _, log := range layout.LogsIn(home) {
 			switch {
-			case isSameFile(log.Path, f.own) && log.Kind == layout.WAL, log.Path == hostdir.Log(dir):
+			case isSameFile(log.Path, f.own) && log.Kind == layout.WAL, log.Path == layout.SharedLog(dir):
 			case log.Path == home && log.Kind == layout.LMDB: // the state of a service; a log is in the directory mdb
 			case log.Path == f.own:
 				return f, fmt.Errorf("%s has a log of %s: rename that directory, and start again to be told how to take it over", f.own, openers[log.Kind])

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// Group is the name under which a host takes the requests. It is longer than hostdir.MaxName, so no Raft group has it.
+// Group is the name under which a host takes the requests. It is longer than layout.MaxGroupName, so no Raft group has it.
 const Group = "the requests that concern a whole host, under a name that is too long for any of its groups"
 
 // Kind says what a [Request] asks for.

@@ -23,7 +23,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hosthook"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/testkit/blackhole"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftadmin"
@@ -118,7 +118,7 @@ func (c *Child) sharedLog() (opener, error) {
 	if c.MayFill {
 		disk = fillableDisk{vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, c.Dir, &c.isFull}
 	}
-	host, err := hosthook.Open(raftgroups.Config{
+	host, err := hostcall.OpenHost(raftgroups.Config{
 		ID: c.ID, Dir: c.Dir, Stream: c.network, Silence: c.Silence, MemoryBudget: c.Budget,
 		Tune: func(_ string, conf *raft.Config) { conf.SnapshotThreshold, conf.TrailingLogs = 64, 0 },
 	}, disk)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/budget"
-	"github.com/hashicorp/raft/internal/hosthook"
+	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/testing/internal/sim"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -141,7 +141,7 @@ func (m *machine) checkStatus() error {
 func (m *machine) checkResources() error {
 	const garbage = 16 * hostSegment // the log keeps four segments, and a segment may exceed its size by a batch
 	p := m.running()
-	if held := hosthook.Budget(p.Host).InUse(); held != (budget.Use{}) {
+	if held := hostcall.BudgetOf(p.Host).InUse(); held != (budget.Use{}) {
 		return fmt.Errorf("%s holds %+v of its budget", m, held)
 	}
 	if d := p.Status().Disk; d.LogBytes > 2*d.LiveBytes+garbage {

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/raft/internal/hostdir"
+	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
@@ -97,7 +97,7 @@ func (d *hostDisk) OpenReadWrite(name string) (vfs.File, error) {
 // stands still while a goroutine waits for one.
 func (d *hostDisk) timed(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
 	f, err := open(name)
-	if err != nil || filepath.Dir(name) != hostdir.Log(hostDir) {
+	if err != nil || filepath.Dir(name) != layout.SharedLog(hostDir) {
 		return f, err
 	}
 	return timedFile{f, d}, nil
@@ -117,12 +117,12 @@ func (f timedFile) Sync() error {
 
 // flipBit changes a random bit in a random file of the shared log, which must not be open.
 func flipBit(files *crashtest.Disk, rng *rand.Rand) error {
-	entries, err := files.ReadDir(hostdir.Log(hostDir))
+	entries, err := files.ReadDir(layout.SharedLog(hostDir))
 	if err != nil {
 		return err
 	}
 	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) != wal.Suffix })
-	f, err := files.OpenReadWrite(filepath.Join(hostdir.Log(hostDir), sim.Pick(rng, entries...).Name()))
+	f, err := files.OpenReadWrite(filepath.Join(layout.SharedLog(hostDir), sim.Pick(rng, entries...).Name()))
 	if err != nil {
 		return err
 	}
