@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// The suites, applied to what this module has. DiscardSnapshotStore is not among
-// it: it keeps none of what a SnapshotStore promises.
+// These tests run the conformance suites on this module's own implementations.
+// DiscardSnapshotStore is left out, because it deliberately keeps no snapshot.
 
 func TestCheckLogStore(t *testing.T) {
 	for name, open := range map[string]func(dir string) (raft.LogStore, error){
@@ -66,7 +66,8 @@ func TestCheckTransport(t *testing.T) {
 	}
 }
 
-// olderTransport is made for hashicorp/raft: it knows neither extensions nor fields of later versions.
+// olderTransport behaves like a transport written for hashicorp/raft: it has no optional
+// interfaces, and drops the message fields that this library added.
 type olderTransport struct{ raft.Transport }
 
 func (o olderTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
@@ -110,7 +111,7 @@ func TestCheckFSM(t *testing.T) {
 	})
 }
 
-// A Network's timeouts are its own and short, so it is checked on virtual time.
+// A Network has its own short timeouts, so its conformance checks run in virtual time.
 func TestCheckTransportOfNetwork(t *testing.T) {
 	s := transportSuite(func(n int, _ time.Duration) ([]raft.Transport, error) {
 		network := NewNetwork(1)
@@ -131,7 +132,7 @@ func TestCheckTransportOfNetwork(t *testing.T) {
 	}
 }
 
-// A Disk without faults is as good as the stores under it.
+// The stores of a Disk without faults pass the conformance suites.
 func TestCheckStoresOfDisk(t *testing.T) {
 	t.Run("LogStore", func(t *testing.T) {
 		CheckLogStore(t, func(string) (raft.LogStore, error) { return NewMemDisk(1).LogStore(), nil }, Volatile())

@@ -20,8 +20,9 @@ func ExampleCheckLogStore() {
 	})
 }
 
-// A store in memory is never opened twice. What a store is known to do otherwise is
-// listed, and the list can't grow old: the suite fails if a deviation is gone.
+// Volatile tells the suite not to reopen an in-memory store. Deviation lists a check that the
+// store is known to fail. The suite fails if that check passes, so the list cannot become
+// outdated.
 func ExampleCheckLogStore_options() {
 	rafttest.CheckLogStore(t, func(string) (raft.LogStore, error) { return raft.NewInmemStore(), nil },
 		rafttest.Volatile(),

@@ -77,7 +77,7 @@ func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*f
 			all = append(all, extension.checks...)
 			continue
 		}
-		t.Logf("not checked: the FSM is no %s", extension.name)
+		t.Logf("not checked: the FSM is not a %s", extension.name)
 		for _, c := range extension.checks {
 			if o.deviations[c.name].rare { // such a deviation need not occur
 				delete(o.deviations, c.name)
@@ -90,7 +90,7 @@ func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*f
 var fsmChecks = []check[*fsmProbe]{
 	{
 		"Commands",
-		"command draws all that is random from rng, the commands change the state of the FSM, and newFSM returns another FSM each time",
+		"command takes all its randomness from rng, the commands change the FSM's state, and newFSM returns a new FSM each time",
 		"the checks below pass whatever the FSM does",
 		(*fsmProbe).checkCommands,
 	},
@@ -108,7 +108,7 @@ var fsmChecks = []check[*fsmProbe]{
 	},
 	{
 		"SnapshotAndRestore",
-		"an FSM that restores another one's snapshot has its state, and gives the same results from then on",
+		"an FSM that restores another FSM's snapshot has the same state, and gives the same results from then on",
 		"a server that was restarted or got a snapshot differs from the others for ever",
 		func(m *fsmProbe) {
 			for _, size := range []int{0, 1, 300} {
@@ -124,8 +124,8 @@ var fsmChecks = []check[*fsmProbe]{
 	},
 	{
 		"RestoreReplacesAll",
-		"Restore leaves nothing of the state that was there before",
-		"a follower that got a snapshot keeps what the others have deleted",
+		"Restore replaces the whole previous state",
+		"a follower that installed a snapshot keeps data that the other servers have deleted",
 		func(m *fsmProbe) {
 			empty, some, full := m.newFSM(), m.newFSM(), m.newFSM()
 			m.apply(some, m.log(1, 50))
@@ -138,8 +138,8 @@ var fsmChecks = []check[*fsmProbe]{
 	},
 	{
 		"SnapshotIsOfItsMoment",
-		"what Persist writes is the state at the time of Snapshot, whatever is applied before and meanwhile",
-		"a snapshot has commands that come again from the log: they are applied twice",
+		"Persist writes the state as of the call of Snapshot, even if commands are applied before or during Persist",
+		"a snapshot contains commands that the log replays afterwards, so they are applied twice",
 		(*fsmProbe).checkMoment,
 	},
 	{
@@ -159,20 +159,20 @@ var fsmChecks = []check[*fsmProbe]{
 	},
 	{
 		"PersistEndsItsSink",
-		"Persist closes the sink when it has written all, or cancels it and returns the error; it never closes it after a Write has failed",
-		"half a snapshot is taken for a good one and the log is compacted: the state is lost",
+		"Persist closes the sink after writing everything, or cancels the sink and returns the error; it never closes the sink after a failed Write",
+		"a partial snapshot counts as complete and the log is compacted, so the state is lost",
 		(*fsmProbe).checkPersist,
 	},
 	{
 		"RestoreReadsAndCloses",
-		"Restore reads a stream that comes in pieces of any size to its end, and closes it",
+		"Restore reads its stream to the end, whatever the size of each read, and closes the stream",
 		"a snapshot over a network is restored in part, or files stay open",
 		(*fsmProbe).checkReaders,
 	},
 	{
 		"DamagedSnapshot",
-		"Restore of a snapshot that ends too early, or whose reader fails, returns an error and does not panic; a good one can be restored then",
-		"a server goes on with half a state, or dies again and again when it could have taken an older snapshot",
+		"Restore returns an error, and does not panic, if the snapshot is truncated or its reader fails; a later Restore of a good snapshot works",
+		"a server continues with a partial state, or crashes repeatedly although an older snapshot would work",
 		(*fsmProbe).checkDamaged,
 	},
 }
@@ -181,8 +181,8 @@ var fsmChecks = []check[*fsmProbe]{
 var batchChecks = []check[*fsmProbe]{
 	{
 		"ApplyBatch",
-		"ApplyBatch returns one result for each entry, those of Apply, however the log is cut into batches and whatever configurations are among the commands",
-		"clients get other clients' results, and servers differ by how fast they were",
+		"ApplyBatch returns one result per entry, the same as Apply would, however the log is split into batches and even if a batch contains configurations",
+		"clients get other clients' results, and the servers' states depend on the sizes of their batches",
 		(*fsmProbe).checkBatches,
 	},
 }
@@ -191,7 +191,7 @@ var batchChecks = []check[*fsmProbe]{
 var configurationChecks = []check[*fsmProbe]{
 	{
 		"StoreConfiguration",
-		"configurations do not change what commands lead to",
+		"StoreConfiguration does not affect the results of commands",
 		"a server with protocol version 3 differs from those with an older one",
 		func(m *fsmProbe) {
 			told, untold := m.newFSM(), m.newFSM()
@@ -230,7 +230,7 @@ func (m *fsmProbe) checkPersist() {
 	whole := &memorySink{room: -1}
 	handle := m.handle(fsm)
 	if err := handle.Persist(whole); err != nil || !whole.closed || whole.cancelled {
-		m.errorf("Persist returns error %v and leaves the sink closed: %v, cancelled: %v", err, whole.closed, whole.cancelled)
+		m.errorf("Persist returns error %v and leaves the sink closed: %v, cancelled: %v; want no error and a closed sink", err, whole.closed, whole.cancelled)
 	}
 	handle.Release()
 	for _, room := range []int{0, whole.Len() / 2, whole.Len() - 1} {
@@ -240,7 +240,7 @@ func (m *fsmProbe) checkPersist() {
 		sink := &memorySink{room: room}
 		handle := m.handle(fsm)
 		if err := handle.Persist(sink); err == nil || sink.closed {
-			m.errorf("Persist to a sink that fails after %d of %d bytes returns error %v and leaves it closed: %v", room, whole.Len(), err, sink.closed)
+			m.errorf("Persist to a sink that fails after %d of %d bytes returns error %v and leaves it closed: %v; want an error and a cancelled sink", room, whole.Len(), err, sink.closed)
 		}
 		handle.Release()
 	}
@@ -280,7 +280,7 @@ func (m *fsmProbe) checkDamaged() {
 	attempt := func(name string, r io.Reader) {
 		source := &countedCloser{Reader: r}
 		if err := restoreAny(restored, source); err == nil && !reflect.DeepEqual(m.state(restored), want) {
-			m.errorf("Restore of a snapshot that %s returns no error, but another state", name)
+			m.errorf("Restore of a snapshot that %s returns no error, and leaves a wrong state", name)
 		}
 		if source.closed == 0 {
 			m.errorf("Restore of a snapshot that %s has not closed its reader", name)
@@ -295,7 +295,7 @@ func (m *fsmProbe) checkDamaged() {
 		attempt(fmt.Sprintf("can't be read after %d of %d bytes", n, len(snapshot)), source)
 	}
 	m.restore(restored, snapshot)
-	m.sameState("the state after failed attempts and a good one", m.state(restored), want)
+	m.sameState("the state after several failed Restores and a successful one", m.state(restored), want)
 }
 
 func (m *fsmProbe) checkBatches() {
@@ -383,7 +383,7 @@ func (m *fsmProbe) handle(fsm raft.FSM) raft.FSMSnapshot {
 	handle, err := fsm.Snapshot()
 	m.must(err, "Snapshot")
 	if handle == nil {
-		m.fatalf("Snapshot returns nil and no error: neither a state nor why there is none")
+		m.fatalf("Snapshot returns nil and no error; it must return a snapshot or an error")
 	}
 	return handle
 }

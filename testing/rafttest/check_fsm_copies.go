@@ -78,10 +78,10 @@ func (m *fsmProbe) checkClock() {
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
 	late := func(log []*raft.Log) effect { return m.effectLater(muchLater, log) }
 	if effectsApart(log, early, early) != "" {
-		m.skipf("copies differ at the same time, too: see Determinism")
+		m.skipf("two FSMs differ even without a time gap; see the check Determinism")
 	}
 	if diff := effectsApart(log, early, late); diff != "" {
-		m.errorf("now and %v later %s\nThe FSM looks at the clock. Log.AppendedAt is the same on all servers, and so is a time in the command.", muchLater, diff)
+		m.errorf("now and %v later %s\nThe FSM reads the clock. Use Log.AppendedAt or a time in the command, which are the same on all servers.", muchLater, diff)
 	}
 }
 
@@ -119,11 +119,11 @@ func (m *fsmProbe) checkCommands() {
 	log, again := m.log(1, 300), m.log(1, 300)
 	for i, e := range log {
 		if !bytes.Equal(e.Data, again[i].Data) {
-			m.fatalf("command returns %s, and %s for the same random numbers: all that is random must come from rng", shorten(e.Data), shorten(again[i].Data))
+			m.fatalf("command returns %s, and then %s for the same random numbers; it must take all its randomness from rng", shorten(e.Data), shorten(again[i].Data))
 		}
 	}
 	if empty, full := m.effect(nil), m.effect(log); reflect.DeepEqual(empty.state, full.state) {
-		m.errorf("%d commands, such as %s, leave the state of the FSM as it was: the other checks see nothing; FSMState helps if snapshots don't have the state", len(log), shorten(log[0].Data))
+		m.errorf("%d commands, such as %s, leave the state of the FSM as it was, so the other checks prove nothing; use FSMState if snapshots do not contain the state", len(log), shorten(log[0].Data))
 	}
 }
 
@@ -136,7 +136,7 @@ func (m *fsmProbe) another(newFSM func() raft.FSM) raft.FSM {
 	}
 	if v := reflect.ValueOf(fsm); v.Kind() == reflect.Pointer && v.Type().Elem().Size() > 0 {
 		if fsm == m.latest {
-			m.fatalf("newFSM returns the same FSM again: each server has one of its own")
+			m.fatalf("newFSM returns the same FSM again; it must return a new FSM for each server")
 		}
 		m.latest = fsm
 	}

@@ -17,13 +17,13 @@ import (
 var digestChecks = []check[*fsmProbe]{
 	{
 		"DigestOfCopies",
-		"FSMs that have applied the same commands have the same scheme and sum, whenever they did so and in whatever batches",
+		"FSMs that have applied the same commands have the same scheme and sum, regardless of timing and batching",
 		"healthy servers are reported as diverged",
 		(*fsmProbe).checkDigestOfCopies,
 	},
 	{
 		"DigestAfterRestore",
-		"an FSM that restores another one's snapshot has its digest, whatever it had before and at whatever position",
+		"an FSM that restores another FSM's snapshot has the same digest, regardless of its previous state and log position",
 		"a server that was restarted or got a snapshot is reported as diverged",
 		func(m *fsmProbe) {
 			used := m.newFSM()
@@ -44,13 +44,13 @@ var digestChecks = []check[*fsmProbe]{
 	},
 	{
 		"DigestIsOfItsMoment",
-		"sum returns the digest of the state at the time of Digest, whatever is applied before and meanwhile",
+		"sum returns the digest of the state as of the call of Digest, even if commands are applied before or during sum",
 		"servers under load are reported as diverged",
 		(*fsmProbe).checkDigestMoment,
 	},
 	{
 		"DigestFollowsTheState",
-		"states that differ have different sums under one scheme, and equal states have equal ones",
+		"under one scheme, different states have different sums and equal states have equal sums",
 		"a server that has diverged counts as equal, or is never compared",
 		(*fsmProbe).checkDigestFollows,
 	},

@@ -35,20 +35,20 @@ func FSMDirectory(open func(dir string) (raft.DurableFSM, error)) CheckOption {
 var durableChecks = []check[*fsmProbe]{
 	{
 		"LastDurable",
-		"LastDurable returns index and term of an entry that was applied, none before the last one that it has named, and what RestoreAt was given",
+		"LastDurable returns the index and term of an applied entry, and never goes backward, except that after RestoreAt it returns the position given to RestoreAt",
 		"a start skips entries, or applies them twice",
 		(*fsmProbe).checkLastDurable,
 	},
 	{
 		"KilledInApply",
-		"when the process is killed within Apply, the state on disk is that after the entry which LastDurable names",
+		"if the process is killed during Apply, the state on disk includes exactly the entries up to LastDurable",
 		"a server that was killed differs from the others for ever",
 		func(m *fsmProbe) { m.checkKilledApplying(callApply) },
 	},
 	{
 		"KilledInRestoreAt",
-		"when the process is killed within RestoreAt, the state on disk is the old one, the new one or empty, and LastDurable knows which",
-		"a server goes on with half a state",
+		"if the process is killed during RestoreAt, the state on disk is the old state, the new state or empty, and LastDurable matches it",
+		"a server continues with a partial state",
 		(*fsmProbe).checkKilledRestoring,
 	},
 }
@@ -57,7 +57,7 @@ var durableChecks = []check[*fsmProbe]{
 var durableBatchChecks = []check[*fsmProbe]{
 	{
 		"KilledInApplyBatch",
-		"when the process is killed within ApplyBatch, the state on disk is that after the entry which LastDurable names",
+		"if the process is killed during ApplyBatch, the state on disk includes exactly the entries up to LastDurable",
 		"a server that was killed differs from the others for ever",
 		func(m *fsmProbe) { m.checkKilledApplying(callApplyBatch) },
 	},
@@ -84,7 +84,7 @@ func (m *fsmProbe) checkLastDurable() {
 		known[entryPosition{e.Index, e.Term}] = true
 		last := m.lastDurable(fsm)
 		if !known[last] || last.Index < before.Index {
-			m.fatalf("after entry %d of term %d LastDurable returns %+v, after %+v", e.Index, e.Term, last, before)
+			m.fatalf("after entry %d of term %d LastDurable returns %+v, and before it returned %+v; want an applied entry, and no earlier one", e.Index, e.Term, last, before)
 		}
 		before = last
 	}
@@ -116,7 +116,7 @@ func (m *fsmProbe) checkKilledApplying(call string) {
 		m.kill(victim{Call: call, Directory: dir})
 		m.reopen(dir, func(fsm raft.DurableFSM, last entryPosition) {
 			if last.Index > victimLog || last.Index > 0 && log[last.Index-1].Term != last.Term || last.Index < applied {
-				m.fatalf("LastDurable returns %+v, which is no entry, or one before %d, which it had", last, applied)
+				m.fatalf("LastDurable returns %+v, which is not an entry of the log, or is before the index %d that it returned earlier", last, applied)
 			}
 			m.apply(reference, log[applied:last.Index])
 			applied = last.Index
@@ -216,7 +216,7 @@ func (m *fsmProbe) kill(v victim) {
 	cmd := exec.Command(os.Args[0], "-test.run="+strings.Join(test, "/"), "-test.timeout=1m")
 	cmd.Env = append(os.Environ(), victimKey+"="+string(task))
 	if out, _ := cmd.CombinedOutput(); !bytes.Contains(out, []byte(lastWords)) {
-		m.fatalf("the process that was to be killed within %s has ended before:\n%s", v.Call, out)
+		m.fatalf("the child process that was to be killed during %s has exited by itself:\n%s", v.Call, out)
 	}
 }
 

@@ -13,7 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fileFSM is a tableFSM in a file, and a good DurableFSM but for its fault.
+// fileFSM is a DurableFSM that keeps a tableFSM in a file. It is correct except for the bug
+// that fault names.
 type fileFSM struct {
 	tableFSM
 	file  string
@@ -23,7 +24,7 @@ type fileFSM struct {
 	last entryPosition
 }
 
-// fileState is what the file has.
+// fileState is the content of a fileFSM's file.
 type fileState struct {
 	Table map[string]string
 	Last  entryPosition
@@ -45,14 +46,14 @@ func openFile(dir, fault string) (*fileFSM, error) {
 	return f, err
 }
 
-// newFile is a fileFSM whose process is not killed: it needs no file.
+// newFile returns a fileFSM without a file, for the checks that kill no process.
 func newFile(fault string) raft.FSM {
 	f := &fileFSM{fault: fault}
 	newTable(&f.tableFSM)
 	return f
 }
 
-// write puts the present state into the file, as that after an entry.
+// write saves the current state to the file, with last as its position.
 func (f *fileFSM) write(last entryPosition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

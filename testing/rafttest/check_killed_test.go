@@ -10,12 +10,13 @@ import (
 	"github.com/hashicorp/raft/raftwal"
 )
 
-// closeFunc is the Close of a store.
+// closeFunc turns a function into an io.Closer.
 type closeFunc func() error
 
 func (f closeFunc) Close() error { return f() }
 
-// savedOnClose opens a store elsewhere, with the files of dir, and brings them back when it is closed.
+// savedOnClose opens a store on a copy of dir, and copies the files back only when the store
+// is closed.
 func savedOnClose[S any](t *testing.T, dir string, open func(dir string) (S, error), end func(S) error) (S, closeFunc, error) {
 	elsewhere := t.TempDir()
 	must(t, os.CopyFS(elsewhere, os.DirFS(dir)))
@@ -25,7 +26,7 @@ func savedOnClose[S any](t *testing.T, dir string, open func(dir string) (S, err
 	}, err
 }
 
-// A store that is good as long as it is closed loses everything with its process.
+// The check Killed detects a store that writes its files only in Close.
 func TestCheckStoresFindWhatCloseWrites(t *testing.T) {
 	openWAL := func(dir string) (*raftwal.Store, error) { return raftwal.Open(dir) }
 	logs := func(dir string) (raft.LogStore, error) {

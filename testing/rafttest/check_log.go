@@ -38,7 +38,7 @@ var logStoreChecks = []check[*logProbe]{
 	{
 		"EmptyStore",
 		"a store without entries has FirstIndex 0 and LastIndex 0, and GetLog returns exactly ErrLogNotFound",
-		"NewRaft takes a new server for an old one, or a missing entry for a broken disk, and stops",
+		"NewRaft mistakes a new server for an old one, or a missing entry for a broken disk, and stops",
 		func(l *logProbe) {
 			l.touch(0, 1, 2, math.MaxUint64)
 			l.verifyAndReopen()
@@ -52,7 +52,7 @@ var logStoreChecks = []check[*logProbe]{
 	},
 	{
 		"Killed",
-		"what StoreLogs has stored is there after the process was killed, without a Close",
+		"entries that StoreLogs has stored survive if the process is killed without a Close",
 		"a server that is killed forgets entries that it has acknowledged: a committed entry can be lost",
 		func(l *logProbe) {
 			l.put(1, 10, 1)
@@ -65,8 +65,8 @@ var logStoreChecks = []check[*logProbe]{
 	},
 	{
 		"Sizes",
-		"entries of any size are stored, from no Data at all to several MiB, also together",
-		"a large command, once committed, stops every server whose store does not take it",
+		"the store accepts entries of any size, from empty Data to several MiB, also mixed in one batch",
+		"a large committed command stops every server whose store refuses it",
 		func(l *logProbe) {
 			var batch []*raft.Log
 			for i, size := range []int{0, 1, 4095, 4096, 65536, 1<<20 + 3, 3 << 20, 0} {
@@ -81,8 +81,8 @@ var logStoreChecks = []check[*logProbe]{
 	},
 	{
 		"Batches",
-		"StoreLogs stores all entries of a batch, of one or of a thousand; an empty batch changes nothing",
-		"entries are acknowledged to the leader that the store does not have: a committed entry can be lost",
+		"StoreLogs stores all entries of a batch, whether it has one or a thousand; an empty batch changes nothing",
+		"a follower acknowledges entries that its store does not have, so a committed entry can be lost",
 		func(l *logProbe) {
 			l.put(1, 1, 1)
 			l.must(l.store.StoreLogs(nil), "StoreLogs(nil)")
@@ -96,7 +96,7 @@ var logStoreChecks = []check[*logProbe]{
 	},
 	{
 		"OneByOne",
-		"StoreLog appends one entry, and LastIndex follows at once",
+		"StoreLog appends one entry, and LastIndex reflects it at once",
 		"the leader's log view and its store drift apart",
 		func(l *logProbe) {
 			for i := range uint64(20) {
@@ -111,7 +111,7 @@ var logStoreChecks = []check[*logProbe]{
 	},
 	{
 		"ReplaceSuffix",
-		"after a suffix was deleted other entries, fewer or more, take its place",
+		"after a suffix was deleted, a shorter or longer run of new entries can replace it",
 		"entries of a deposed leader come back in place of committed ones",
 		func(l *logProbe) {
 			l.put(1, 10, 1)
@@ -125,19 +125,19 @@ var logStoreChecks = []check[*logProbe]{
 	},
 	{
 		"Overwrite",
-		"an existing entry is overwritten, those around it stay; a MonotonicLogStore may refuse instead, and then keeps what it has",
+		"storing an existing index overwrites that entry and keeps its neighbours; a MonotonicLogStore may instead refuse and stay unchanged",
 		"entries of a deposed leader stay in place of committed ones",
 		(*logProbe).checkOverwrite,
 	},
 	{
 		"Gap",
-		"entries may leave a gap behind what the store has; a MonotonicLogStore never has one: it refuses and keeps what it has",
+		"new entries may leave a gap after the last stored entry; a MonotonicLogStore instead refuses them and stays unchanged",
 		"after an installed snapshot entries can't be stored, or a store that counts on consecutive entries returns the wrong ones",
 		(*logProbe).checkGap,
 	},
 	{
 		"StartElsewhere",
-		"a store that was emptied, or is new, takes entries of any higher index",
+		"a new or emptied store accepts entries that begin at any higher index",
 		"a server that got a snapshot can never store an entry again",
 		func(l *logProbe) {
 			l.put(1<<40, 1<<40+3, 7)
@@ -153,7 +153,7 @@ var logStoreChecks = []check[*logProbe]{
 	},
 	{
 		"DeletePrefix",
-		"DeleteRange of a prefix deletes exactly that, both ends included",
+		"DeleteRange of a prefix deletes exactly that range, both ends included",
 		"compaction deletes entries that followers still need, or none",
 		func(l *logProbe) {
 			l.put(1, 20, 1)
@@ -167,8 +167,8 @@ var logStoreChecks = []check[*logProbe]{
 	},
 	{
 		"DeleteSuffix",
-		"DeleteRange of a suffix deletes exactly that, both ends included",
-		"entries that the leader does not have stay behind, or committed ones go",
+		"DeleteRange of a suffix deletes exactly that range, both ends included",
+		"entries that the leader does not have remain, or committed entries are deleted",
 		func(l *logProbe) {
 			l.put(1, 20, 1)
 			l.remove(20, 20)
@@ -194,7 +194,7 @@ var logStoreChecks = []check[*logProbe]{
 	{
 		"DeleteNothing",
 		"DeleteRange of an empty range, or where there are no entries, is no error and deletes nothing",
-		"a server stops for a failed store though nothing is wrong",
+		"a server stops with a store error although nothing is wrong",
 		func(l *logProbe) {
 			l.remove(1, 1)
 			l.remove(3, 2)
@@ -208,7 +208,7 @@ var logStoreChecks = []check[*logProbe]{
 	{
 		"DeleteBeyondTheEnds",
 		"DeleteRange may reach beyond the first and the last entry",
-		"a server stops for a failed store, or keeps entries that it deleted",
+		"a server stops with a store error, or keeps entries that it has deleted",
 		func(l *logProbe) {
 			l.put(5, 20, 1)
 			l.remove(1, 7)
@@ -233,7 +233,7 @@ var logStoreChecks = []check[*logProbe]{
 	},
 	{
 		"CallersSlice",
-		"the slice given to StoreLogs and the Log filled by GetLog are the caller's again when the call returns",
+		"the caller may reuse the slice given to StoreLogs, and the Log filled by GetLog, once the call returns",
 		"entries change in the store after they were acknowledged",
 		(*logProbe).checkAliasing,
 	},
@@ -257,7 +257,7 @@ var logStoreChecks = []check[*logProbe]{
 	{
 		"ReusedLogKeepsData",
 		"GetLog does not write into the Data or Extensions that the given Log had before",
-		"the Data of an entry that somebody still holds, like a LogCache that shares it, becomes that of another entry",
+		"the Data of an entry that is still in use, for example in a LogCache, is overwritten with another entry's Data",
 		func(l *logProbe) {
 			l.put(1, 2, 1)
 			before := pattern(1000, 1)
@@ -270,19 +270,19 @@ var logStoreChecks = []check[*logProbe]{
 	},
 	{
 		"Ranges",
-		"ReadLogs visits what GetLog returns for first to last in turn, ends without error at last or when visit returns false, and else with exactly ErrLogNotFound at the first missing entry",
+		"ReadLogs visits the same entries as GetLog, in order from first to last; it returns nil after last or when visit returns false, and exactly ErrLogNotFound at the first missing entry",
 		"a server starts with a log that has a gap, or its FSM is given other entries than those that were committed",
 		(*logProbe).checkRanges,
 	},
 	{
 		"RandomOperations",
-		"whatever is stored and deleted in which order, the store has what it should, also after it was opened again",
-		"a server goes on with another log than it has acknowledged",
+		"after any sequence of appends and deletions the store has the expected entries, also after reopening",
+		"a server continues with a log that differs from the one it has acknowledged",
 		(*logProbe).checkRandom,
 	},
 	{
 		"ReadersBesideAWriter",
-		"GetLog, ReadLogs, FirstIndex and LastIndex may be called while one goroutine writes; what has been stored and is not being deleted is there and whole",
+		"GetLog, ReadLogs, FirstIndex and LastIndex may be called while one goroutine writes; a stored entry that is not being deleted reads back intact",
 		"replication to a follower reads a torn entry, or none, and the FSMs diverge",
 		(*logProbe).checkConcurrency,
 	},
@@ -295,7 +295,7 @@ var logStoreChecks = []check[*logProbe]{
 	{
 		"CommitIndexWithoutEntries",
 		"a commit index that was staged, but not followed by StoreLogs, is not durable",
-		"after a restart other entries than those that were committed count as committed, and are applied",
+		"after a restart, uncommitted entries count as committed and are applied",
 		func(l *logProbe) {
 			tracker := l.tracker()
 			l.put(1, 5, 1)

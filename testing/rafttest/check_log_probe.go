@@ -122,7 +122,7 @@ func (l *logProbe) verify() {
 func (l *logProbe) ranges() raft.RangeLogStore {
 	ranges, ok := readsRanges(l.store)
 	if !ok {
-		l.skipf("the store is no RangeLogStore")
+		l.skipf("the store is not a RangeLogStore")
 	}
 	return ranges
 }
@@ -177,7 +177,7 @@ func (l *logProbe) verifyAndReopen() {
 func (l *logProbe) tracker() raft.CommitTrackingLogStore {
 	tracker, ok := l.store.(raft.CommitTrackingLogStore)
 	if !ok {
-		l.skipf("the store is no CommitTrackingLogStore")
+		l.skipf("the store is not a CommitTrackingLogStore")
 	}
 	return tracker
 }

@@ -38,7 +38,7 @@ func exchanges() []exchange {
 		data := pattern(100_000, 1)
 		all = append(all, fullInstall(data, seed, 0), fullInstall(data, seed, 7))
 	}
-	for _, cluster := range []uint64{0, 1, math.MaxUint64 - 1, math.MaxUint64} { // the lowest bit has a meaning of its own
+	for _, cluster := range []uint64{0, 1, math.MaxUint64 - 1, math.MaxUint64} { // the field's lowest bit is a flag, so both values are tested
 		beat := heartbeat(5)
 		beat.Cluster = cluster
 		all = append(all, exchange{request: beat, response: &raft.AppendEntriesResponse{Term: 5, Success: true, Cluster: cluster}})
@@ -181,7 +181,7 @@ func withoutMissing(got, want reflect.Value, isOptional func(reflect.StructField
 func diffMessage(got, want any) string {
 	g, w := reflect.ValueOf(got), reflect.ValueOf(want)
 	if got == nil || g.Type() != w.Type() || g.IsNil() {
-		return fmt.Sprintf("it is %v, a %T, want a %T", got, got, want)
+		return fmt.Sprintf("the message is %v, a %T, want a %T", got, got, want)
 	}
 	return strings.Join(diffFields("", g.Elem(), w.Elem()), "; ")
 }

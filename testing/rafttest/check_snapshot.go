@@ -41,7 +41,7 @@ func snapshotStoreSuite(open func(dir string) (raft.SnapshotStore, error), o *ch
 var snapshotStoreChecks = []check[*snapshotProbe]{
 	{
 		"EmptyStore",
-		"a store without snapshots lists none and opens none, whatever the ID",
+		"an empty store lists no snapshot, and Open fails for every ID",
 		"NewRaft fails on a new server, or restores a snapshot that does not exist",
 		func(s *snapshotProbe) {
 			for range 2 {
@@ -58,7 +58,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	{
 		"ContentAndMeta",
 		"Open returns exactly the bytes written, and the ID, Index, Term, Configuration, ConfigurationIndex, Size and Version of the snapshot; List returns the same metadata",
-		"a server restores another state, or another cluster, than the one in the snapshot",
+		"a server restores a state or a configuration that differs from the snapshot's",
 		func(s *snapshotProbe) {
 			for i, size := range []int{0, 1, 4095, 4096, 4097, 100_000, 1 << 20} {
 				snap := newSnapshotOf(uint64(10*i+3), uint64(i+2), size)
@@ -73,8 +73,8 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"Killed",
-		"a snapshot whose sink was closed is there after the process was killed, without a Close of the store",
-		"a server that is killed has neither the snapshot nor the log that it stood for",
+		"a snapshot whose sink was closed survives if the process is killed without closing the store",
+		"a server that is killed has neither the snapshot nor the log entries that the snapshot replaced",
 		func(s *snapshotProbe) {
 			for i := range uint64(2) {
 				snap := newSnapshotOf(3+i, 2, 50_000)
@@ -88,7 +88,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	{
 		"Order",
 		"List returns the newest snapshot first: by term, then by index",
-		"a server restores an older state than it has, below the end of its compacted log",
+		"a server restores an older snapshot, which its compacted log no longer connects to",
 		func(s *snapshotProbe) {
 			for _, id := range [][2]uint64{{9, 2}, {10, 2}, {100, 2}, {50, 3}, {101, 3}, {102, 10}, {1000, 10}} {
 				snap := newSnapshotOf(id[0], id[1], 100)
@@ -102,7 +102,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"TwoOfOneEntry",
-		"two snapshots at the same index and term are two snapshots, with an ID each",
+		"two snapshots with the same index and term are separate, and have different IDs",
 		"a snapshot that is being sent turns into another one halfway",
 		func(s *snapshotProbe) {
 			first, second := newSnapshotOf(5, 2, 100), newSnapshotOf(5, 2, 200)
@@ -120,8 +120,8 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"Unfinished",
-		"a snapshot becomes visible when its sink is closed, not before, also if the process ends before; the last one stays until then",
-		"a server restores half a state",
+		"a snapshot becomes visible only when its sink is closed, even if the process ends first; until then the previous snapshot stays",
+		"a server restores a partial state",
 		func(s *snapshotProbe) {
 			before, after := newSnapshotOf(5, 2, 100), newSnapshotOf(9, 2, 50_000)
 			sink := s.create(after)
@@ -140,7 +140,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"Cancel",
-		"Cancel leaves nothing of a snapshot; a second one is no error, and a Close after it fails",
+		"Cancel discards the whole snapshot; a second Cancel is no error, and a Close after Cancel fails",
 		"a failed snapshot is taken for a good one and the log is compacted: the entries are lost",
 		func(s *snapshotProbe) {
 			before, cancelled := newSnapshotOf(5, 2, 100), newSnapshotOf(9, 2, 50_000)
@@ -164,8 +164,8 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"CloseTwice",
-		"a second Close returns nil like the first, a Cancel after Close does nothing, and neither does a Write",
-		"raft, which closes the sink after the FSM has, takes a good snapshot for a failed one or throws it away",
+		"a second Close returns nil like the first; Cancel and Write do nothing after Close",
+		"raft closes the sink again after the FSM has, and would mistake a good snapshot for a failed one or discard it",
 		func(s *snapshotProbe) {
 			snap := newSnapshotOf(5, 2, 10_000)
 			sink := s.create(snap)
@@ -183,7 +183,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"Retention",
-		"however many snapshots there were, the newest is kept, and what is listed can be opened",
+		"the newest snapshot is always retained, and every listed snapshot can be opened",
 		"a server has compacted its log and has no snapshot to start from",
 		func(s *snapshotProbe) {
 			kept := map[uint64]*snapshotOf{}
@@ -223,7 +223,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"CallersMemory",
-		"bytes, configuration and metadata are the caller's again when a call returns",
+		"the caller may modify the bytes, the configuration and the metadata once a call returns",
 		"a snapshot changes after it was stored",
 		func(s *snapshotProbe) {
 			snap := newSnapshotOf(5, 2, 1000)
@@ -244,7 +244,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"ReaderOutlivesItsSnapshot",
-		"a snapshot that is being read stays whole, whatever snapshots are stored meanwhile",
+		"an open snapshot stays intact while newer snapshots are stored",
 		"a follower gets one half of one snapshot and the other of another, or the transfer fails again and again",
 		func(s *snapshotProbe) {
 			old := newSnapshotOf(1, 1, 300_000)
@@ -267,14 +267,14 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 	},
 	{
 		"ReadersBesideAWriter",
-		"List and Open may be called while snapshots are written; what they return is whole, and the newest one is there",
+		"List and Open may be called while snapshots are written; they return only complete snapshots, including the newest",
 		"a follower gets a torn snapshot",
 		(*snapshotProbe).checkConcurrency,
 	},
 	{
 		"Damage",
-		"the bytes of a snapshot that were changed or lost on disk give an error, from Open or the reader, never other bytes; the snapshots before it are as they were",
-		"an FSM is restored to a state that never was, on one server only",
+		"if a snapshot's bytes are changed or lost on disk, Open or the reader returns an error and never wrong bytes; older snapshots are unaffected",
+		"one server's FSM is restored to a corrupt state",
 		(*snapshotProbe).checkDamage,
 	},
 }
@@ -350,7 +350,7 @@ func (s *snapshotProbe) checkDamage() {
 		s.close()
 		path, content := s.fileWith(snap.data)
 		if path == "" {
-			s.skipf("no file has the bytes of a snapshot, or only beside others")
+			s.skipf("no file contains exactly the bytes of a snapshot, so the check cannot damage one")
 		}
 		s.must(os.WriteFile(path, damage(content), 0o600), "damage the snapshot")
 		s.openNow()

@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// faultySnapshots is a good snapshot store but for what its functions do instead.
+// faultySnapshots is a correct snapshot store, unless a test sets one of its function fields
+// to plant a bug.
 type faultySnapshots struct {
 	raft.SnapshotStore
 	create func(sink raft.SnapshotSink) raft.SnapshotSink
@@ -54,7 +55,8 @@ func (f *faultySnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, er
 	return meta, r, nil
 }
 
-// faultySink is a good sink but for what its functions do instead.
+// faultySink is a correct snapshot sink, unless a test sets one of its function fields to
+// plant a bug.
 type faultySink struct {
 	raft.SnapshotSink
 	write  func(raft.SnapshotSink, []byte) (int, error)
@@ -106,7 +108,7 @@ func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
 			return &f
 		}, found)
 	}
-	// Sinks may need memory: each has its own.
+	// A faulty sink may have state, so each snapshot gets a new one.
 	sinks := func(name string, sink func() faultySink, found map[string]string) {
 		add(name, faultySnapshots{create: func(s raft.SnapshotSink) raft.SnapshotSink {
 			f := sink()
@@ -159,7 +161,7 @@ func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
 	}, map[string]string{"TwoOfOneEntry": "both snapshots have the ID"})
 	sinks("visible at once", func() faultySink {
 		return faultySink{write: func(s raft.SnapshotSink, b []byte) (int, error) {
-			_, _ = s.Write(b) // the first time
+			_, _ = s.Write(b) // only the first Write succeeds, because the sink is then closed
 			return len(b), s.Close()
 		}}
 	}, map[string]string{"Unfinished": "List returns the snapshots"})
@@ -257,7 +259,7 @@ func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
 	testFaults(t, faults)
 }
 
-// anyID opens the newest snapshot, or nothing, in place of one that it lacks.
+// anyID is a faulty store: for an unknown ID it opens the newest snapshot, or an empty one.
 type anyID struct{ raft.SnapshotStore }
 
 func (a *anyID) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
@@ -271,12 +273,12 @@ func (a *anyID) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return &raft.SnapshotMeta{ID: id}, io.NopCloser(bytes.NewReader(nil)), nil
 }
 
-// closedStore opens nothing.
+// closedStore is a faulty store whose Open always fails.
 type closedStore struct{ raft.SnapshotStore }
 
 func (closedStore) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) { return nil, nil, errFault }
 
-// unchecked reads a FileSnapshotStore's files and believes them.
+// unchecked reads a FileSnapshotStore's files without verifying their checksums.
 type unchecked struct {
 	raft.SnapshotStore
 	dir string
@@ -293,7 +295,8 @@ func (u *unchecked) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return nil, nil, errors.Join(err, fmt.Errorf("no snapshot %s", id))
 }
 
-// newestReader goes on with the newest snapshot, whichever that is.
+// newestReader is a faulty reader that always reads from the newest snapshot, not from the one
+// that was opened.
 type newestReader struct {
 	io.Closer
 	store raft.SnapshotStore

@@ -38,7 +38,7 @@ var stableStoreChecks = []check[*stableProbe]{
 	{
 		"MissingKeys",
 		`a missing key gives nil and 0, and either no error or one with the text "not found"`,
-		"NewRaft takes a new server for a broken one and fails",
+		"NewRaft mistakes a new server for a broken one and fails",
 		func(s *stableProbe) {
 			for range 2 {
 				s.verifyMissing("CurrentTerm")
@@ -51,7 +51,7 @@ var stableStoreChecks = []check[*stableProbe]{
 	},
 	{
 		"Values",
-		"Get returns what Set stored last, also after the store was opened again",
+		"Get returns the value that Set stored last, also after reopening",
 		"a server forgets whom it voted for and votes twice in a term: two leaders",
 		func(s *stableProbe) {
 			for _, value := range []string{"one", "a longer value", "short", "a longer value"} {
@@ -63,7 +63,7 @@ var stableStoreChecks = []check[*stableProbe]{
 	},
 	{
 		"Numbers",
-		"GetUint64 returns what SetUint64 stored last, any of 64 bits, also after the store was opened again",
+		"GetUint64 returns all 64 bits of the number that SetUint64 stored last, also after reopening",
 		"a server's term goes back, and it votes again in a term in which it has voted: two leaders",
 		func(s *stableProbe) {
 			for i, n := range []uint64{1, 0, math.MaxUint64, 1 << 63, 1<<63 - 1, 255, 256, 1 << 32, 0x0102030405060708, 3} {
@@ -76,7 +76,7 @@ var stableStoreChecks = []check[*stableProbe]{
 	},
 	{
 		"Killed",
-		"what Set and SetUint64 have stored is there after the process was killed, without a Close",
+		"values stored by Set and SetUint64 survive if the process is killed without a Close",
 		"a server that is killed votes again in a term in which it has voted: two leaders",
 		func(s *stableProbe) {
 			for i, value := range []string{"one", "another"} {
@@ -101,7 +101,7 @@ var stableStoreChecks = []check[*stableProbe]{
 	},
 	{
 		"AnyBytes",
-		"keys and values are any bytes of any length that an address may have; a key that begins like another one is another key",
+		"keys and values may contain any bytes and be as long as any address; a key is distinct from its prefixes",
 		"a vote is stored for another candidate",
 		func(s *stableProbe) {
 			all := make([]byte, 256)
@@ -118,7 +118,7 @@ var stableStoreChecks = []check[*stableProbe]{
 	},
 	{
 		"NumberAndValueOfOneKey",
-		"a number stays what it is whatever Get makes of it: the value is missing, or 8 bytes long",
+		"Get on a key that SetUint64 stored finds nothing or 8 bytes, and leaves the number unchanged",
 		"a tool that lists the keys breaks a server's term",
 		func(s *stableProbe) {
 			s.setNumber("key", 7)
@@ -131,7 +131,7 @@ var stableStoreChecks = []check[*stableProbe]{
 	},
 	{
 		"CallersBytes",
-		"keys and values are the caller's again when a call returns",
+		"the caller may modify keys and values once a call returns",
 		"a vote changes after it was stored",
 		func(s *stableProbe) {
 			key, value := []byte("key"), []byte("value")
@@ -148,7 +148,7 @@ var stableStoreChecks = []check[*stableProbe]{
 	},
 	{
 		"HardState",
-		"what raft stores about terms and votes is there after the store was opened again",
+		"the terms and votes that raft stores survive reopening",
 		"a server votes twice in a term: two leaders",
 		func(s *stableProbe) {
 			for term := uint64(1); term <= 5; term++ {
@@ -163,7 +163,7 @@ var stableStoreChecks = []check[*stableProbe]{
 	},
 	{
 		"RandomOperations",
-		"whatever is stored in which order, the store has what was stored last, also after it was opened again",
+		"after any sequence of writes each key has its latest value, also after reopening",
 		"a server's term or vote goes back",
 		func(s *stableProbe) {
 			rng := rand.New(rand.NewPCG(1, 0))
@@ -207,7 +207,7 @@ var stableStoreChecks = []check[*stableProbe]{
 				{Key: nil, Bytes: []byte("a store may refuse an empty key")},
 			})
 			if err == nil {
-				s.skipf("the store takes an empty key: there is nothing to make SetAll fail with")
+				s.skipf("the store accepts an empty key, so the check cannot make SetAll fail")
 			}
 			s.verifyAndReopen()
 		},
@@ -280,7 +280,7 @@ type stableProbe struct {
 func (s *stableProbe) batch() raft.BatchStableStore {
 	batches, ok := setsAll(s.store)
 	if !ok {
-		s.skipf("the store is no BatchStableStore")
+		s.skipf("the store is not a BatchStableStore")
 	}
 	return batches
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// faultyStable is a good stable store but for what its functions do instead.
+// faultyStable is a correct stable store, unless a test sets one of its function fields to
+// plant a bug.
 type faultyStable struct {
 	raft.StableStore
 	set       func(s raft.StableStore, key, value []byte) error
@@ -46,7 +47,7 @@ func (f *faultyStable) GetUint64(key []byte) (uint64, error) {
 	return f.StableStore.GetUint64(key)
 }
 
-// faultyBatch has a SetAll of its own.
+// faultyBatch is a stable store whose SetAll the test supplies.
 type faultyBatch struct {
 	*raft.InmemStore
 	setAll func(s *raft.InmemStore, values []raft.StableValue) error
@@ -54,7 +55,8 @@ type faultyBatch struct {
 
 func (f *faultyBatch) SetAll(values []raft.StableValue) error { return f.setAll(f.InmemStore, values) }
 
-// sharedBytes keeps the slices that it is given, and gives them away.
+// sharedBytes is a faulty stable store that keeps and returns the caller's slices without
+// copying them.
 type sharedBytes struct {
 	raft.StableStore
 	values map[string][]byte

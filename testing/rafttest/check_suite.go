@@ -109,7 +109,7 @@ func (s suite) test(t *testing.T, o *checkOptions) {
 		})
 	}
 	for name := range unknown {
-		t.Errorf("listed as a deviation, but there is no such check: %s", name)
+		t.Errorf("Deviation names no such check: %s", name)
 	}
 }
 

@@ -11,17 +11,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The suites' own tests: implementations with a deliberate fault each, and which
-// checks must find it. That the checks find nothing in good ones is in
-// check_apply_test.go.
+// This file supports the tests of the conformance suites. Those tests plant a bug in an
+// implementation, and name the checks that must find it. check_apply_test.go shows that
+// correct implementations pass.
 
 // A fault is a faulty implementation.
 type fault struct {
 	name  string
 	suite suite
-	found map[string]string // by check, a part of what it must say
+	found map[string]string // maps a check's name to text that its findings must contain
 
-	// For what hangs: when to give it up, checkLimit if 0, and how to end it then.
+	// For an implementation that hangs, limit is the check's timeout (checkLimit if 0), and
+	// release unblocks the implementation afterwards.
 	limit   time.Duration
 	release func()
 }
@@ -50,13 +51,14 @@ func testFaults(t *testing.T, faults []fault) {
 				}
 			}
 			if left != 0 {
-				t.Errorf("%d checks don't exist", left)
+				t.Errorf("%d of the expected checks do not exist in the suite", left)
 			}
 		})
 	}
 }
 
-// durable makes stores that outlive Close: one for each directory.
+// durable returns an open function that keeps one in-memory store for each directory, so that
+// the store survives Close.
 func durable[S any](make func() S) func(dir string) (S, error) {
 	var mu sync.Mutex
 	stores := map[string]S{}
@@ -70,8 +72,8 @@ func durable[S any](make func() S) func(dir string) (S, error) {
 	}
 }
 
-// What the suites make of deviations and failures can only be seen in a test that
-// fails: it runs in a process of its own.
+// The suites report deviations and failures as the right subtest results. Seeing that needs a
+// failing test, so the suite runs in a child process.
 func TestCheckOptions(t *testing.T) {
 	const key = "RAFTTEST_CHECK_OPTIONS"
 	if os.Getenv(key) != "" {
@@ -89,7 +91,7 @@ func TestCheckOptions(t *testing.T) {
 	cmd.Env = append(os.Environ(), key+"=1")
 	out, err := cmd.CombinedOutput()
 	if err == nil {
-		t.Error("the suite passes")
+		t.Error("the suite passes a faulty store")
 	}
 	for _, want := range []string{
 		"--- SKIP: TestCheckOptions/DeletePrefix", "known deviation: it is not good at that",

@@ -47,7 +47,7 @@ func transportSuite(open func(n int, timeout time.Duration) ([]raft.Transport, e
 var transportChecks = []check[*transportProbe]{
 	{
 		"Addresses",
-		"LocalAddr is the address at which peers reach the transport and does not change; DecodePeer gives back what EncodePeer was given",
+		"LocalAddr is the address at which peers reach the transport, and does not change; DecodePeer reverses EncodePeer",
 		"votes and leaders are taken for those of other servers",
 		func(n *transportProbe) {
 			n.open(3, longTimeout)
@@ -68,7 +68,7 @@ var transportChecks = []check[*transportProbe]{
 	},
 	{
 		"EveryField",
-		"requests and responses of every kind arrive with every field that hashicorp/raft has, in both directions, and replace what was in the response before",
+		"requests and responses of every kind arrive with every field that hashicorp/raft has, and a response overwrites the previous content of its struct",
 		"servers act on other terms, indexes or entries than they were sent: anything may happen",
 		func(n *transportProbe) {
 			n.open(2, longTimeout)
@@ -100,7 +100,7 @@ var transportChecks = []check[*transportProbe]{
 	},
 	{
 		"HandlersError",
-		"an error that the receiver answers with comes back as an error with its text; the next call works",
+		"the receiver's error reaches the sender with its text, and the next call works",
 		"a refusal is taken for an agreement, or nobody can tell why requests fail",
 		func(n *transportProbe) {
 			n.open(2, longTimeout)
@@ -130,7 +130,7 @@ var transportChecks = []check[*transportProbe]{
 	},
 	{
 		"RequestIsTheReceivers",
-		"what the sender changes after the call does not change the request that was received",
+		"changing a request after the call does not change the request that the receiver got",
 		"a slow receiver acts on a request of another term",
 		func(n *transportProbe) {
 			n.open(2, longTimeout)
@@ -155,13 +155,13 @@ var transportChecks = []check[*transportProbe]{
 	},
 	{
 		"Heartbeats",
-		"a heartbeat arrives once, at the heartbeat handler or at the consumer; nothing else arrives at the handler, and without a handler all goes to the consumer",
+		"a heartbeat arrives once, at the heartbeat handler or at the consumer; the handler gets only heartbeats, and without a handler the consumer gets everything",
 		"followers don't hear from their leader and elect another one, or entries bypass the node",
 		(*transportProbe).checkHeartbeats,
 	},
 	{
 		"Snapshot",
-		"InstallSnapshot carries exactly the bytes of the snapshot, none or many MiB, and then its end; the next call works",
+		"InstallSnapshot delivers exactly the snapshot's bytes, from none to many MiB, followed by EOF; the next call works",
 		"a follower restores another state",
 		func(n *transportProbe) {
 			n.open(2, longTimeout)
@@ -201,8 +201,8 @@ var transportChecks = []check[*transportProbe]{
 	},
 	{
 		"BrokenSnapshot",
-		"InstallSnapshot gives up when the snapshot can't be read, and the receiver does not take what it got for all of it",
-		"a follower restores half a state",
+		"InstallSnapshot fails if the snapshot cannot be read, and the receiver does not mistake the partial data for a whole snapshot",
+		"a follower restores a partial state",
 		(*transportProbe).checkBrokenSnapshot,
 	},
 	{
@@ -231,13 +231,13 @@ var transportChecks = []check[*transportProbe]{
 	},
 	{
 		"LateAnswer",
-		"an answer that comes after its call has timed out is nobody's: the next call gets its own",
+		"an answer that arrives after its call has timed out is discarded, and the next call gets its own answer",
 		"a vote of one term is counted in another: two leaders",
 		(*transportProbe).checkLateAnswer,
 	},
 	{
 		"UnknownPeer",
-		"a call to an address where nobody is returns an error",
+		"a call to an address where no server listens returns an error",
 		"a server that is down holds the others up for ever",
 		func(n *transportProbe) {
 			n.open(2, shortTimeout)
@@ -257,26 +257,26 @@ var transportChecks = []check[*transportProbe]{
 	},
 	{
 		"ClosedPeer",
-		"a call to a peer that was closed returns an error, and so does the rest of a pipeline; other peers are reached as before",
+		"calls and pipeline requests to a closed peer return an error; other peers stay reachable",
 		"a server that was stopped holds the others up for ever",
 		(*transportProbe).checkClosedPeer,
 	},
 	{
 		"Close",
-		"Close makes calls and pipelines under way return with an error, and does not wait for a peer; later calls fail, and a second Close does no harm",
+		"Close makes pending calls and pipelines return an error, and does not wait for a peer; later calls fail, and a second Close is harmless",
 		"Shutdown of a node hangs",
 		(*transportProbe).checkClose,
 	},
 	{
 		"PipelineOrder",
-		"the futures of a pipeline come out of its Consumer in the order sent, each with its request, its answer and when it was sent",
+		"a pipeline's Consumer returns the futures in the order sent, each with its request, its answer and its start time",
 		"a leader gives the pipeline up and sends entries one by one",
 		(*transportProbe).checkPipelineOrder,
 	},
 	{
 		"PipelineRefusal",
-		"an error that the receiver answers with is that of its future, whose response is zero",
-		"a leader takes an entry for stored that is not: a committed entry can be lost",
+		"the receiver's error becomes the error of the request's future, whose response is zero",
+		"a leader counts an entry as stored although the follower refused it, so a committed entry can be lost",
 		(*transportProbe).checkPipelineRefusal,
 	},
 	{
@@ -287,8 +287,8 @@ var transportChecks = []check[*transportProbe]{
 	},
 	{
 		"PipelineClose",
-		"Close ends what is under way in a pipeline, with an error and zero responses, and who waits to send; it does not hang and may be called twice",
-		"replication to a follower hangs, and with it the end of the leadership",
+		"Close fails a pipeline's pending requests, with zero responses, and unblocks waiting senders; it does not hang and may be called twice",
+		"replication to a follower hangs, and the leader hangs when it steps down",
 		(*transportProbe).checkPipelineClose,
 	},
 }

@@ -94,7 +94,7 @@ func (n *transportProbe) checkHeartbeats() {
 		n.checkEcho(0, 1, term+1)
 	}
 	if got := len(handled) + len(consumed); got != 20 {
-		n.errorf("20 requests arrived %d times", got)
+		n.errorf("20 requests were sent, but %d arrived", got)
 	}
 	for range len(handled) {
 		if req, ok := (<-handled).(*raft.AppendEntriesRequest); !ok || len(req.Entries) > 0 {
@@ -216,7 +216,7 @@ func (n *transportProbe) reach(from, to int) {
 			return
 		}
 	}
-	n.fatalf("%d times RequestVote to a peer that answers: %v", attempts, err)
+	n.fatalf("RequestVote to a responsive peer has failed %d times: %v", attempts, err)
 }
 
 func (n *transportProbe) checkClose() {

@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// faultyTransport is a good transport but for what its functions do instead.
+// faultyTransport is a correct transport, unless a test sets one of its function fields to
+// plant a bug.
 type faultyTransport struct {
 	*raft.InmemTransport
 	addr      func(*raft.InmemTransport) raft.ServerAddress
@@ -90,7 +91,8 @@ func (f *faultyTransport) Consumer() <-chan raft.RPC {
 	return f.InmemTransport.Consumer()
 }
 
-// faultyPipeline is a good pipeline but for what its functions do instead.
+// faultyPipeline is a correct pipeline, unless a test sets one of its function fields to plant
+// a bug.
 type faultyPipeline struct {
 	raft.AppendPipeline
 	append   func(p raft.AppendPipeline, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error)
@@ -119,13 +121,14 @@ func (f *faultyPipeline) Close() error {
 	return f.AppendPipeline.Close()
 }
 
-// faultyFuture is a good future but for what is set.
+// faultyFuture wraps a correct future. Each field that is set overrides one of the future's
+// results.
 type faultyFuture struct {
 	raft.AppendFuture
 	request  *raft.AppendEntriesRequest
 	start    *time.Time
 	response *raft.AppendEntriesResponse
-	silent   bool // no error
+	silent   bool // Error returns nil even after a failure
 }
 
 func (f *faultyFuture) Request() *raft.AppendEntriesRequest {
@@ -156,8 +159,8 @@ func (f *faultyFuture) Error() error {
 	return nil
 }
 
-// futures is a pipeline whose futures are changed on their way out, each time the
-// given number of them has come.
+// futures returns a pipeline wrapper that collects futures in groups of the given size, and
+// lets change modify each group before Consumer delivers it.
 func futures(group int, change func([]raft.AppendFuture)) func(raft.AppendPipeline) raft.AppendPipeline {
 	return func(pipe raft.AppendPipeline) raft.AppendPipeline {
 		changed, closed := make(chan raft.AppendFuture, 1000), make(chan struct{})
@@ -188,8 +191,8 @@ func futures(group int, change func([]raft.AppendFuture)) func(raft.AppendPipeli
 	}
 }
 
-// faultyTransports is the suite for transports with faults over good ones, which are
-// shown to note.
+// faultyTransports returns the conformance suite for the faulty transports that open makes.
+// Each wraps an InmemTransport, which is also passed to note.
 func faultyTransports(open func() faultyTransport, note func(*raft.InmemTransport)) suite {
 	return transportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
 		all, err := openInmem(n, timeout)
@@ -203,8 +206,8 @@ func faultyTransports(open func() faultyTransport, note func(*raft.InmemTranspor
 	})
 }
 
-// delivering is the suite for transports whose AppendEntries arrive as deliver makes
-// them.
+// delivering returns the conformance suite for transports on which deliver builds the RPC that
+// the receiver of an AppendEntries gets.
 func delivering(deliver func(request any, answer chan raft.RPCResponse) raft.RPC) suite {
 	return transportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
 		all, err := openInmem(n, timeout)
@@ -229,7 +232,8 @@ func TestCheckTransportFindsFaults(t *testing.T) {
 		faults = append(faults, fault{name: name, found: found, suite: faultyTransports(open, func(*raft.InmemTransport) {})})
 		return &faults[len(faults)-1]
 	}
-	// What hangs is ended by closing the transports under the faulty ones.
+	// addHang adds a fault that hangs. After the check, closing the underlying transports ends
+	// the hang.
 	addHang := func(name string, open func(released <-chan struct{}) faultyTransport, found map[string]string) {
 		var mu sync.Mutex
 		var opened []*raft.InmemTransport

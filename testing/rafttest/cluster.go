@@ -358,7 +358,7 @@ func (c *Cluster) Node(id raft.ServerID) *Node {
 // the server does not start.
 func (c *Cluster) AddNode() *Node {
 	c.t.Helper()
-	defer c.t.Cleanup(c.end) // as in newCluster
+	defer c.t.Cleanup(c.end) // registered last, so that the servers stop before their directories are removed
 	n, err := c.newNode()
 	if err == nil {
 		err = n.Start()

@@ -38,7 +38,8 @@ func TestClusterIDSurvivesCrash(t *testing.T) {
 	})
 }
 
-// CheckTransport accepts a transport that drops the field Cluster, and none that changes it.
+// CheckTransport accepts a transport that drops the field Cluster, and rejects one that
+// changes it.
 func TestCheckTransportClusterField(t *testing.T) {
 	keep := func(field uint64) uint64 { return field }
 	drop := func(uint64) uint64 { return 0 }

@@ -59,7 +59,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// onDisks runs a test on disks of many seeds, each in a bubble.
+// onDisks runs a test once for each of 50 seeds, on a new Disk in virtual time.
 func onDisks(t *testing.T, test func(t *testing.T, d *Disk)) {
 	t.Helper()
 	for seed := range uint64(50) {
@@ -67,17 +67,17 @@ func onDisks(t *testing.T, test func(t *testing.T, d *Disk)) {
 	}
 }
 
-// seenAll fails the test unless all of some outcomes were seen.
+// seenAll fails the test unless each of the given outcomes has occurred.
 func seenAll(t *testing.T, seen map[string]int, outcomes ...string) {
 	t.Helper()
 	for _, o := range outcomes {
 		if seen[o] == 0 {
-			t.Errorf("never %s: %v", o, seen)
+			t.Errorf("the outcome %q never occurred: %v", o, seen)
 		}
 	}
 }
 
-// share says how much of something was done.
+// share classifies done out of total as "none", "part" or "all".
 func share(done, total uint64) string {
 	switch done {
 	case 0:
@@ -89,8 +89,8 @@ func share(done, total uint64) string {
 	}
 }
 
-// A crash keeps what was acknowledged, and of the write under way a prefix, or
-// nothing, or all.
+// A crash keeps all acknowledged entries. Of a write in progress it keeps nothing, a prefix,
+// or everything.
 func TestDiskCrash(t *testing.T) {
 	seen := map[string]int{}
 	onDisks(t, func(t *testing.T, d *Disk) {
@@ -126,7 +126,7 @@ func TestDiskCrash(t *testing.T) {
 	seenAll(t, seen, "none", "part", "all")
 }
 
-// slowLogs takes a second for each write.
+// slowLogs is a log store that takes a second for each write.
 type slowLogs struct{ raft.LogStore }
 
 func (s slowLogs) StoreLogs(logs []*raft.Log) error {
@@ -134,8 +134,8 @@ func (s slowLogs) StoreLogs(logs []*raft.Log) error {
 	return s.LogStore.StoreLogs(logs)
 }
 
-// A write that a crash interrupts does not return while the crash still uses what it
-// was given, and one that has reached the stores is finished first.
+// A write that a crash interrupts does not return while the crash still uses the caller's
+// entries. A crash waits for a write that has already reached the underlying store.
 func TestDiskCrashWaits(t *testing.T) {
 	for _, hang := range []bool{true, false} {
 		race.Synctest(t, func(t *testing.T) {
@@ -183,7 +183,7 @@ func TestDiskCrashDelete(t *testing.T) {
 				d.Crash()
 				d.Release()
 				first, last := bounds(t, d.LogStore())
-				first = max(first, 1) // 0 if there is none
+				first = max(first, 1) // FirstIndex is 0 for an empty log
 				gone := tt.deleted(first, last)
 				if gone != first-1+20-last {
 					t.Errorf("left %d to %d", first, last)
@@ -195,7 +195,7 @@ func TestDiskCrashDelete(t *testing.T) {
 	}
 }
 
-// spy counts the calls of all stores.
+// spy implements all three stores, and counts the calls to them.
 type spy struct {
 	raft.InmemCommitTrackingStore
 	snaps *raft.InmemSnapshotStore
@@ -319,7 +319,8 @@ func create(s raft.SnapshotStore, index uint64) (raft.SnapshotSink, error) {
 	return s.Create(raft.SnapshotVersionMax, index, 1, raft.Configuration{}, 1, nil)
 }
 
-// storeCalls are all that a server can do with its stores, which have a snapshot.
+// storeCalls returns a function for each call that a server can make on a disk's stores. The
+// disk must already have a snapshot.
 func storeCalls(t *testing.T, d *Disk) map[string]func() error {
 	logs, stable, snaps := d.LogStore(), d.StableStore(), d.SnapshotStore()
 	tracker, batch := logs.(raft.CommitTrackingLogStore), stable.(raft.BatchStableStore)
@@ -363,7 +364,8 @@ func spiedDisk(t *testing.T) (*Disk, *spy) {
 	return NewDisk(s, s, s, 1), s
 }
 
-// Stores that were in use when the disk crashed never touch it again.
+// Stores that were obtained before a crash return ErrCrashed, and never touch the underlying
+// stores again.
 func TestDiskDead(t *testing.T) {
 	d, s := spiedDisk(t)
 	calls := storeCalls(t, d)
@@ -384,7 +386,7 @@ func TestDiskDead(t *testing.T) {
 	}
 }
 
-// Writes wait for a disk that hangs, reads don't, and a crash frees them.
+// A hung disk blocks writes but not reads. Release or a crash unblocks the writes.
 func TestDiskHang(t *testing.T) {
 	writes := []string{"StoreLog", "StoreLogs", "DeleteRange", "Set", "SetUint64", "SetAll", "Create", "sink.Write", "sink.Close"}
 	for name, end := range map[string]func(*Disk){"release": (*Disk).Release, "crash": (*Disk).Crash} {
@@ -440,8 +442,8 @@ func TestDiskLatency(t *testing.T) {
 	})
 }
 
-// A write that fails was done from the beginning on up to somewhere, and works when
-// the disk does.
+// A failed write stores only a prefix of its entries, and succeeds when it is repeated after
+// the fault has ended.
 func TestDiskFail(t *testing.T) {
 	seen := map[string]int{}
 	onDisks(t, func(t *testing.T, d *Disk) {
@@ -491,7 +493,7 @@ func TestDiskFailStable(t *testing.T) {
 	}
 }
 
-// A batch of the stable store is done or not done.
+// A crash leaves a batch of the stable store either fully written or not written at all.
 func TestDiskCrashStable(t *testing.T) {
 	seen := map[string]int{}
 	onDisks(t, func(t *testing.T, d *Disk) {
@@ -510,8 +512,8 @@ func TestDiskCrashStable(t *testing.T) {
 	}
 }
 
-// A snapshot is there after a crash if it was closed, perhaps if it was being closed,
-// and not if it was being written.
+// A snapshot survives a crash if it was closed, may survive if it was being closed, and is
+// lost if it was being written.
 func TestDiskCrashSnapshot(t *testing.T) {
 	seen := map[string]int{}
 	onDisks(t, func(t *testing.T, d *Disk) {
@@ -548,7 +550,7 @@ func TestDiskCrashSnapshot(t *testing.T) {
 	seenAll(t, seen, "none", "all")
 }
 
-// The commit index is never ahead of the entries that it came with.
+// The stored commit index is never ahead of the entries that were written with it.
 func TestDiskCommitIndex(t *testing.T) {
 	seen := map[string]int{}
 	onDisks(t, func(t *testing.T, d *Disk) {
@@ -574,9 +576,9 @@ func TestDiskCommitIndex(t *testing.T) {
 		commit, err := s.GetCommitIndex()
 		must(t, err)
 		if want := map[bool]uint64{true: 6, false: 2}[how == "all"]; commit != want {
-			t.Errorf("commit index %d behind a write of which %s was done", commit, how)
+			t.Errorf("the commit index is %d after a write of which %s was done", commit, how)
 		}
-		must(t, s.StoreLogs(entries(last+1, last+1))) // what was staged is forgotten
+		must(t, s.StoreLogs(entries(last+1, last+1))) // must not store the index that was staged before the crash
 		if after, _ := s.GetCommitIndex(); after != commit {
 			t.Errorf("commit index became %d without being staged", after)
 		}
@@ -598,7 +600,7 @@ type (
 func (m monotonic) IsMonotonic() bool         { return m.is }
 func (m monotonicTracking) IsMonotonic() bool { return true }
 
-// A disk's stores have the extensions of the stores under them and no others.
+// A Disk's stores implement exactly the optional interfaces of the underlying stores.
 func TestDiskExtensions(t *testing.T) {
 	store := raft.NewInmemCommitTrackingStore()
 	for _, tt := range []struct {
@@ -629,8 +631,8 @@ func TestDiskExtensions(t *testing.T) {
 	}
 }
 
-// A disk that lies loses what it has acknowledged last, and nothing from before, and
-// keeps the order.
+// With SetLying, a crash loses only the most recently acknowledged writes. The surviving
+// writes are a prefix of all writes, across both stores.
 func TestDiskLying(t *testing.T) {
 	seen := map[string]int{}
 	onDisks(t, func(t *testing.T, d *Disk) {
@@ -658,7 +660,7 @@ func TestDiskLying(t *testing.T) {
 	seenAll(t, seen, "none", "part", "all")
 }
 
-// What is forgotten of a truncation is there again, and what was compacted stays so.
+// With SetLying, a crash can undo a truncation but not a compaction.
 func TestDiskLyingDelete(t *testing.T) {
 	seen := map[string]int{}
 	onDisks(t, func(t *testing.T, d *Disk) {
@@ -681,7 +683,8 @@ func TestDiskLyingDelete(t *testing.T) {
 	}
 }
 
-// A process that ends takes nothing with it that was acknowledged, but its stores.
+// retire makes the existing stores unusable, but loses no acknowledged write, even with
+// SetLying.
 func TestDiskRetire(t *testing.T) {
 	onDisks(t, func(t *testing.T, d *Disk) {
 		d.SetLying(true)

@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Two servers by hand, without a node: one asks, the other answers, and then its
-// answers get lost.
+// Two transports exchange a request and its answer, without any node. After the link back is
+// cut, the answer is lost and the call times out.
 func ExampleNetwork() {
 	network := rafttest.NewNetwork(1)
 	a, b := network.Join("a"), network.Join("b")
@@ -49,12 +49,12 @@ func ExampleDisk() {
 	disk.Fail(errors.New("no space left on device"))
 	fmt.Println(logs.StoreLogs([]*raft.Log{{Index: 2}, {Index: 3}, {Index: 4}}))
 	last, err := logs.LastIndex()
-	fmt.Println(last, err) // some of them are there
+	fmt.Println(last, err) // the failed write has stored a prefix of its entries
 
 	disk.Crash()
 	_, err = logs.LastIndex()
 	fmt.Println(err)
-	last, err = disk.LogStore().LastIndex() // what a server finds that starts again
+	last, err = disk.LogStore().LastIndex() // a restarted server would open the store like this
 	fmt.Println(last, err)
 	// Output:
 	// no space left on device
@@ -114,9 +114,9 @@ func (s wordsSnapshot) Persist(sink raft.SnapshotSink) error {
 
 func (s wordsSnapshot) Release() {}
 
-// A history of calls, held to the log. Here a read that came after a write does not see
-// it. The log is that of the leader, or what an FSM has recorded; each entry has the
-// Extensions of its operation, as [raft.Raft.ApplyLog] gives them.
+// Model.Check compares a history of calls with the committed log, and here finds a read that
+// misses an earlier write. The log can come from the leader or from an FSM that records it.
+// Each entry carries the Extensions of its operation, as passed to [Raft.ApplyLog].
 func ExampleModel() {
 	history := rafttest.NewHistory()
 
@@ -142,8 +142,8 @@ func ExampleModel() {
 	// true stale read
 }
 
-// How a service is tested: its FSM on five servers, in virtual time. Messages get
-// lost and come twice while leaders crash; no acknowledged word may be forgotten.
+// This example tests a service's FSM on five servers, in virtual time. Messages are lost and
+// duplicated while leaders crash, and no acknowledged word may be lost.
 func TestExampleService(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		c := rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{
@@ -166,7 +166,7 @@ func TestExampleService(t *testing.T) {
 			}
 			crashed := c.LeaderNode()
 			crashed.Crash()
-			c.Leader() // the others go on without it
+			c.Leader() // waits until the other servers have elected a leader
 			if err := crashed.Start(); err != nil {
 				t.Fatal(err)
 			}

@@ -11,8 +11,9 @@ import (
 
 var _ raft.BatchingFSM = (*MockFSM)(nil)
 
-// With the tag every cluster of this package batches, so its other tests cover
-// the FSM within a node; this one says what the results are.
+// ApplyBatch returns a count for each command and nil for a configuration. The package's other
+// tests cover batching inside a node, because with the build tag batchtest every cluster
+// batches.
 func TestApplyBatch(t *testing.T) {
 	var fsm MockFSM
 	conf := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "b"}}}

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// This file tests that the package's wrappers and checks know Digest and Halt.
+// This file tests that the package's wrappers and checks support Digest and Halt.
 
 type sumFunc = func(context.Context) ([]byte, error)
 
@@ -27,7 +27,8 @@ func summed(state ...any) sumFunc {
 	return func(context.Context) ([]byte, error) { return text, nil }
 }
 
-// digestingSum is a sumFSM with a digest, to which a fault may add a salt.
+// digestingSum is a sumFSM with a digest. A test sets salt to make the digests of equal states
+// differ.
 type digestingSum struct {
 	sumFSM
 	salt uint64
@@ -198,7 +199,7 @@ func (f haltingBatches) ApplyBatch(entries []*raft.Log) []any {
 	return responses
 }
 
-// A server that halts is restarted, and then applies the entry once.
+// Simulate restarts a server that halts, and the server then applies the entry once.
 func TestSimulateRestartsAfterAHalt(t *testing.T) {
 	for seed, wrap := range []func(*haltingSum) raft.FSM{
 		func(f *haltingSum) raft.FSM { return f },
@@ -217,7 +218,7 @@ func TestSimulateRestartsAfterAHalt(t *testing.T) {
 	}
 }
 
-// An FSM gets the checks of the interfaces that it has.
+// CheckFSM runs only the checks for the interfaces that an FSM implements.
 func TestCheckFSMSelectsChecks(t *testing.T) {
 	o := newCheckOptions([]CheckOption{RareDeviation("ApplyBatch", "another FSM's")})
 	if got := checksFor(t, newSumFSM, o); len(got) != len(fsmChecks) || len(o.deviations) > 0 {

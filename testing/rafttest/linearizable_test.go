@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// textFSM appends its commands to a text and answers with it.
+// textFSM appends each command to a string, and returns the whole string as its response.
 type textFSM struct{ text string }
 
 func (f *textFSM) Apply(e *raft.Log) any {
@@ -48,7 +48,7 @@ var textModel = Model{
 	Read:   func(fsm raft.FSM, _ any) any { return fsm.(*textFSM).text },
 }
 
-// event is an operation in the shape of the tables below: the letters are commands.
+// event is an operation in the test tables below, where each command is one letter.
 type event struct{ Operation }
 
 func wrote(cmd string, call, ret, index uint64, response string) event {
@@ -67,8 +67,9 @@ func read(call, ret uint64, result string) event {
 	return event{Operation{Kind: Read, Outcome: Done, Call: call, Return: ret, Result: result}}
 }
 
-// parse gives the operations IDs, and makes the log: a letter is the entry of the
-// write of that command, "-" an entry that is no command, "?" a command of nobody.
+// parse numbers the operations and builds the committed log from a string. A letter stands for
+// the write of that command, "-" for an entry that is not a command, and "?" for a command
+// that no client sent.
 func parse(log string, events []event) (ops []Operation, committed []raft.Log) {
 	ids := map[string]uint64{}
 	for i, e := range events {
@@ -90,7 +91,7 @@ func TestModelCheck(t *testing.T) {
 		name   string
 		log    string
 		events []event
-		want   string // the properties that do not hold
+		want   string // the expected violations
 	}{
 		{"nothing", "", nil, ""},
 		{"a read of nothing", "", []event{read(1, 2, "")}, ""},
@@ -113,7 +114,8 @@ func TestModelCheck(t *testing.T) {
 		{"an unknown one before its call", "ba", []event{wrote("a", 1, 2, 2, "ba"), unknown("b", 3)}, reorderedWrites},
 		{"a wrong response", "ab", []event{wrote("a", 1, 2, 1, "a"), wrote("b", 3, 4, 2, "b")}, wrongResponse},
 
-		// Reads beside a write may or may not see it, but not one and then the other.
+		// A read that overlaps a write may see it or not, but once a read has seen the write,
+		// every later read must.
 		{"beside a write, not seen", "a", []event{wrote("a", 1, 4, 1, "a"), read(2, 3, "")}, ""},
 		{"beside a write, seen", "a", []event{wrote("a", 1, 4, 1, "a"), read(2, 3, "a")}, ""},
 		{"beside each other", "a", []event{wrote("a", 1, 6, 1, "a"), read(2, 4, "a"), read(3, 5, "")}, ""},
@@ -128,7 +130,8 @@ func TestModelCheck(t *testing.T) {
 		{"of what never was", "ab", []event{wrote("a", 1, 2, 1, "a"), wrote("b", 3, 4, 2, "ab"), read(5, 6, "b")}, impossibleRead},
 		{"of what was lost", "b", []event{unknown("a", 1), read(2, 3, "a"), wrote("b", 4, 5, 1, "b")}, impossibleRead},
 
-		// A read that nothing else bounds is bounded by another read.
+		// With writes of unknown outcome, only earlier reads limit which states a read may
+		// see.
 		{"a chain of reads", "abc", []event{
 			unknown("a", 1), unknown("b", 2), unknown("c", 3),
 			read(4, 5, "a"), read(6, 7, "ab"), read(8, 9, "abc")}, ""},
@@ -143,7 +146,7 @@ func TestModelCheck(t *testing.T) {
 	}
 }
 
-// properties names the properties that do not hold.
+// properties returns the names of the violated properties in err.
 func properties(err error) string {
 	var names []string
 	if all, ok := err.(interface{ Unwrap() []error }); ok {
@@ -157,7 +160,8 @@ func properties(err error) string {
 	return strings.Join(names, ", ")
 }
 
-// The clever choice of states for reads agrees with a search through all choices.
+// Model.Check, which gives each read the first state that fits, agrees with an exhaustive
+// search on random histories.
 func TestModelCheckAgreesWithSearch(t *testing.T) {
 	both := [2]int{}
 	for seed := range uint64(3000) {
@@ -173,15 +177,16 @@ func TestModelCheckAgreesWithSearch(t *testing.T) {
 		}
 	}
 	if both[0] < 300 || both[1] < 300 {
-		t.Errorf("%d good and %d bad histories", both[0], both[1])
+		t.Errorf("%d linearizable and %d other histories, want at least 300 of each", both[0], both[1])
 	}
 }
 
-// randomHistory is of four writes, which are in the log in the order of their calls, and
-// of five reads that may well have seen what they saw.
+// randomHistory returns four writes, logged in the order of their calls, and five reads with
+// plausible results.
 func randomHistory(rng *rand.Rand) (ops []Operation, committed []raft.Log) {
 	for i := range 9 {
-		// Long operations leave all freedom; these are short. No two events coincide.
+		// The operations are short, because long ones would allow almost any order. No two
+		// events coincide.
 		op := Operation{Kind: Write, Outcome: Done, Call: uint64(20*rng.IntN(20) + 2*i + 1)}
 		op.Return = op.Call + uint64(20*rng.IntN(6)) + 1
 		if i >= 4 {
@@ -209,8 +214,9 @@ func randomHistory(rng *rand.Rand) (ops []Operation, committed []raft.Log) {
 	return ops, committed
 }
 
-// searchReads tries to give every operation a moment, in an order that respects real
-// time, so that the writes are in their order and each read sees those before it.
+// searchReads checks linearizability by brute force. It looks for an order of the operations
+// that respects real time, keeps the writes in log order, and lets each read see exactly the
+// writes before it.
 func searchReads(ops []Operation, writes int) bool {
 	done := make([]bool, len(ops))
 	var place func(written, left int) bool
@@ -247,12 +253,13 @@ func listOperations(ops []Operation) string {
 	return b.String()
 }
 
-// stackError is an error that knows where it was made, as many packages make them.
+// stackError is an error that records where it was created, as errors with stack traces do.
 type stackError struct{ frame int }
 
 func (*stackError) Error() string { return "no such key" }
 
-// refusingFSM refuses every command, each time from elsewhere.
+// refusingFSM returns a stackError for every command. The errors of two FSMs differ only in
+// their frame.
 type refusingFSM struct {
 	textFSM
 	frame int
@@ -260,7 +267,8 @@ type refusingFSM struct {
 
 func (f *refusingFSM) Apply(*raft.Log) any { return &stackError{f.frame} }
 
-// Errors are compared by their texts: what else is in them may be a server's own.
+// Model.Check compares errors by their text, because their other fields may differ between
+// servers.
 func TestModelCheckComparesTextsOfErrors(t *testing.T) {
 	frame := 0
 	model := Model{NewFSM: func() raft.FSM {
@@ -272,6 +280,6 @@ func TestModelCheckComparesTextsOfErrors(t *testing.T) {
 	must(t, model.Check(ops, committed))
 	ops[0].Result = errors.New("another")
 	if model.Check(ops, committed) == nil {
-		t.Error("another error is taken for the same")
+		t.Error("an error with a different text counts as equal")
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// party is a server that notes the requests it gets, by their term, and answers each
-// with the same term. It scribbles over votes: each delivery must be a copy.
+// party is a fake server that records the term of each request, and answers with the same
+// term. It then modifies vote requests, to expose a network that does not copy them.
 type party struct {
 	*endpoint
 	mu   sync.Mutex
@@ -88,7 +88,7 @@ func expectSeen(t *testing.T, p *party, want ...uint64) {
 	}
 }
 
-// expectOutcome says how a request must end, and when.
+// expectOutcome sends a request, and checks its error and its exact duration.
 func expectOutcome(t *testing.T, from, to *party, term uint64, want error, after time.Duration) {
 	t.Helper()
 	took, err := from.ask(to, term)
@@ -134,8 +134,8 @@ func TestNetworkLoss(t *testing.T) {
 				}
 			}
 		}
-		// One of two messages is lost with probability 0.51. A lost answer leaves a
-		// request that was seen.
+		// A call fails with probability 0.51, because its request or its answer may be lost.
+		// If only the answer is lost, the receiver has still seen the request.
 		if seen := len(b.got()); failed < 30 || failed > 70 || seen <= 100-failed {
 			t.Errorf("%d of 100 have failed, %d were seen", failed, seen)
 		}
@@ -147,8 +147,8 @@ func TestNetworkLoss(t *testing.T) {
 	})
 }
 
-// A cut is of one direction: requests that way are lost, and answers to requests of
-// the other.
+// A cut drops all messages in one direction: the requests of one server, and its answers to
+// the other server's requests.
 func TestNetworkCut(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *Network, a, b, c *party) {
 		n.Cut("a", "b")
@@ -160,14 +160,15 @@ func TestNetworkCut(t *testing.T) {
 		n.Heal()
 		expectOutcome(t, a, b, 4, nil, 0)
 
-		// What is under way is lost too.
+		// A cut also drops the messages that are in flight.
 		n.SetLatency(10*time.Millisecond, 10*time.Millisecond)
 		time.AfterFunc(5*time.Millisecond, func() { n.Cut("a", "b") })
 		time.AfterFunc(15*time.Millisecond, n.Heal)
 		expectOutcome(t, a, b, 5, errTimeout, requestTimeout)
 		expectSeen(t, b, 4)
 
-		// What is sent over a cut link is lost, although it is healed at once.
+		// A message sent over a cut link is lost, even if the link is healed before the
+		// message would arrive.
 		n.Cut("a", "b")
 		time.AfterFunc(5*time.Millisecond, n.Heal)
 		expectOutcome(t, a, b, 6, errTimeout, requestTimeout)
@@ -211,7 +212,8 @@ func TestNetworkPartition(t *testing.T) {
 	}
 }
 
-// A server that is down refuses, and one that goes down stops asking.
+// A call to a server that is down is refused at once, and a server that goes down fails its
+// own calls.
 func TestNetworkDown(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *Network, a, b, _ *party) {
 		n.SetLatency(time.Millisecond, time.Millisecond)
@@ -228,7 +230,7 @@ func TestNetworkDown(t *testing.T) {
 		}
 		expectOutcome(t, b, a, 2, raft.ErrTransportShutdown, 0)
 
-		// A new server in the place of one that has a call under way.
+		// A server's pending call fails when a new server joins at its address.
 		n.Stall("a")
 		time.AfterFunc(time.Millisecond, func() { join(t, n, "a") })
 		expectOutcome(t, a, b, 3, raft.ErrTransportShutdown, time.Millisecond)
@@ -254,7 +256,7 @@ func TestNetworkDuplication(t *testing.T) {
 			t.Errorf("repeats of %v, counts %+v", repeats, n.Counts())
 		}
 
-		// The answer to a repeat is nobody's, not even if the request was lost.
+		// The answer to a duplicate is discarded, even if the original request was lost.
 		for term := range uint64(10) {
 			n.SetLoss(1)
 			time.AfterFunc(time.Nanosecond, func() { n.SetLoss(0) })
@@ -268,8 +270,8 @@ func TestNetworkDuplication(t *testing.T) {
 	})
 }
 
-// What a stalled server sends and is sent comes when it goes on, in order, although
-// nobody waits for it any more.
+// Messages from and to a stalled server are delivered in order when it resumes, even if their
+// calls have timed out.
 func TestNetworkStall(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *Network, a, b, c *party) {
 		n.Stall("b")
@@ -281,7 +283,7 @@ func TestNetworkStall(t *testing.T) {
 		expectSeen(t, b)
 		expectSeen(t, a)
 
-		n.Stall("a") // what b releases is held up for a
+		n.Stall("a") // the messages that b releases are now held for a
 		n.Resume("b")
 		expectSeen(t, b)
 		n.Resume("a")
@@ -294,7 +296,7 @@ func TestNetworkStall(t *testing.T) {
 	})
 }
 
-// A server that does not take its requests loses none of them.
+// Requests to a server that does not read its Consumer channel are queued, and none is lost.
 func TestNetworkBacklog(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		n := NewNetwork(1)
@@ -342,7 +344,7 @@ func TestNetworkIntercept(t *testing.T) {
 	})
 }
 
-// A request is copied: what the sender does with its own has no effect.
+// The network copies a request, so the sender's later changes do not reach the receiver.
 func TestNetworkCopies(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *Network, a, b, _ *party) {
 		n.SetLatency(time.Millisecond, time.Millisecond)
@@ -390,8 +392,8 @@ func terms(count int) (all []uint64) {
 	return all
 }
 
-// However the latencies are drawn, what is sent over a pipeline arrives in order and
-// is answered in order, and is under way at the same time.
+// A pipeline's requests travel concurrently, and arrive and are answered in order, whatever
+// their random latencies are.
 func TestNetworkPipeline(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *Network, a, b, _ *party) {
 		const count, latency = 100, 50 * time.Millisecond
@@ -415,8 +417,8 @@ func TestNetworkPipeline(t *testing.T) {
 	})
 }
 
-// Nothing passes a lost message of a pipeline, and when its time is up the pipeline
-// is of no use.
+// After a message of a pipeline is lost, no later message arrives, and the pipeline breaks
+// when the request times out.
 func TestNetworkPipelineBreaks(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *Network, a, b, _ *party) {
 		for name, fault := range map[string]func(){
@@ -432,7 +434,7 @@ func TestNetworkPipelineBreaks(t *testing.T) {
 			p, futures := pipe(t, a, b, 3)
 			for _, f := range futures {
 				if err := f.Error(); err != nil {
-					t.Errorf("%s: error %v before it", name, err)
+					t.Errorf("%s: error %v before the fault", name, err)
 				}
 			}
 			seen := len(b.got())
@@ -464,7 +466,7 @@ func TestNetworkPipelineBreaks(t *testing.T) {
 	})
 }
 
-// Requests that the stalled end of a pipeline was sent arrive in order when it goes on.
+// Pipelined requests to a stalled server arrive in order when the server resumes.
 func TestNetworkPipelineStall(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *Network, a, b, _ *party) {
 		n.SetLatency(0, 30*time.Millisecond)
@@ -485,7 +487,7 @@ func TestNetworkPipelineStall(t *testing.T) {
 	})
 }
 
-// A pipeline that nobody takes answers from makes senders wait, and loses nothing.
+// A pipeline whose answers are not consumed blocks its sender, and loses nothing.
 func TestNetworkPipelineWindow(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *Network, a, b, _ *party) {
 		p, err := a.AppendEntriesPipeline("", "b")
@@ -500,7 +502,7 @@ func TestNetworkPipelineWindow(t *testing.T) {
 		}()
 		time.Sleep(time.Minute)
 		if got := len(b.got()); got >= count {
-			t.Errorf("%d requests were sent, of which no answer was taken", got)
+			t.Errorf("%d requests were sent although no answer was consumed", got)
 		}
 		for i := range count {
 			if f := <-p.Consumer(); f.Error() != nil || f.Response().Term != uint64(i) {
@@ -533,9 +535,9 @@ func TestNetworkSnapshot(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		data   io.Reader
-		fault  func(*Network) // in the middle of the stream
-		want   error          // of the sender, nil for none
-		reader error          // of the receiver, in the middle
+		fault  func(*Network) // is injected halfway through the stream
+		want   error          // the sender's error, or nil
+		reader error          // the receiver's error when it reads the second half
 		took   time.Duration
 	}{
 		{"all well", bytes.NewReader(state), func(*Network) {}, nil, nil, 0},
@@ -555,7 +557,7 @@ func TestNetworkSnapshot(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			race.Synctest(t, func(t *testing.T) {
 				n := NewNetwork(1)
-				n.SetDuplication(1) // not of these
+				n.SetDuplication(1) // snapshots must be exempt from duplication
 				sender := n.join("sender")
 				t.Cleanup(sender.close)
 				var rest []byte
@@ -591,7 +593,7 @@ type errReader struct{ err error }
 
 func (r errReader) Read([]byte) (int, error) { return 0, r.err }
 
-// The receiver never reads once the sender's call has returned.
+// The receiver cannot read from the sender's reader once the sender's call has returned.
 func TestNetworkSnapshotRevoked(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		n := NewNetwork(1)

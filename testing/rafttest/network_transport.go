@@ -377,7 +377,7 @@ func copyRequest(args any) any {
 	case *raft.InstallSnapshotRequest:
 		return copyOf(args)
 	default:
-		panic(fmt.Sprintf("rafttest: a request of type %T", args))
+		panic(fmt.Sprintf("rafttest: unknown request type %T", args))
 	}
 }
 

@@ -170,7 +170,7 @@ func (n *Node) Wipe() {
 	if n.Up() {
 		n.cluster.FailNowf("server %s is up and can't be wiped", n.id)
 	}
-	defer n.cluster.t.Cleanup(n.cluster.end) // as in newCluster
+	defer n.cluster.t.Cleanup(n.cluster.end) // registered last, so that the servers stop before their directories are removed
 	disk, err := n.cluster.newDisk(n.id)
 	if err != nil {
 		n.cluster.FailNowf("disk of server %s: %v", n.id, err)

@@ -25,7 +25,8 @@ func inBubble(t *testing.T, opts MakeClusterOpts, test func(t *testing.T, c *Clu
 	})
 }
 
-// acknowledge applies commands on whoever leads, until each is acknowledged.
+// acknowledge applies each command on the current leader, and retries until it is
+// acknowledged.
 func acknowledge(c *Cluster, commands ...string) (index uint64) {
 	c.t.Helper()
 	for _, cmd := range commands {
@@ -39,8 +40,8 @@ func acknowledge(c *Cluster, commands ...string) (index uint64) {
 	return index
 }
 
-// A server that crashes or is stopped comes back with what its disk has, and one
-// that was wiped with nothing; both catch up.
+// A server that crashed or was stopped restarts from its disk, and a wiped server restarts
+// empty. Both catch up.
 func TestNodeRestarts(t *testing.T) {
 	for name, down := range map[string]func(*Node) error{
 		"stop":  (*Node).Stop,
@@ -75,7 +76,7 @@ func TestNodeRestarts(t *testing.T) {
 					t.Fatal(err)
 				}
 				if n.Up() {
-					t.Error("it is up")
+					t.Error("the server is still up")
 				}
 				acknowledge(c, "c")
 				if err := n.Start(); err != nil {
@@ -88,21 +89,21 @@ func TestNodeRestarts(t *testing.T) {
 					t.Error("the FSM was not made anew")
 				}
 				if err := n.Start(); err == nil {
-					t.Error("a server that is up starts again")
+					t.Error("Start succeeds on a server that is already up")
 				}
 			})
 		})
 	}
 }
 
-// What hangs when a server is stopped does not reach the disk later.
+// A write that hangs when its server is stopped never reaches the disk.
 func TestNodeStopHanging(t *testing.T) {
 	inBubble(t, MakeClusterOpts{Peers: 1}, func(t *testing.T, c *Cluster) {
 		acknowledge(c, "a")
 		n := c.LeaderNode()
 		n.Disk().Hang()
 		f := n.Raft().Apply([]byte("b"), 0)
-		time.Sleep(time.Second) // until the write is under way
+		time.Sleep(time.Second) // lets the write begin
 		if err := n.Stop(); err == nil {
 			t.Error("Stop does not say that a write hangs")
 		}
@@ -118,8 +119,8 @@ func TestNodeStopHanging(t *testing.T) {
 	})
 }
 
-// A leader that is paused is deposed without noticing it, does nothing meanwhile, and
-// when it goes on it follows.
+// A paused leader is deposed without noticing and writes nothing. When it resumes, it becomes
+// a follower.
 func TestNodePause(t *testing.T) {
 	inBubble(t, MakeClusterOpts{Peers: 3}, func(t *testing.T, c *Cluster) {
 		acknowledge(c, "a")
@@ -146,7 +147,7 @@ func TestNodePause(t *testing.T) {
 			t.Errorf("a paused server has written: %+v, before %+v", after, before)
 		}
 		if c.Network().Counts().Stalled == 0 {
-			t.Error("what a paused server is sent arrives")
+			t.Error("no message to the paused server was stalled")
 		}
 		old.Resume()
 		must(t, <-written)
@@ -156,7 +157,8 @@ func TestNodePause(t *testing.T) {
 	})
 }
 
-// A new server joins, is found by its ID, and every wait sees what it waits for.
+// AddNode starts a server that Node finds by its ID, and each waiting helper returns once its
+// condition holds.
 func TestWaits(t *testing.T) {
 	inBubble(t, MakeClusterOpts{Peers: 3}, func(t *testing.T, c *Cluster) {
 		index := acknowledge(c, "a", "b")
@@ -170,7 +172,7 @@ func TestWaits(t *testing.T) {
 		}
 		must(t, leader.Raft().AddVoter(n.ID(), n.Address(), 0, 0).Error())
 		var want raft.Configuration
-		for _, n := range c.Nodes() { // in another order
+		for _, n := range c.Nodes() { // the order of the members must not matter
 			want.Servers = append([]raft.Server{{ID: n.ID(), Address: n.Address()}}, want.Servers...)
 		}
 		c.WaitForConfiguration(want)
@@ -182,13 +184,13 @@ func TestWaits(t *testing.T) {
 		c.WaitForSnapshot(index, n)
 
 		n.Crash()
-		c.WaitForApplied(acknowledge(c, "c")) // of those that are up
+		c.WaitForApplied(acknowledge(c, "c")) // waits only for the servers that are up
 		must(t, n.Start())
 		c.WaitForReplication(3)
 	})
 }
 
-// Options reach the servers: network, disks and configuration.
+// The servers use the network, the disks and the configuration that MakeClusterOpts gives.
 func TestOptions(t *testing.T) {
 	network := NewNetwork(1)
 	disks := map[raft.ServerID]*Disk{}
@@ -226,17 +228,17 @@ func TestMakeDiskFails(t *testing.T) {
 	}
 }
 
-// Clusters that were merged share one network: faults set by either handle reach all
-// servers, and the servers of the two are apart until they are connected.
+// Merged networks share their state, so a fault set on either one affects all servers. The two
+// groups of servers stay partitioned until Heal.
 func TestMergeNetworks(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		a, b := NewNetwork(1), NewNetwork(2)
 		x, y := join(t, a, "x"), join(t, b, "y")
 		b.SetLatency(time.Millisecond, time.Millisecond)
 		b.Stall("y")
-		go x.ask(y, 1) // unknown there, refused
+		go x.ask(y, 1) // y is not in this network yet, so the call is refused
 		must(t, a.merge(b))
-		must(t, a.merge(b)) // nothing is left to do
+		must(t, a.merge(b)) // a second merge does nothing
 		expectOutcome(t, x, y, 2, errTimeout, requestTimeout)
 		a.Heal()
 		time.AfterFunc(10*time.Millisecond, func() { b.Resume("y") })
@@ -256,8 +258,8 @@ func TestMergeNetworks(t *testing.T) {
 	})
 }
 
-// The FSM that a node gets has the optional methods of the user's, and all wait while
-// it is held.
+// The FSM wrapper that pauses a node has the same optional methods as the user's FSM, and
+// every method blocks while the gate is held.
 func TestHeldFSM(t *testing.T) {
 	for _, tt := range []struct {
 		fsm             raft.FSM

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// wedgedFSM does something bad at its third command.
+// wedgedFSM calls third, which hangs or panics, when it applies its third command.
 type wedgedFSM struct {
 	sumFSM
 	commands int
@@ -25,8 +25,9 @@ func (f *wedgedFSM) Apply(e *raft.Log) any {
 	return f.sumFSM.Apply(e)
 }
 
-// However badly a simulation ends, it names its seed and, if the process lives, what was done. That ends the test or the
-// process, so it is one of its own.
+// A simulation that hangs, fails or panics always prints its seed and, if the process
+// survives, its schedule of faults. These failures end the test or the process, so they run in
+// a child process.
 func TestSimulateAlwaysNamesItsSeed(t *testing.T) {
 	const key = "RAFTTEST_SIMULATE_SEED"
 	if os.Getenv(key) == "" {

@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// A service's FSM, its commands and its reads under everything that can go wrong, for
-// two minutes of virtual time. If this fails it names what does not hold, what had been
-// done to the cluster, and what clients saw of it; the same Seed makes it likely again.
+// This example runs a service's FSM, commands and reads under random faults, for two minutes
+// of virtual time. A failure names the violated property, the injected faults and the clients'
+// results. The same Seed is likely to reproduce it.
 func TestExampleSimulate(t *testing.T) {
 	draw := func(rng *rand.Rand) string { return []string{"raft", "log", "term"}[rng.IntN(3)] }
 	report := rafttest.Simulate(t, rafttest.SimulateOptions{
@@ -42,8 +42,9 @@ func (w forgettingWords) Apply(log *raft.Log) any {
 	return 0
 }
 
-// Two releases of a service in one cluster, whose servers are upgraded and rolled back. The simulation passes with the
-// service's gate. Without the gate it names the command that needs one.
+// This example runs two releases of a service in one cluster, while servers are upgraded and
+// rolled back. The simulation passes if Gate calls RequireVersion for the new command. Without
+// Gate it fails, and names that command.
 func TestExampleSimulateUpgrade(t *testing.T) {
 	draw := func(commands ...string) func(*rand.Rand, int) []byte {
 		return func(rng *rand.Rand, _ int) []byte { return []byte(commands[rng.IntN(len(commands))]) }

@@ -286,7 +286,7 @@ func (f *simFSM) Snapshot() (raft.FSMSnapshot, error) {
 	return &simSnapshot{user, f, f.position}, nil
 }
 
-var errTrouble = errors.New("rafttest: the simulation makes it fail")
+var errTrouble = errors.New("rafttest: a failure injected by the simulation")
 
 // Restore loads a snapshot into the user's FSM, subject to injected delays and failures. It first reads the
 // applied index and the entry count that simSnapshot put before the data.

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// The log store that counts truncations has the optional methods that the one under it
-// has, and counts the ends that are cut off.
+// countTruncations keeps the optional interfaces of the store that it wraps, and counts only
+// deletions of a log suffix.
 func TestCountTruncations(t *testing.T) {
 	for _, store := range []raft.LogStore{
 		raft.NewInmemStore(),
@@ -50,7 +50,8 @@ func TestCountTruncations(t *testing.T) {
 	}
 }
 
-// twoFSMs returns two FSMs of a simulation that share a journal, and what is found.
+// twoFSMs returns two simulation FSMs that share a journal, and a function that returns and
+// clears the violations found.
 func twoFSMs() (a, b *simFSM, found func() string) {
 	var properties []string
 	j := newJournal(func(v *Violation) { properties = append(properties, v.Property) })
@@ -111,7 +112,7 @@ func TestSimFSM(t *testing.T) {
 	}
 }
 
-// A simulation's FSM has the optional methods of the user's.
+// The simulation's FSM wrapper has the same optional methods as the user's FSM.
 func TestSimFSMExtensions(t *testing.T) {
 	for _, tt := range []struct {
 		user                 raft.FSM
@@ -152,7 +153,8 @@ func TestSimulateBatches(t *testing.T) {
 	Simulate(t, opts)
 }
 
-// extensionsFSM counts commands that have Extensions: to some services these mean something.
+// extensionsFSM counts the commands that arrive with Extensions, which some services
+// interpret.
 type extensionsFSM struct {
 	sumFSM
 	seen *atomic.Int32
@@ -165,7 +167,8 @@ func (f *extensionsFSM) Apply(e *raft.Log) any {
 	return f.sumFSM.Apply(e)
 }
 
-// What a simulation puts into the entries to know them again no FSM sees, in the cluster or in a replay.
+// The operation IDs that a simulation stores in Extensions are hidden from every FSM, in the
+// cluster and in a replay.
 func TestSimulateHidesItsMarks(t *testing.T) {
 	var seen atomic.Int32
 	opts := sumOptions(1)
@@ -176,18 +179,19 @@ func TestSimulateHidesItsMarks(t *testing.T) {
 	}
 }
 
-// membersFSM has the configurations in its state.
+// membersFSM includes the cluster's configurations in its state.
 type membersFSM struct{ sumFSM }
 
 func (f *membersFSM) StoreConfiguration(index uint64, c raft.Configuration) {
 	f.Apply(&raft.Log{Data: fmt.Append(nil, index, c)})
 }
 
-// A service may keep the members of its cluster in its FSM: all servers have been told the same.
+// Simulate accepts an FSM that keeps the configurations in its state, because all servers are
+// given the same ones.
 func TestSimulateKeepsConfigurations(t *testing.T) {
 	opts := sumOptions(1)
 	opts.Duration, opts.Query, opts.Read = 30*time.Second, nil, nil
-	opts.Equal = func(a, b any) bool { return true } // what Apply returns has the configurations in it
+	opts.Equal = func(a, b any) bool { return true } // the responses depend on configurations, which the replay omits
 	opts.NewFSM = func() raft.FSM { return new(membersFSM) }
 	Simulate(t, opts)
 }

@@ -18,8 +18,9 @@ import (
 
 var upgradeSeeds = flag.Uint64("upgrades", 4, "how many clusters TestSimulateUpgrades simulates")
 
-// releasedFSM is a sumFSM of version 1 or 2. Version 2 adds the commands that begin with "new", and its snapshots begin
-// with that word once it has applied one. Version 1 panics at both.
+// releasedFSM is a sumFSM of version 1 or 2. Version 2 adds commands that begin with "new",
+// and its snapshots begin with that word once it has applied such a command. Version 1 panics
+// on these commands and snapshots.
 type releasedFSM struct {
 	digestingSum
 	version int
@@ -86,7 +87,8 @@ func upgradeOptions(seed uint64) SimulateOptions {
 	return opts
 }
 
-// Upgrades and rollbacks in any order, amid all faults, never give an old FSM a gated command or snapshot (R42).
+// An old FSM never gets a command or snapshot that needs the new version, whatever the order
+// of upgrades, rollbacks and faults (R42).
 func TestSimulateUpgrades(t *testing.T) {
 	var total SimulateCounts
 	isEnough := func() bool { return total.Upgrades > 0 && total.Rollbacks > 0 && total.Comparisons > 0 }
@@ -103,11 +105,12 @@ func TestSimulateUpgrades(t *testing.T) {
 	}
 	t.Logf("%v", &total)
 	if !isEnough() {
-		t.Error("that is too little")
+		t.Error("the simulations lack an upgrade, a rollback or a comparison")
 	}
 }
 
-// A rollback after the gate is refused, and the server gets the new binary again.
+// Once the new version is required, a rollback fails, and the simulation gives the server the
+// new binary again.
 func TestSimulateRefusesRollbacks(t *testing.T) {
 	opts := upgradeOptions(1)
 	opts.Nodes, opts.Faults.Every, opts.Duration = 1, -1, 2*time.Minute
@@ -120,7 +123,8 @@ func TestSimulateRefusesRollbacks(t *testing.T) {
 	}
 }
 
-// quirkyTable returns the constructor of a tableFSM that does something else for the key "new".
+// quirkyTable returns the constructor of a tableFSM that calls quirk for commands with the key
+// "new".
 func quirkyTable(quirk func(f *tableFSM, key, value string) any) func() raft.FSM {
 	return func() raft.FSM {
 		return newTable(&tableFSM{apply: func(f *tableFSM, _ *raft.Log, key, value string) any {
@@ -133,7 +137,8 @@ func quirkyTable(quirk func(f *tableFSM, key, value string) any) func() raft.FSM
 	}
 }
 
-// A forgotten gate is found, however the old FSM reacts.
+// Simulate detects a command that lacks its RequireVersion, whether the old FSM panics, halts,
+// returns an error, ignores the command or fails to restore.
 func TestSimulateFindsAForgottenGate(t *testing.T) {
 	understands := func(f *tableFSM, key, value string) any { f.set(key, value); return nil }
 	restores := func(after func(f *tableFSM) error) func() raft.FSM {

@@ -252,7 +252,7 @@ func (c *Cluster) mock(n *Node) *MockFSM {
 	c.t.Helper()
 	m := mockFSM(n.FSM())
 	if m == nil {
-		c.FailNowf("the FSM of %s, a %T, is no MockFSM and no WrappingFSM around one", n.id, n.FSM())
+		c.FailNowf("the FSM of %s, a %T, is neither a MockFSM nor a WrappingFSM around one", n.id, n.FSM())
 	}
 	return m
 }
