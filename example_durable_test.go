@@ -28,12 +28,12 @@ var (
 	position = []byte("position")
 )
 
-// openTable opens the table in a directory, where its state is found again after a crash.
+// openTable opens or creates the table in a directory. The table's state survives a crash.
 func openTable(dir string) (*table, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	// With enough room in its map a database can be written while a snapshot is read.
+	// A large initial memory map lets bbolt accept writes while a snapshot is being read.
 	db, err := bbolt.Open(filepath.Join(dir, "table.db"), 0o600, &bbolt.Options{Timeout: time.Second, InitialMmapSize: 1 << 30})
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (t *table) Apply(e *raft.Log) interface{} {
 		return errors.Join(tx.Bucket(rows).Put(key, value), setPosition(tx, e.Index, e.Term))
 	})
 	if err != nil {
-		panic(err) // whoever goes on without an entry differs from the others for ever
+		panic(err) // A server that skipped an entry would differ from the others for ever.
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func setPosition(tx *bbolt.Tx, index, term uint64) error {
 	return tx.Bucket(position).Put(position, binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, index), term))
 }
 
-// LastDurable makes it a [raft.DurableFSM].
+// LastDurable returns the position of the last stored entry. This method makes the table a [raft.DurableFSM].
 func (t *table) LastDurable() (index, term uint64, err error) {
 	err = t.db.View(func(tx *bbolt.Tx) error {
 		if b := tx.Bucket(position).Get(position); b != nil {
@@ -105,7 +105,7 @@ func (s tableSnapshot) Persist(sink raft.SnapshotSink) error {
 	}).Persist(sink)
 }
 
-func (s tableSnapshot) Release() { _ = s.Rollback() } // it was only read
+func (s tableSnapshot) Release() { _ = s.Rollback() } // A read-only transaction has nothing to lose.
 
 // RestoreAt replaces the table in one transaction.
 func (t *table) RestoreAt(snapshot io.ReadCloser, index, term uint64) error {
@@ -133,8 +133,8 @@ func (t *table) RestoreAt(snapshot io.ReadCloser, index, term uint64) error {
 // Restore is never called for a DurableFSM.
 func (t *table) Restore(snapshot io.ReadCloser) error { return t.RestoreAt(snapshot, 0, 0) }
 
-// A state machine in a database is not made anew when its server starts: it goes on with the entry after the last one
-// that it has.
+// This example keeps the state machine in a database. After a restart the state is not rebuilt: Raft continues with the
+// entry after the last one that the database has.
 func ExampleDurableFSM() {
 	dir, err := os.MkdirTemp("", "raft-example")
 	if err != nil {
@@ -158,7 +158,7 @@ func ExampleDurableFSM() {
 		log.Fatal(err)
 	}
 
-	// What NewRaft is given at the next start, and what it asks then.
+	// At the next start NewRaft would get this reopened table, and call its LastDurable.
 	state, err = openTable(filepath.Join(dir, "state"))
 	if err != nil {
 		log.Fatal(err)
@@ -172,12 +172,12 @@ func ExampleDurableFSM() {
 	// next entry: 4 after one of term 2 <nil>
 }
 
-// The table of the example keeps what DurableFSM asks for.
+// The example's table fulfils the contract of DurableFSM.
 func TestDurableExample(t *testing.T) {
 	open := func(dir string) (*table, error) {
 		state, err := openTable(dir)
 		if err == nil {
-			state.db.NoSync = true // the process is killed, not the machine
+			state.db.NoSync = true // The check kills only the process, not the machine, so fsync is unnecessary.
 		}
 		return state, err
 	}

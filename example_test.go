@@ -38,7 +38,7 @@ func (s *kv) Get(key string) string {
 	return s.m[key]
 }
 
-// Apply must do the same on every server: no clock, no randomness, no outside.
+// Apply must be deterministic, so it must not use the clock, randomness or external services.
 func (s *kv) Apply(l *raft.Log) interface{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -53,7 +53,7 @@ func (s *kv) Apply(l *raft.Log) interface{} {
 	return len(s.m)
 }
 
-// Snapshot takes a copy, which is written to the sink while commands go on.
+// Snapshot copies the map, so that the copy can be written to the sink while Apply continues.
 func (s *kv) Snapshot() (raft.FSMSnapshot, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -92,8 +92,8 @@ func start(dir, addr string, id raft.ServerID, fsm raft.FSM) (*raft.Raft, raft.T
 	if err != nil {
 		return nil, nil, err
 	}
-	// Only on the first server of a cluster, where it has no effect after the first start. One that is to join it must
-	// start without this.
+	// Bootstrap only the first server of a cluster. The call has no effect after the first start. A server that will
+	// join an existing cluster must skip it.
 	first := raft.Configuration{Servers: []raft.Server{{ID: id, Address: trans.LocalAddr()}}}
 	if err := raft.BootstrapCluster(conf, store, store, snapshots, trans, first); err != nil && err != raft.ErrCantBootstrap {
 		return nil, nil, err
@@ -102,8 +102,8 @@ func start(dir, addr string, id raft.ServerID, fsm raft.FSM) (*raft.Raft, raft.T
 	return r, trans, err
 }
 
-// A cluster of one server, durable, reachable over TCP. Others are started without BootstrapCluster, and added with
-// AddServer.
+// This example runs a durable cluster of one server that is reachable over TCP. Further servers would be started
+// without BootstrapCluster, and added with AddServer.
 func Example() {
 	dir, err := os.MkdirTemp("", "raft-example")
 	if err != nil {
@@ -121,13 +121,13 @@ func Example() {
 
 	future := r.Apply([]byte("color=green"), 5*time.Second)
 	if err := future.Error(); err != nil {
-		log.Fatal(err) // see Apply for what each error means for the command
+		log.Fatal(err) // The documentation of Apply says what each error means for the command.
 	}
 	fmt.Println("keys:", future.Response())
 
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	if _, err := r.ReadIndex(ctx); err != nil { // from here the local state is fresh
+	if _, err := r.ReadIndex(ctx); err != nil { // After ReadIndex the local state is up to date.
 		log.Fatal(err)
 	}
 	fmt.Println("color:", state.Get("color"))
@@ -136,8 +136,7 @@ func Example() {
 	// color: green
 }
 
-// The leader changes the membership, one server at a time. A server that is to vote
-// gets the log first, without a vote.
+// This example adds a voter in two steps on the leader. The new server first receives the log as a non-voter.
 func ExampleRaft_AddVoter() {
 	join := func(leader *raft.Raft, id raft.ServerID, addr raft.ServerAddress) error {
 		if err := leader.AddNonvoter(id, addr, 0, 10*time.Second).Error(); err != nil {
@@ -148,14 +147,14 @@ func ExampleRaft_AddVoter() {
 		if err := conf.Error(); err != nil {
 			return err
 		}
-		// Only if nobody has changed the membership meanwhile.
+		// With conf.Index() the call fails if the membership has changed in the meantime.
 		return leader.AddVoter(id, addr, conf.Index(), 10*time.Second).Error()
 	}
 	_ = join
 }
 
-// A service that does something on the leader only watches NotifyCh, which gets every
-// change, in order.
+// A service that runs a task only on the leader can watch NotifyCh, which receives every gain and loss of leadership in
+// order.
 func ExampleConfig_notifyCh() {
 	changes := make(chan bool, 1)
 	conf := raft.DefaultConfig()
@@ -171,10 +170,10 @@ func ExampleConfig_notifyCh() {
 	}()
 }
 
-// A service that does something on the leader only, and sends clients to it from the other servers.
+// This example runs a task only on the leader, and redirects clients to the leader from the other servers.
 func ExampleRaft_WatchLeader() {
 	watch := func(ctx context.Context, r *raft.Raft, self raft.ServerID) {
-		for leader := range r.WatchLeader(ctx) { // until ctx is done or r has ended
+		for leader := range r.WatchLeader(ctx) { // The channel closes when ctx is done or r has shut down.
 			switch leader.ID {
 			case self:
 				fmt.Println("start what only the leader does")
@@ -188,7 +187,7 @@ func ExampleRaft_WatchLeader() {
 	_ = watch
 }
 
-// An HTTP handler for operators and monitors.
+// This example serves a node's status over HTTP, for operators and monitoring.
 func ExampleRaft_Status() {
 	dir, err := os.MkdirTemp("", "raft-example")
 	if err != nil {
@@ -207,7 +206,7 @@ func ExampleRaft_Status() {
 		}
 	}
 	http.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(r.Status()) // the client may be gone
+		_ = json.NewEncoder(w).Encode(r.Status()) // An error means only that the client has gone.
 	})
 
 	status := r.Status()
@@ -224,7 +223,7 @@ type counter struct {
 func (c *counter) ApplyBatch(entries []*raft.Log) []interface{} {
 	results := make([]interface{}, len(entries))
 	for i, e := range entries {
-		if e.Type == raft.LogCommand { // the others are LogConfiguration
+		if e.Type == raft.LogCommand { // The other entries are of type LogConfiguration.
 			c.total += len(e.Data)
 			results[i] = c.total
 		}
@@ -239,8 +238,8 @@ func ExampleBatchingFSM() {
 	// Output: [2 5]
 }
 
-// tracedLog is a log store that sees what is read from another. Without ReadsLogsOf it
-// would be read by GetLog only.
+// tracedLog wraps a log store and reports each entry that is read. Without the method ReadsLogsOf, Raft would ignore
+// its ReadLogs and use only GetLog.
 type tracedLog struct {
 	raft.LogStore
 	read func(index uint64)
@@ -260,22 +259,22 @@ func (t *tracedLog) ReadLogs(first, last uint64, visit func(*raft.Log) bool) err
 
 func (t *tracedLog) ReadsLogsOf() raft.LogStore { return t }
 
-// A store that wraps another can read ranges whether the other can or not.
+// A wrapping store can offer ReadLogs whether or not the wrapped store does.
 func ExampleReadLogs() {
 	store := &tracedLog{raft.NewInmemStore(), func(index uint64) { fmt.Print(index, " ") }}
 	_ = store.StoreLogs([]*raft.Log{{Index: 1}, {Index: 2, Data: []byte("x=1")}, {Index: 3, Data: []byte("y=22")}})
 
 	size := 0
 	err := raft.ReadLogs(store, 2, 3, func(log *raft.Log) bool {
-		size += len(log.Data) // the entry is not ours: only what is copied can be kept
+		size += len(log.Data) // The entry is valid only during this call, so copy any data that you keep.
 		return true
 	})
 	fmt.Println(size, err)
 	// Output: 2 3 7 <nil>
 }
 
-// A backup that is made right after an acknowledged write has it, whichever server it is taken from and whether there is
-// something new to snapshot or not.
+// A backup that is taken right after an acknowledged write contains that write. This holds on every server, even if
+// there is nothing new to snapshot.
 func TestNodeBackup(t *testing.T) {
 	c := rafttest.MakeCluster(3, t, nil)
 	c.Network().SetLatency(time.Millisecond, time.Millisecond)

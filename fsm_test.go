@@ -15,7 +15,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// A log store that fails to read a committed entry is given the same timeout each time (R16).
+// A node stops if reads of committed entries keep failing for applyTimeout. Each successful read restarts that timeout
+// (R16).
 func TestReadFailuresDoNotAddUp(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -24,18 +25,18 @@ func TestReadFailuresDoNotAddUp(t *testing.T) {
 	for day := range 3 {
 		r.beginStep(s.now.Add(time.Duration(day) * 24 * time.Hour))
 		if r.handleApplied(fail); r.state == Shutdown {
-			t.Fatalf("stopped at once on day %d", day+1)
+			t.Fatalf("the node stopped at the first read failure of day %d", day+1)
 		}
 		r.handleApplied(nil)
 	}
 	r.handleApplied(fail)
 	r.beginStep(r.now.Add(applyTimeout))
 	if r.handleApplied(fail); r.state != Shutdown {
-		t.Errorf("%v after %v without a success", r.state, applyTimeout)
+		t.Errorf("the node is %v after reads have failed for %v, want Shutdown", r.state, applyTimeout)
 	}
 }
 
-// Who has given up waiting for an entry leaves nothing behind: it may never come.
+// A cancelled WaitApplied call is removed from the waiters, because its entry may never come.
 func TestCancelledWaitIsForgotten(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "1"})
@@ -46,11 +47,11 @@ func TestCancelledWaitIsForgotten(t *testing.T) {
 		t.Error(err)
 	}
 	if n := len(r.fsm.waiters.waiting); n > 0 {
-		t.Errorf("%d are still waited for", n)
+		t.Errorf("%d waiters remain, want none", n)
 	}
 }
 
-// Who waits for an entry is told when that is applied, whoever else waits or has given up.
+// Each waiter is notified exactly when its entry is applied, whatever other waiters are added or removed.
 func TestAppliedWaiters(t *testing.T) {
 	var w appliedWaiters
 	var applied atomic.Uint64
@@ -70,20 +71,20 @@ func TestAppliedWaiters(t *testing.T) {
 		w.advance(index)
 		for c := range waiting {
 			if told := len(c.done) > 0; told != (c.index <= index) {
-				t.Fatalf("%d is applied: who waits for %d has been told: %t", index, c.index, told)
+				t.Fatalf("index %d is applied, and the waiter for %d was notified: %t", index, c.index, told)
 			} else if told {
-				w.remove(c) // its context has ended at the same time
+				w.remove(c) // The waiter's context ends at the same moment.
 				delete(waiting, c)
 			}
 		}
 		if len(w.waiting) != len(waiting) {
-			t.Fatalf("%d wait, want %d", len(w.waiting), len(waiting))
+			t.Fatalf("%d waiters remain, want %d", len(w.waiting), len(waiting))
 		}
 	}
 	for c := range waiting {
 		defer func() {
 			if err := <-c.done; err != ErrRaftShutdown {
-				t.Errorf("at the end: %v", err)
+				t.Errorf("after close a waiter got %v, want ErrRaftShutdown", err)
 			}
 			w.remove(c)
 		}()
@@ -91,7 +92,7 @@ func TestAppliedWaiters(t *testing.T) {
 	w.close(ErrRaftShutdown)
 }
 
-// What it takes to apply an entry does not grow with those who wait for later ones.
+// The cost of applying an entry does not grow with the number of waiters for later entries.
 func TestManyWaitersCostNothing(t *testing.T) {
 	took := func(waiters uint64) time.Duration {
 		best := time.Hour
@@ -109,11 +110,12 @@ func TestManyWaitersCostNothing(t *testing.T) {
 		return best
 	}
 	if one, many := took(1), took(10_000); many > 100*one {
-		t.Errorf("1000 entries take %v with one who waits, %v with 10,000", one, many)
+		t.Errorf("1000 entries take %v with one waiter, %v with 10,000", one, many)
 	}
 }
 
-// The futures of a task are parts of an array in which others wait. It does not keep those that are complete.
+// The FSM runner clears completed futures from the array that it shares with pending ones, so that they can be garbage
+// collected.
 func TestAppliedFuturesAreForgotten(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "1"})
@@ -121,11 +123,11 @@ func TestAppliedFuturesAreForgotten(t *testing.T) {
 	futures := []*logFuture{newLogFuture(Log{}), newLogFuture(Log{})}
 	f.hold(futures[:1:1])
 	if f.release(nil); futures[0] != nil || futures[1] == nil {
-		t.Errorf("the array has %v", futures)
+		t.Errorf("the array has %v, want only the second future", futures)
 	}
 }
 
-// An FSM that failed to restore is tried again, and does not lead meanwhile.
+// flakyFSM is an FSM whose first restores fail.
 type flakyFSM struct {
 	journal
 	failures int
@@ -148,7 +150,7 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 	n1.apply("x")
 	s.run(nil)
 	s.wait([]string{"100ms", "n1"})
-	n3.snapshot() // what the FSM is to go back to when it refuses another
+	n3.snapshot() // The FSM will roll back to this snapshot when it refuses another.
 	s.run(nil)
 	own := n3.raft.log.snap
 	do("cut", "n3")
@@ -159,16 +161,16 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 	n1.snapshot()
 	s.run(nil)
 	do("heal")
-	n3.raft.fsm.fsm = &flakyFSM{failures: 2} // the leader's, and its own
+	n3.raft.fsm.fsm = &flakyFSM{failures: 2} // The leader's snapshot fails, and then the rollback does.
 	for !n3.raft.work.broken {
 		s.now = s.now.Add(1e7)
 		n1.step(timeoutEvent{})
 		s.run(nil)
 	}
 	if n3.raft.log.snap != own {
-		t.Fatalf("the log stands on the snapshot %v, which the FSM has refused", n3.raft.log.snap)
+		t.Fatalf("the log is based on the snapshot %v, which the FSM has refused", n3.raft.log.snap)
 	}
-	do("lead", "n2") // before n1 tries again
+	do("lead", "n2") // The leader changes before n1 can retry its snapshot.
 	for range 100 {
 		s.now = s.now.Add(1e8)
 		s.node("n2").step(timeoutEvent{})
@@ -189,17 +191,17 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 		s.run(nil)
 	}
 	if done, _ := f.completed(); !done {
-		t.Errorf("a node without FSM leads (%v); Apply is pending, commit %d", n3.raft.state, n3.raft.commit)
+		t.Errorf("a node with a broken FSM leads (%v); Apply is pending, commit %d", n3.raft.state, n3.raft.commit)
 	}
 }
 
-// diskFSM is a DurableFSM that remembers commands. A crash leaves it what it has flushed.
+// diskFSM is a DurableFSM that records its commands. Only flushed commands survive a crash.
 type diskFSM struct {
 	diskState
 	flushed  diskState
-	lazy     bool // it flushes only when it is told to
-	refuses  int  // so many snapshots
-	empties  bool // and loses its state then
+	lazy     bool // If set, the FSM flushes only when flush is called.
+	refuses  int  // number of snapshots that the FSM will refuse
+	empties  bool // If set, refusing a snapshot also erases the state.
 	restored []entryID
 }
 
@@ -212,7 +214,7 @@ func (s *diskState) copy() diskState { return diskState{journal{slices.Clone(s.c
 
 func (f *diskFSM) flush() { f.flushed = f.copy() }
 
-// crash is what a crash does to it.
+// crash discards the state that was not flushed.
 func (f *diskFSM) crash() { f.diskState = f.flushed.copy() }
 
 func (f *diskFSM) Apply(e *Log) interface{} {
@@ -231,7 +233,9 @@ func (f *diskFSM) LastDurable() (index, term uint64, err error) {
 	return f.flushed.last.index, f.flushed.last.term, nil
 }
 
-func (f *diskFSM) Restore(io.ReadCloser) error { panic("Restore instead of RestoreAt") }
+func (f *diskFSM) Restore(io.ReadCloser) error {
+	panic("Restore was called on a DurableFSM, want RestoreAt")
+}
 
 func (f *diskFSM) RestoreAt(rc io.ReadCloser, index, term uint64) error {
 	if f.refuses > 0 {
@@ -249,7 +253,7 @@ func (f *diskFSM) RestoreAt(rc io.ReadCloser, index, term uint64) error {
 	return err
 }
 
-// entryFrom reads "index@term", empty for none.
+// entryFrom parses "index@term". The empty string gives the zero entryID.
 func entryFrom(t *testing.T, s string) (id entryID) {
 	if s != "" {
 		_, err := fmt.Sscanf(s, "%d@%d", &id.index, &id.term)
@@ -258,7 +262,8 @@ func entryFrom(t *testing.T, s string) (id entryID) {
 	return id
 }
 
-// diskOf makes a disk with a snapshot, and a log like "3: 1 1 2", which begins with entry 3 and has these terms.
+// diskOf returns a disk with a snapshot and a log. The log "3: 1 1 2" begins at index 3 and has entries of the terms 1,
+// 1 and 2.
 func diskOf(t *testing.T, snap, log string, voters ...ServerID) *simDisk {
 	d := newSimDisk()
 	var c Configuration
@@ -287,8 +292,8 @@ func diskOf(t *testing.T, snap, log string, voters ...ServerID) *simDisk {
 	return d
 }
 
-// Every combination of state machine, snapshot and log that a crash, a lost disk or an operator can leave (R27):
-// what is decided, and what a start makes of it. "at 7" says that entry 8 is the next one for the FSM.
+// A node starts correctly, or refuses to start, with every combination of DurableFSM, snapshot and log that a crash, a
+// lost disk or an operator can leave (R27). The result "at 7" means that the FSM continues with entry 8.
 func TestDurableFSMAtStart(t *testing.T) {
 	const nobodyElse, ofAnother = "remove this one from the cluster", "empty the FSM's directory"
 	for _, tt := range []struct {
@@ -344,7 +349,7 @@ func TestDurableFSMAtStart(t *testing.T) {
 		}
 		conf := DefaultConfig()
 		conf.LocalID, conf.Logger = "a", nullLogger
-		conf.NoSnapshotRestoreOnStart = len(tt.name)%2 == 0 // has no meaning
+		conf.NoSnapshotRestoreOnStart = len(tt.name)%2 == 0 // This setting must have no effect on a DurableFSM.
 		n, err := newNode(conf, fsm, disk, disk, disk, addrTransport{})
 		got := fmt.Sprint(err)
 		if err == nil {
@@ -368,7 +373,7 @@ func TestDurableFSMAtStart(t *testing.T) {
 	}
 }
 
-// Nobody can bring back to the only voter what its log has lost.
+// A sole voter whose log has lost applied entries refuses to start, because no other server can supply them.
 func TestLostLogOfOnlyVoter(t *testing.T) {
 	disk, fsm := diskOf(t, "5@1", "4: 1 1 1", "a"), &diskFSM{}
 	fsm.last = entryID{9, 1}
@@ -376,22 +381,22 @@ func TestLostLogOfOnlyVoter(t *testing.T) {
 	conf := DefaultConfig()
 	conf.LocalID, conf.Logger = "a", nullLogger
 	if _, err := newNode(conf, fsm, disk, disk, disk, addrTransport{}); err == nil || !strings.Contains(err.Error(), "RecoverCluster") {
-		t.Errorf("started: %v", err)
+		t.Errorf("the start returned %v, want an error that names RecoverCluster", err)
 	}
 }
 
-// forgetfulFSM can't read its disk.
+// forgetfulFSM is a DurableFSM whose LastDurable fails.
 type forgetfulFSM struct{ diskFSM }
 
 func (*forgetfulFSM) LastDurable() (index, term uint64, err error) { return 0, 0, io.ErrUnexpectedEOF }
 
-// Nobody takes an FSM for empty that can't tell what it has.
+// If LastDurable fails, the start fails instead of treating the FSM as empty.
 func TestFSMThatCannotTell(t *testing.T) {
 	disk, fsm := diskOf(t, "5@1", "4: 1 1 1", "a"), &forgetfulFSM{}
 	conf := DefaultConfig()
 	conf.LocalID, conf.Logger = "a", nullLogger
 	if _, err := newNode(conf, fsm, disk, disk, disk, addrTransport{}); !errors.Is(err, io.ErrUnexpectedEOF) || len(fsm.restored) > 0 {
-		t.Errorf("started: %v; restored %v", err, fsm.restored)
+		t.Errorf("the start returned %v and restored %v; want the FSM's error and no restore", err, fsm.restored)
 	}
 }
 
@@ -411,7 +416,7 @@ func durableStage(t *testing.T) (s *stage, n3 *simNode, fsm *diskFSM) {
 	return s, s.node("n3"), fsm
 }
 
-// same fails the test unless n3 has what n1 has.
+// same fails the test unless fsm, the FSM of n3, has the same commands as the FSM of n1.
 func (s *stage) same(fsm *diskFSM) {
 	s.t.Helper()
 	if want := s.node("n1").fsm.cmds; !slices.Equal(fsm.cmds, want) {
@@ -428,7 +433,7 @@ func (s *stage) write(cmds ...string) {
 	s.do([]string{"wait", "100ms", "n1"})
 }
 
-// leadAgain has n1 lead another term, which begins with a no-op.
+// leadAgain makes n1 the leader of a new term, which appends a no-op entry.
 func (s *stage) leadAgain() {
 	n1 := s.node("n1").raft
 	for term := n1.hard.term; n1.state != Leader || n1.hard.term == term; {
@@ -437,8 +442,8 @@ func (s *stage) leadAgain() {
 	}
 }
 
-// A start neither restores nor replays what the FSM has, also where the last entries before a snapshot are none
-// for an FSM, and nothing is left of the log but what the FSM may need.
+// A restart neither restores nor replays state that the DurableFSM already has, even if the snapshot ends with no-op
+// entries that the FSM never saw and the log is compacted.
 func TestDurableFSMKeepsItsState(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	s.write("a", "b")
@@ -454,11 +459,11 @@ func TestDurableFSMKeepsItsState(t *testing.T) {
 	s.write("c")
 	s.same(fsm)
 	if len(fsm.restored) > 0 {
-		t.Errorf("restored %v", fsm.restored)
+		t.Errorf("the FSM was needlessly restored from %v", fsm.restored)
 	}
 }
 
-// What the FSM has not flushed is applied again, from a log that was kept for that.
+// Compaction keeps the entries that a DurableFSM has not flushed, and they are applied again after a crash.
 func TestLogIsKeptForLazyFSM(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	fsm.lazy = true
@@ -473,18 +478,18 @@ func TestLogIsKeptForLazyFSM(t *testing.T) {
 	}
 	n3.crash()
 	must(t, n3.start())
-	s.do([]string{"wait", "2s", "n1"}) // until it is told again what is committed
+	s.do([]string{"wait", "2s", "n1"}) // The leader repeats its commit index within this time.
 	s.same(fsm)
 	if len(fsm.restored) > 0 {
-		t.Errorf("restored %v", fsm.restored)
+		t.Errorf("the FSM was needlessly restored from %v", fsm.restored)
 	}
 }
 
-// loseTail takes the entries from an index on from a disk that had said that it has them.
+// loseTail drops the entries from an index on, as a disk that loses acknowledged writes would.
 func (d *simDisk) loseTail(from uint64) { d.entries = d.entries[:from-d.first] }
 
-// A voter whose log has lost entries that its FSM has neither votes nor campaigns until its leader has brought them
-// back. Then the FSM goes on where it was.
+// A voter whose log has lost entries that its FSM has applied neither votes nor campaigns until the leader has resent
+// them. The FSM then continues where it was.
 func TestLostLogIsBroughtBack(t *testing.T) {
 	for _, by := range []string{"entries", "a snapshot of what the FSM has", "a newer snapshot"} {
 		t.Run(by, func(t *testing.T) {
@@ -522,16 +527,17 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 			s.write("f")
 			s.same(fsm)
 			if r.storeUnhealthy() || r.status().storeErr != nil || len(fsm.restored) > 0 && by != "a newer snapshot" {
-				t.Errorf("lost %v, restored %v", r.work.lost, fsm.restored)
+				t.Errorf("n3 is still unhealthy or was needlessly restored: lost %v, restored %v", r.work.lost, fsm.restored)
 			}
 			if !r.hard.vote.is(r.leader) {
-				t.Errorf("it may vote again in term %d, and may have before it forgot", r.hard.term)
+				t.Errorf("n3 is free to vote in term %d, although it may have voted there before it lost data", r.hard.term)
 			}
 		})
 	}
 }
 
-// An FSM may be ahead of its log, with entries that the leader contradicts. They were committed, so the FSM keeps them.
+// If a DurableFSM has entries beyond its log that the leader contradicts, the server reports a dispute. The FSM keeps
+// those entries, because they were committed.
 func TestStateBeyondTheLogIsDisputed(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	s.write("a")
@@ -549,7 +555,7 @@ func TestStateBeyondTheLogIsDisputed(t *testing.T) {
 	}
 }
 
-// An FSM that refuses a snapshot has its state still, or none. Either way the log goes on.
+// A server catches up after its DurableFSM has refused a snapshot, whether the FSM kept its state or lost it.
 func TestDurableFSMRefusesSnapshot(t *testing.T) {
 	for _, tt := range []struct {
 		name         string
@@ -570,7 +576,7 @@ func TestDurableFSMRefusesSnapshot(t *testing.T) {
 			s.do([]string{"heal"})
 			for range 200 {
 				s.do([]string{"wait", "50ms", "n1"})
-				if n3.raft == nil { // it has stopped, and says why
+				if n3.raft == nil { // The node has shut down with an error, so restart it as an operator would.
 					must(t, n3.start())
 				}
 				s.do([]string{"tick", "n3"})
@@ -581,7 +587,7 @@ func TestDurableFSMRefusesSnapshot(t *testing.T) {
 	}
 }
 
-// A start says that an FSM was restored only if it was.
+// A starting node logs "restored from snapshot" only if it really restored the DurableFSM.
 func TestDurableFSMIsNotReportedRestored(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	s.write("a")
@@ -600,7 +606,8 @@ func TestDurableFSMIsNotReportedRestored(t *testing.T) {
 	}
 }
 
-// An FSM that refuses a snapshot before it has applied anything has no state to go back to. The status says what to do.
+// If an FSM refuses a snapshot and has no earlier snapshot to roll back to, the status tells the operator to restart
+// the server.
 func TestFSMWithoutAWayBack(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 3", "cut n3", "lead n1"} {
@@ -619,11 +626,12 @@ func TestFSMWithoutAWayBack(t *testing.T) {
 	}
 }
 
-// A recovery gives the FSM what it lacks, and no more, and takes what it has beyond the log for committed.
+// RecoverCluster gives a DurableFSM only the entries that it lacks, and treats state that the FSM has beyond the log as
+// committed.
 func TestRecoverClusterWithDurableFSM(t *testing.T) {
 	for _, tt := range []struct {
 		name, fsm, snap, log string
-		want                 string // the entry at which the new cluster begins, and what the FSM was given
+		want                 string // the new snapshot's last entry and the commands that the FSM got, or the error
 	}{
 		{"the FSM has everything", "7@2", "5@1", "4: 1 1 2 2", "7@2 []"},
 		{"the FSM lacks an entry", "6@2", "5@1", "4: 1 1 2 2", "7@2 [command 7]"},
@@ -657,7 +665,7 @@ func TestRecoverClusterWithDurableFSM(t *testing.T) {
 	}
 }
 
-// wastefulFSM leaves nothing of its entries, nor of their list.
+// wastefulFSM is an FSM that erases each entry that it applies.
 type wastefulFSM struct{ journal }
 
 func (f *wastefulFSM) Apply(e *Log) interface{} {
@@ -676,7 +684,7 @@ func (f *wastefulBatches) ApplyBatch(logs []*Log) (responses []interface{}) {
 	return responses
 }
 
-// An FSM may do what it likes with the entries that it is given: everybody gets his own answer.
+// Each client gets its own response even if the FSM modifies the entries, or the slice of entries, that it is given.
 func TestFSMOwnsItsEntries(t *testing.T) {
 	for _, fsm := range []FSM{&wastefulFSM{}, &wastefulBatches{}} {
 		disk := newSimDisk()

@@ -38,8 +38,8 @@ func TestDeadPeerDoesNotPinTheLog(t *testing.T) {
 	}
 }
 
-// The lease is looked at twice after each pause of the process, not only after the first:
-// answers wait behind the timer.
+// After every pause of its process, a leader checks its lease a second time before it steps down, because answers may
+// still be unread.
 func TestLeaseLooksTwice(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -50,18 +50,18 @@ func TestLeaseLooksTwice(t *testing.T) {
 	for pause := range 3 {
 		do("beat", "n1")
 		s.run(nil)
-		s.now = s.now.Add(2 * time.Second) // the process stops; n2's answer lies in the socket
+		s.now = s.now.Add(2 * time.Second) // The process pauses while n2's answer waits in the socket.
 		if n1.step(timeoutEvent{}); n1.raft.state != Leader {
-			t.Fatalf("stepped down at the first look after pause %d, although answers were waiting", pause+1)
+			t.Fatalf("the leader stepped down at its first lease check after pause %d, although answers were waiting", pause+1)
 		}
-		do("wait", "1ms") // they arrive before the second look
+		do("wait", "1ms") // The answer arrives before the second check.
 		s.run(nil)
 		do("wait", "200ms", "n1")
 	}
 }
 
-// A heartbeat that is refused, or answered for another term, is no contact (R6): it
-// neither keeps a leader in office nor confirms its reads.
+// A heartbeat that is rejected, or answered for another term, does not count as contact (R6). It neither extends the
+// leader's lease nor confirms reads.
 func TestRefusedBeatIsNoContact(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -84,7 +84,7 @@ func TestRefusedBeatIsNoContact(t *testing.T) {
 	}
 }
 
-// A future is settled when its own entry is committed, not when one before it is (R15).
+// A future completes only when its own entry is committed, not when an earlier entry is (R15).
 func TestSettlesWhatIsCommitted(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -101,14 +101,14 @@ func TestSettlesWhatIsCommitted(t *testing.T) {
 	array := r.leading.futures
 	r.commitTo(r.leading.futures[0].log.Index)
 	if array[0] != nil || array[1] == nil {
-		t.Error("the array of those that wait keeps the one that is settled")
+		t.Error("the array of pending futures still references the completed one")
 	}
 	if len(r.leading.futures) != 1 || string(r.leading.futures[0].log.Data) != "y" || len(r.settled) != 1 {
 		t.Errorf("%d futures wait and %d are settled, want one each", len(r.leading.futures), len(r.settled))
 	}
 }
 
-// A leader that waits for a second voter says so once, however long that takes.
+// A leader warns only once about a new second voter that never answers.
 func TestSilentSecondIsReportedOnce(t *testing.T) {
 	s := newStage(t)
 	out := s.captureLog(hclog.Warn)
@@ -116,11 +116,11 @@ func TestSilentSecondIsReportedOnce(t *testing.T) {
 		s.do(strings.Fields(line))
 	}
 	if n := strings.Count(out.String(), "never answered"); n != 1 {
-		t.Errorf("reported %d times", n)
+		t.Errorf("the warning was logged %d times, want once", n)
 	}
 }
 
-// A snapshot on its way to the address that a server had is not waited for.
+// A snapshot transfer is cancelled when its follower's address changes.
 func TestSnapshotFollowsTheAddress(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -129,7 +129,7 @@ func TestSnapshotFollowsTheAddress(t *testing.T) {
 	p := l.peers[0]
 	p.sending = &outgoingSnapshot{over: make(chan struct{})}
 	if l.readdress(p, p.server); p.sending == nil {
-		t.Error("given up although the address is the same")
+		t.Error("the transfer was cancelled although the address is the same")
 	}
 	moved := p.server
 	moved.Address = "elsewhere"
@@ -138,7 +138,7 @@ func TestSnapshotFollowsTheAddress(t *testing.T) {
 	}
 }
 
-// The successor is the other voter with the longest log, of those that answer.
+// bestSuccessor prefers voters that answer, then voters without drawbacks, then the longest log.
 func TestBestSuccessor(t *testing.T) {
 	now := time.Unix(1000, 0)
 	voter := func(id ServerID, match uint64) *peer {
@@ -180,7 +180,7 @@ func TestBestSuccessor(t *testing.T) {
 	}
 }
 
-// A leader whose disk hangs asks another server to campaign if the first does nothing with it (R25).
+// A leader whose disk hangs asks a second server to campaign if the first one ignores the request (R25).
 func TestNextSuccessor(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -194,15 +194,15 @@ func TestNextSuccessor(t *testing.T) {
 	do("apply", "n1", "x")
 	do("wait", "550ms", "n1")
 	if n1 := s.node("n1").raft; n1.state != Leader || n1.leading.transfer == nil {
-		t.Fatal("n2 has not been asked")
+		t.Fatal("the leader has not asked n2 to take over")
 	}
 	do("wait", "200ms", "n1")
 	if got := s.node("n3").raft.state; got != Leader {
-		t.Errorf("n3 is %v", got)
+		t.Errorf("n3 is %v, want Leader", got)
 	}
 }
 
-// Calls wait while a leader transfers leadership unasked, and go on if its successor does not campaign.
+// Calls wait during an automatic leadership transfer, and succeed afterwards if the successor does not campaign.
 func TestCallsWaitOutOwnTransfer(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -227,12 +227,13 @@ func TestCallsWaitOutOwnTransfer(t *testing.T) {
 	s.do([]string{"wait", "2s", "n1"})
 	for _, c := range s.calls {
 		if done, result := c.result(); !done || !strings.Contains(result, "err=<nil>") {
-			t.Errorf("%s: %v, %s", c.name, done, result)
+			t.Errorf("%s has not succeeded: done %v, %s", c.name, done, result)
 		}
 	}
 }
 
-// What is usual goes after what writes take, and one that hangs for long changes it little.
+// The estimate of the usual write time follows the measured times, but changes by at most a factor of two per write, so
+// one hung write barely affects it.
 func TestWriteTimes(t *testing.T) {
 	const ms = time.Millisecond
 	conf, now := DefaultConfig(), time.Unix(1000, 0)
@@ -257,8 +258,8 @@ func TestWriteTimes(t *testing.T) {
 	}
 }
 
-// A server that avoids leadership leaves an election to the others, but does not wait again and again while they
-// try in vain.
+// A server with AvoidLeadership lets one election timeout pass without campaigning. It does not wait again if the other
+// servers fail to elect a leader.
 func TestStandsLast(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -270,20 +271,20 @@ func TestStandsLast(t *testing.T) {
 		s.now = s.now.Add(2 * timeout)
 		n1.step(timeoutEvent{})
 		if got := n.state == Candidate; got != wantsToStand {
-			t.Errorf("in term %d it is %v", n.hard.term, n.state)
+			t.Errorf("in term %d n1 has the unexpected role %v", n.hard.term, n.state)
 		}
 	}
-	for range 2 { // at first, and after there was a leader
+	for range 2 { // The first round runs on a new cluster, and the second after n2 has been the leader.
 		silence(false)
 		s.do([]string{"deliver", "n2", "n1", "vote", fmt.Sprintf("term=%d", n.hard.term+1), "last=0@0"})
-		s.run(nil) // refused
+		s.run(nil) // n1 refuses the vote.
 		silence(true)
 		s.run(nil)
 		s.do([]string{"lead", "n2"})
 	}
 }
 
-// A server that avoids leadership transfers leadership more and more rarely only while its successors don't last.
+// A server with AvoidLeadership keeps transferring its leadership promptly as long as its successors last.
 func TestHandingOverStaysPrompt(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -293,13 +294,13 @@ func TestHandingOverStaysPrompt(t *testing.T) {
 		s.do([]string{"lead", "n1"})
 		s.do([]string{"wait", "2s", "n1"})
 		if n.leading != nil || n.election.yields != (again.Backoff{}) {
-			t.Fatalf("n1 is %v, and has become cautious: %v", n.state, n.election.yields)
+			t.Fatalf("n1 is %v, and its transfer backoff is %v; want a follower without backoff", n.state, n.election.yields)
 		}
 		s.now = s.now.Add(24 * time.Hour)
 	}
 }
 
-// The late end of a call for one transfer does not end the next.
+// A late TimeoutNow error from an earlier leadership transfer does not end the current transfer.
 func TestLateAnswerOfEarlierTransfer(t *testing.T) {
 	l := staged(t, "cluster 2").node("n1").raft.leading
 	l.transfer = &transfer{target: l.peer("n2").server, future: newFuture(), asked: new(TimeoutNowRequest)}
@@ -309,7 +310,7 @@ func TestLateAnswerOfEarlierTransfer(t *testing.T) {
 	}
 }
 
-// Who asks for a transfer while the leader transfers leadership by itself waits for that one.
+// A client's request for a leadership transfer joins an automatic transfer in progress, unless it names another target.
 func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -320,21 +321,21 @@ func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 	l.startTransfer(transferCall{id: &other, future: late})
 	l.startTransfer(transferCall{future: f})
 	if done, err := late.completed(); !done || !errors.Is(err, ErrLeadershipTransferInProgress) {
-		t.Errorf("to another one: done %t, %v", done, err)
+		t.Errorf("the transfer to another target is done: %t, error %v; want ErrLeadershipTransferInProgress", done, err)
 	}
 	if done, _ := f.completed(); done {
-		t.Error("to anybody: it does not wait")
+		t.Error("the transfer without a target did not wait for the automatic one")
 	}
 	s.run(nil)
 	if done, err := f.completed(); !done || err != nil || s.node("n1").raft.state == Leader {
-		t.Errorf("done %t, %v; n1 is %v", done, err, s.node("n1").raft.state)
+		t.Errorf("the transfer is done: %t, error %v; n1 is %v", done, err, s.node("n1").raft.state)
 	}
 }
 
 // disks is a cluster whose disks stall now and then, while a client writes all the time.
 type disks struct {
 	*world
-	still map[ServerID]func() time.Duration // for how long a disk stalls from now on
+	still map[ServerID]func() time.Duration // for each server, a function that returns how long its disk's current stall will last
 	led   ServerID
 }
 
@@ -360,7 +361,8 @@ func newDisks(t *testing.T, size int) *disks {
 	return d
 }
 
-// hiccup has a disk stall for some time once in each period, at another time than those of other servers.
+// hiccup makes a server's disk stall once per period, for the duration long. The stalls of different servers are
+// staggered.
 func (d *disks) hiccup(id ServerID, period, long time.Duration) {
 	first := d.now.Add(time.Duration(1+slices.Index(d.ids, id)) * period / time.Duration(len(d.ids)+1))
 	d.still[id] = func() time.Duration {
@@ -371,19 +373,19 @@ func (d *disks) hiccup(id ServerID, period, long time.Duration) {
 	}
 }
 
-// hang has the leader's disk stall for a time from now on.
+// hang makes the leader's disk stall for the duration long, starting now.
 func (d *disks) hang(long time.Duration) {
 	until := d.now.Add(long)
 	d.still[d.led] = func() time.Duration { return until.Sub(d.now) }
 }
 
-// live lets the cluster live for a time. It returns how often another server has begun to lead, and the longest time in which
-// the client was told of no success.
+// live runs the cluster for the duration long. It returns the number of leader changes, and the longest time without a
+// successful write.
 func (d *disks) live(long time.Duration) (moves int, pause time.Duration) {
 	var calls []*logFuture
 	last := d.now
 	for end := d.now.Add(long); d.now.Before(end); d.pass(50 * time.Millisecond) {
-		d.in(50*time.Millisecond, func() {}) // nobody else may have anything to do
+		d.in(50*time.Millisecond, func() {}) // This empty event makes sure that the clock advances in small steps.
 		for _, id := range d.ids {
 			n := d.nodes[id]
 			if n.raft.leading == nil || len(calls) > 10 {
@@ -407,15 +409,14 @@ func (d *disks) live(long time.Duration) (moves int, pause time.Duration) {
 	return moves, pause
 }
 
-// A leader leaves a disk that hangs, at once if it is the first time. One that has gone on by itself soon after that is given
-// more time, or the leadership would move with each hiccup, which costs more than to wait. It is never given more than two
-// seconds (R25).
+// A leader hands over its leadership promptly the first time that its disk hangs. If the disk recovers soon afterwards,
+// the leader waits longer the next time, up to two seconds, because a transfer costs more than a short stall (R25).
 func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tt := range []struct {
 		size   int
 		hiccup time.Duration
-		moves  int // of each server at most
+		moves  int // the most leader changes per server
 		pause  time.Duration
 	}{
 		{3, 400 * ms, 1, 700 * ms},
@@ -434,11 +435,11 @@ func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 				t.Errorf("the leadership moved %d times more", moves)
 			}
 			clear(d.still)
-			for i, most := range []time.Duration{tt.pause, 500 * ms} { // the first one was worth moving
+			for i, most := range []time.Duration{tt.pause, 500 * ms} { // After a real hang has justified a transfer, the next transfer is prompt again.
 				first := d.led
 				d.hang(5 * time.Second)
 				if moves, pause := d.live(6 * time.Second); moves != 1 || pause > most {
-					t.Errorf("when the disk hangs, for the %d. time, the leadership moves %d times, and no write succeeds for %v", i+1, moves, pause)
+					t.Errorf("at hang %d of the disk, the leadership moves %d times, and no write succeeds for %v", i+1, moves, pause)
 				}
 				d.nodes[d.led].step(transferCall{id: &first, address: addrOf(first), future: newFuture()})
 				d.live(time.Second)
@@ -447,19 +448,19 @@ func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 	}
 }
 
-// Two servers with bad disks do not transfer leadership to each other for ever when there is one with a good disk (R25).
+// Leadership settles on the server with the good disk, instead of alternating between two servers with bad disks (R25).
 func TestGoodDiskLeadsInTheEnd(t *testing.T) {
 	d := newDisks(t, 3)
 	d.hiccup("n1", 100*time.Second, 3*time.Second)
 	d.hiccup("n2", 100*time.Second, 3*time.Second)
 	d.live(8 * time.Minute)
 	if moves, _ := d.live(4 * time.Minute); moves > 0 || d.led != "n3" {
-		t.Errorf("%s leads, after %d moves more", d.led, moves)
+		t.Errorf("%s leads after %d further leader changes, want n3 and no change", d.led, moves)
 	}
 }
 
-// Where each write takes long a vote takes several times as long, with a StableStore that is no BatchStableStore. There is a
-// leader that can write all the same, soon enough after a few elections that have taught the servers how long they take.
+// A cluster with slow disks elects a lasting leader within 30 s, because the servers learn how long votes take. A vote
+// costs four writes here, as with a StableStore that is not a BatchStableStore.
 func TestSlowDisksElect(t *testing.T) {
 	for seed := range uint64(30) {
 		for _, size := range []int{3, 5} {

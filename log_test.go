@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// rangeStores returns the same entries in a store that reads ranges, in one that does
-// not, and in caches above them.
+// rangeStores returns stores that hold the same entries: with ReadLogs, without it, and with a LogCache above each
+// kind.
 func rangeStores(t *testing.T, entries []*Log) map[string]LogStore {
 	t.Helper()
 	disk := newSimDisk()
@@ -42,7 +42,7 @@ func TestReadEntries(t *testing.T) {
 	}
 	entries[3].Data = nil
 	entries[5].Data = bytes.Repeat([]byte("large"), dataPiece)
-	entries = append(entries[:7:7], entries[8]) // 8 is missing
+	entries = append(entries[:7:7], entries[8]) // Entry 8 is left out.
 	size := logSize(entries[0])
 	for name, store := range rangeStores(t, entries) {
 		for _, tt := range []struct {
@@ -52,9 +52,9 @@ func TestReadEntries(t *testing.T) {
 		}{
 			{1, 3, 1 << 20, "1@1 2@1 3@2"},
 			{4, 1, 1 << 20, "4@2"},
-			{1, 1 << 30, 1 << 30, "1@1 2@1 3@2 4@2 5@2 6@3 7@3"}, // up to the gap
+			{1, 1 << 30, 1 << 30, "1@1 2@1 3@2 4@2 5@2 6@3 7@3"}, // The read stops at the gap.
 			{9, 5, 1 << 20, "9@3"},
-			{1, 9, 1, "1@1"}, // one at least
+			{1, 9, 1, "1@1"}, // At least one entry is returned, whatever the byte limit.
 			{1, 9, 2 * size, "1@1 2@1"},
 			{1, 9, 2*size + 1, "1@1 2@1 3@2"},
 			{6, 9, 1000, "6@3"},
@@ -75,8 +75,8 @@ func TestReadEntries(t *testing.T) {
 	}
 }
 
-// What is read together lies together, but not so that an entry that is kept keeps all
-// of a batch.
+// readEntries needs few allocations because entries share buffers, but appending to one entry's data never overwrites
+// another's.
 func TestReadEntriesAllocates(t *testing.T) {
 	const n = 1024
 	entries := entriesOf(make([]uint64, n))
@@ -99,7 +99,7 @@ func TestReadEntriesAllocates(t *testing.T) {
 	}
 }
 
-// meteredStore embeds a store that reads ranges, and has a GetLog of its own.
+// meteredStore embeds a store that has ReadLogs, and overrides GetLog to count its calls.
 type meteredStore struct {
 	*InmemStore
 	gets int
@@ -110,16 +110,18 @@ func (s *meteredStore) GetLog(index uint64, log *Log) error {
 	return s.InmemStore.GetLog(index, log)
 }
 
-// uncomparable is a store that can't be compared with what it says that it is.
+// uncomparable is a store of a type that == cannot compare, so the result of its ReadsLogsOf cannot be verified.
 type uncomparable struct {
 	LogStore
 	_ []int
 }
 
-func (s uncomparable) ReadLogs(uint64, uint64, func(*Log) bool) error { panic("not to be called") }
-func (s uncomparable) ReadsLogsOf() LogStore                          { return s }
+func (s uncomparable) ReadLogs(uint64, uint64, func(*Log) bool) error {
+	panic("uncomparable.ReadLogs must not be called")
+}
+func (s uncomparable) ReadsLogsOf() LogStore { return s }
 
-// A store that inherits ReadLogs is read by its own GetLog.
+// A store that only inherits ReadLogs from an embedded store is read through its own GetLog.
 func TestReadLogsIsNotInherited(t *testing.T) {
 	s := &meteredStore{InmemStore: NewInmemStore()}
 	if err := s.StoreLogs(entriesOf([]uint64{1, 1, 1})); err != nil {
@@ -133,7 +135,7 @@ func TestReadLogsIsNotInherited(t *testing.T) {
 	}
 }
 
-// rangesFunc is a store with a ReadLogs that may be wrong.
+// rangesFunc is a store whose ReadLogs visits a fixed list of entries, whatever range is requested.
 type rangesFunc struct {
 	*InmemStore
 	visited []*Log
@@ -150,8 +152,7 @@ func (s *rangesFunc) ReadLogs(_, _ uint64, visit func(*Log) bool) error {
 
 func (s *rangesFunc) ReadsLogsOf() LogStore { return s }
 
-// A store that leaves out an entry, or all, is found out: neither an FSM nor a follower
-// may get what comes instead, and no log is opened.
+// If a store's ReadLogs skips entries, readEntries and openLog fail, so that no FSM or follower gets the wrong entries.
 func TestReadLogsIsChecked(t *testing.T) {
 	s := &rangesFunc{InmemStore: NewInmemStore()}
 	if err := s.StoreLogs(parseEntries(t, "1@1 2@1 3@1")); err != nil {
@@ -160,19 +161,19 @@ func TestReadLogsIsChecked(t *testing.T) {
 	for _, visited := range []string{"", "2@1 3@1", "1@1 3@1"} {
 		s.visited = parseEntries(t, visited)
 		if got, err := readEntries(s, 1, 3, 1<<20); err == nil {
-			t.Errorf("visited %s: read %s", visited, entriesString(got))
+			t.Errorf("ReadLogs visited only %s, but readEntries returned %s", visited, entriesString(got))
 		}
 		if l, err := openLog(s, entryID{}, addrTransport{}); err == nil {
-			t.Errorf("visited %s: opened %s", visited, describeLog(l))
+			t.Errorf("ReadLogs visited only %s, but openLog returned %s", visited, describeLog(l))
 		}
 	}
 	s.visited = parseEntries(t, "1@1 2@1")
 	if l, err := openLog(s, entryID{}, addrTransport{}); err == nil {
-		t.Errorf("without the last entry: opened %s", describeLog(l))
+		t.Errorf("ReadLogs skipped the last entry, but openLog returned %s", describeLog(l))
 	}
 }
 
-// smallStore takes 100 entries at a time. Of more it stores some before it fails, if it is told to.
+// smallStore fails any write of more than 100 entries, after storing the first few (the field partly says how many).
 type smallStore struct {
 	InmemStore
 	partly int
@@ -220,7 +221,7 @@ func TestStoreLogsOfASmallStore(t *testing.T) {
 	}
 }
 
-// checksummingStore writes into the entries that it is given, and then takes few at a time.
+// checksummingStore is a smallStore that modifies the entries that it is given before it stores them.
 type checksummingStore struct{ smallStore }
 
 func (s *checksummingStore) StoreLogs(entries []*Log) error {
@@ -230,7 +231,8 @@ func (s *checksummingStore) StoreLogs(entries []*Log) error {
 	return s.smallStore.StoreLogs(entries)
 }
 
-// A store that is given entries for the second time finds nothing in them of the first.
+// When a write is retried in smaller parts, the store gets the entries without the changes that it made in the first
+// attempt.
 func TestStoreLogsAgainAsTheyWere(t *testing.T) {
 	s := &checksummingStore{smallStore{err: errors.New("too many entries for a transaction")}}
 	w := newWriter(s, NewInmemStore(), nil)
@@ -251,8 +253,7 @@ func TestStoreLogsAgainAsTheyWere(t *testing.T) {
 	}
 }
 
-// fickleStore is an InmemStore that counts reads and fails writes on demand,
-// after it has made them or before.
+// fickleStore is an InmemStore that counts reads, and can fail a write either before or after carrying it out.
 type fickleStore struct {
 	InmemStore
 	reads      int
@@ -284,7 +285,7 @@ func newTestCache(t *testing.T, capacity int, store LogStore) *LogCache {
 	return c
 }
 
-// cached prints the indexes that the cache holds.
+// cached formats the range of indexes that the cache holds.
 func cached(c *LogCache) string {
 	if c.recent.n == 0 {
 		return "none"
@@ -344,13 +345,13 @@ func TestLogCacheHolds(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := cached(c); got != tt.want {
-				t.Errorf("holds %s, want %s", got, tt.want)
+				t.Errorf("the cache holds %s, want %s", got, tt.want)
 			}
 		})
 	}
 }
 
-// A few large entries must not make the cache a leak.
+// LogCache limits its size in bytes too, so that a few large entries cannot use much memory.
 func TestLogCacheIsBoundedByBytes(t *testing.T) {
 	c := newTestCache(t, 100, NewInmemStore())
 	c.recent.maxBytes = 1000
@@ -360,13 +361,13 @@ func TestLogCacheIsBoundedByBytes(t *testing.T) {
 		}
 	}
 	if got, want := cached(c), "17..20"; got != want {
-		t.Errorf("holds %s, want %s", got, want)
+		t.Errorf("the cache holds %s, want %s", got, want)
 	}
 	if err := c.StoreLog(&Log{Index: 21, Data: make([]byte, 1000)}); err != nil {
 		t.Fatal(err)
 	}
 	if got := cached(c); got != "none" || c.recent.bytes != 0 {
-		t.Errorf("holds %s and counts %d bytes, want nothing: the last entry is above the bound alone", got, c.recent.bytes)
+		t.Errorf("the cache holds %s and counts %d bytes, want nothing: the last entry alone exceeds the limit", got, c.recent.bytes)
 	}
 }
 
@@ -386,13 +387,14 @@ func TestLogCacheSparesReads(t *testing.T) {
 	if err := c.GetLog(3, &l); err != nil {
 		t.Fatal(err)
 	}
-	l.Term = 99 // of the caller's copy
+	l.Term = 99 // Changing the caller's copy must not change the cache.
 	if got, want := contents(t, c), "1..3: 1@1 2@1 3@1"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
-// After a failed write the store alone knows what it has.
+// After a failed write LogCache reads the affected entries from the store, because the write may or may not have
+// happened.
 func TestLogCacheOfFailedStore(t *testing.T) {
 	full := errors.New("disk full")
 	for _, tt := range []struct {
@@ -440,7 +442,7 @@ func TestLogCacheIsMonotonic(t *testing.T) {
 	}
 }
 
-// RestoreCommittedLogs must work with a cache too.
+// commitTracker finds a CommitTrackingLogStore below a LogCache, so that RestoreCommittedLogs works with a cache.
 func TestCommitTracker(t *testing.T) {
 	tracking := NewInmemCommitTrackingStore()
 	cache := newTestCache(t, 4, tracking)
@@ -468,12 +470,11 @@ func TestCommitTracker(t *testing.T) {
 		t.Errorf("commit index %d, %v, want 2", n, err)
 	}
 	if got := cached(cache); got != "1..3" {
-		t.Errorf("the cache holds %s, want 1..3: the tracker writes past it", got)
+		t.Errorf("the cache holds %s, want 1..3: the tracker's writes bypass the cache", got)
 	}
 }
 
-// A cache is never seen: a store with one and a store without agree after any
-// sequence of writes.
+// A LogCache returns the same entries as its store after any sequence of writes and deletes.
 func TestLogCacheAgreesWithStore(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	store := NewInmemStore()
@@ -495,7 +496,7 @@ func TestLogCacheAgreesWithStore(t *testing.T) {
 			t.Fatalf("step %d: got %s, want %s", step, got, want)
 		}
 		if c.recent.bytes > 300 || c.recent.n > 5 {
-			t.Fatalf("step %d: %d entries of %d bytes", step, c.recent.n, c.recent.bytes)
+			t.Fatalf("step %d: the cache exceeds its limits with %d entries of %d bytes", step, c.recent.n, c.recent.bytes)
 		}
 	}
 }

@@ -12,10 +12,11 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// A server without a log decides by what all three have said in two rounds, a letter for each: "." has no log, "L" has
-// one, "x" does not answer, "F" has a log and knows that the cluster was founded with the disks 1, 2 and 3, "f" knows it
-// and has no log, "w" has no log and another disk than before, "1" has the first one's ID, "o" was started with another
-// list, and "p" without one. A server 12 is the second one with another disk.
+// A server without a log chooses its next step from the answers of all servers in two rounds. Each answer is a letter:
+// "." has no log, "L" has a log, "l" has a log but no leader, "S" leads a cluster of its own, "x" does not answer, "F"
+// has a log and knows that the cluster was founded with the disks 1, 2 and 3, "f" knows that but has no log, "w" has no
+// log and a new disk, "1" has the first server's ID, "o" was started with another list of servers, and "p" without a
+// list. Server 12 is the second server with a new disk.
 func TestFoundingStep(t *testing.T) {
 	list := []ServerAddress{"a1", "a2", "a3", "a4"}
 	introduce := func(letters string) (all []introduction) {
@@ -27,7 +28,7 @@ func TestFoundingStep(t *testing.T) {
 			case 'l':
 				s.hasLog = true
 			case 'S':
-				s.hasLog, s.leader = true, s.id // a cluster of its own
+				s.hasLog, s.leader = true, s.id // The server leads a cluster of its own.
 			case 'x':
 				s = introduction{err: errors.New("a3: silence")}
 			case 'o':
@@ -35,7 +36,7 @@ func TestFoundingStep(t *testing.T) {
 			case 'p':
 				s.number, s.list = 0, 0
 			case 'w':
-				s.number += 10 // its disk is another one
+				s.number += 10 // The server has a different disk than before.
 			case '1':
 				s.id = "n1"
 			}
@@ -55,26 +56,26 @@ func TestFoundingStep(t *testing.T) {
 		{1, "", "...", 0, "wait for all servers to say once more that they have no log"},
 		{1, "...", "...", 0, "found n1 n2 n3"},
 		{2, "...", "...", 0, "wait for a1, the first on the list, to found the cluster"},
-		{1, "..w", "...", 0, "wait for all servers to say once more that they have no log"}, // it may have had a vote since
+		{1, "..w", "...", 0, "wait for all servers to say once more that they have no log"}, // The third server may have voted with its earlier disk.
 		{1, "..L", "...", 0, "wait for all servers to say once more that they have no log"},
 		{1, "..x", "...", 0, "wait for all servers to say once more that they have no log"},
 		{1, "..x", "..x", 0, "wait for an answer from a3: silence"},
 		{1, "..o", "..o", 0, "wait for a3, which was started with another list of servers than this one"},
 		{1, "..p", "..p", 0, "wait for a3, which was started without the list of servers"},
 		{1, ".1.", ".1.", 0, "wait for another ID for one of a1 and a2, which both have n1"},
-		{1, "..L", "..L", 0, "ask a3"}, // which may have the data of a cluster
+		{1, "..L", "..L", 0, "ask a3"}, // Server a3 may have the data of an existing cluster.
 		{1, ".xL", ".xL", 0, "ask a3"},
 		{4, "SLL.", "SLL.", 0, "ask a2"},
 		{4, "LlL.", "LlL.", 0, "ask a1"},
 		{3, "SL.", "SL.", 0, "wait for most of the servers that have a log to follow one leader"},
 		{3, "ll.", "ll.", 0, "wait for most of the servers that have a log to follow one leader"},
 		{2, "F.x", "F.x", 0, "enter 1 2 3"},
-		{2, "x.F", "x.F", 0, "enter 1 2 3"}, // the founder need not live
-		{12, "Fwx", "Fwx", 0, "ask a1"},     // it was there, and has lost its disk
+		{2, "x.F", "x.F", 0, "enter 1 2 3"}, // The founding server need not be up.
+		{12, "Fwx", "Fwx", 0, "ask a1"},     // The server was a founder, but has lost its disk.
 		{2, "Ff.", "Ff.", 0, "wait for the leader"},
 		{2, "LL.", "L..", 7, "wait for the leader"},
-		{1, "f..", "f..", 0, "found n1 n2 n3"},      // it crashed as it founded the cluster
-		{1, "ff.", "f.F", 0, "wait for the leader"}, // and somebody has the log all the same
+		{1, "f..", "f..", 0, "found n1 n2 n3"},      // The server crashed while it was founding the cluster.
+		{1, "ff.", "f.F", 0, "wait for the leader"}, // The founder crashed, but another server already has the log.
 	} {
 		servers := list[:len(tt.now)]
 		a := &admission{Number: uint64(tt.self), Servers: servers, Since: tt.since}
@@ -82,7 +83,7 @@ func TestFoundingStep(t *testing.T) {
 		now := introduce(tt.now)
 		a.Founders = now[self].founders
 		if got := a.nextStep(servers[self], introduce(tt.before), now, 0).String(); !strings.HasPrefix(got, tt.want) {
-			t.Errorf("%d by %q, then %q: %s, want %s", tt.self, tt.before, tt.now, got, tt.want)
+			t.Errorf("server %d got the answers %q and %q, and chose %s, want %s", tt.self, tt.before, tt.now, got, tt.want)
 		}
 	}
 }
@@ -104,7 +105,8 @@ func (s foundingStep) String() string {
 	}
 }
 
-// A server that may have forgotten what it promised obeys nobody whom that could have concerned (R31).
+// A server that may have lost its disk refuses entries until a cluster admits it, and refuses votes until it has caught
+// up (R31).
 func TestAdmission(t *testing.T) {
 	vote, entries := &RequestVoteRequest{Term: 5, LastLogTerm: 4}, &AppendEntriesRequest{Term: 5}
 	candidate, leader := &RequestPreVoteRequest{Term: 5, LastLogTerm: 4}, &RequestPreVoteRequest{Term: 5, LastLogTerm: 5}
@@ -124,13 +126,14 @@ func TestAdmission(t *testing.T) {
 	} {
 		for _, request := range all {
 			if err := tt.admission.objection(request, tt.configuration); (err != nil) != slices.Contains(tt.refused, request) {
-				t.Errorf("%s: %T %+v: %v", tt.what, request, request, err)
+				t.Errorf("%s: %T %+v got the unexpected result %v", tt.what, request, request, err)
 			}
 		}
 	}
 }
 
-// hashicorp/raft has run on the disk of a server that no cluster had taken in yet: it is a member like others.
+// A server that was waiting for admission counts as an ordinary member if it finds a log, which hashicorp/raft may have
+// written in between.
 func TestAdmissionIsOverruled(t *testing.T) {
 	for _, tt := range []struct {
 		entries int
@@ -147,12 +150,12 @@ func TestAdmissionIsOverruled(t *testing.T) {
 		n, err := newNode(conf, new(journal), store, store, NewInmemSnapshotStore(), trans)
 		must(t, err)
 		if got := n.admission.Load() != nil; got != tt.waits {
-			t.Errorf("with %d entries it waits: %t", tt.entries, got)
+			t.Errorf("with %d entries the server waits for admission: %t", tt.entries, got)
 		}
 	}
 }
 
-// A server passes when it has kept up for as long as the leader's timeout (R30).
+// A Staging server passes its trial once it has kept up with the log for a whole timeout (R30).
 func TestTrial(t *testing.T) {
 	const timeout = 10
 	type look struct {
@@ -162,7 +165,7 @@ func TestTrial(t *testing.T) {
 	for _, tt := range []struct {
 		what  string
 		looks []look
-		want  int // when it passes, -1: never
+		want  int // the time at which the server passes, or -1 for never
 	}{
 		{"idle", []look{{1, 5, 5, true}, {2, 5, 5, true}, {11, 5, 5, true}, {12, 5, 5, true}}, 12},
 		{"has nothing yet", []look{{1, 0, 5, true}, {9, 0, 5, true}, {20, 0, 5, true}, {30, 0, 5, true}}, -1},
@@ -186,8 +189,8 @@ func TestTrial(t *testing.T) {
 	}
 }
 
-// What a server tells of its log is enough to recognize it, and is bounded: of a long log all of the end and less and less
-// of what was before, of one with large entries only the end (R33).
+// The sample of entries by which a server identifies its log is bounded (R33). The sample has the last entries and ever
+// sparser earlier ones, or only a few last entries if they are large.
 func TestHistory(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -196,7 +199,7 @@ func TestHistory(t *testing.T) {
 		name    string
 		entries uint64
 		size    int
-		want    []uint64 // indexes before the last closeLandmarks
+		want    []uint64 // the expected indexes apart from the last closeLandmarks entries
 	}{
 		{"short", 20, 1, nil},
 		{"long", 1000, 1, []uint64{968, 936, 872, 744, 488}},
@@ -211,7 +214,7 @@ func TestHistory(t *testing.T) {
 			n.raft.publish()
 			marks := landmarksOf(n.raft.history())
 			if c := marks[0]; c != landmarkOfConfiguration(n.raft.configs.latest()) {
-				t.Errorf("the first is %v, not the configuration", c)
+				t.Errorf("the first landmark is %v, not the configuration", c)
 			}
 			var before []uint64
 			for i, m := range marks[1:] {
@@ -225,7 +228,7 @@ func TestHistory(t *testing.T) {
 				}
 			}
 			if !slices.Equal(before, tt.want) {
-				t.Errorf("then come %d, want %d", before, tt.want)
+				t.Errorf("the earlier landmarks are at %d, want %d", before, tt.want)
 			}
 			if max := 5; tt.size > 1 && len(marks) > max+1 {
 				t.Errorf("%d large entries were read", len(marks)-1)
@@ -234,19 +237,20 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// Servers that were bootstrapped each by itself, with the same members in another order, have one history.
+// Servers that were bootstrapped separately with the same members in a different order count as having the same first
+// entry.
 func TestLandmarkOfFirstEntry(t *testing.T) {
 	a, b := Server{Voter, "a", "1"}, Server{Voter, "b", "2"}
 	entry := func(index uint64, servers ...Server) landmark {
 		return landmarkOf(&Log{Index: index, Term: 1, Type: LogConfiguration, Data: EncodeConfiguration(Configuration{servers})})
 	}
 	if entry(1, a, b) != entry(1, b, a) || entry(1, a) == entry(1, b) || entry(2, a, b) == entry(2, b, a) {
-		t.Error("the order of the servers counts in the first entry, or nothing else does")
+		t.Error("landmarks must ignore the order of servers in the first entry, and no other difference")
 	}
 }
 
-// The only voter has added a server that refuses everything until it is taken in, so it has never answered: it is taken in
-// all the same.
+// A sole voter admits a second voter that it has already added, even though that server has refused all requests while
+// it waited for admission.
 func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 1", "lead n1", "add n2 stopped", "change n1 add n2", "run"} {
@@ -254,18 +258,19 @@ func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 	}
 	l := s.node("n1").raft.leading
 	if l.silentSecondVoter() == nil {
-		t.Fatal("n2 is not waited for")
+		t.Fatal("bad setup: the leader does not wait for n2")
 	}
 	j := newJoinCall("n2", addrOf("n2"))
 	j.anew, j.allowed = true, true
 	l.joins.calls = append(l.joins.calls, j)
 	l.takeChanges()
 	if n2, _ := l.configs.latest().config.find("n2"); n2.Suffrage != Staging {
-		t.Errorf("n2 is a %v", n2.Suffrage)
+		t.Errorf("n2 is a %v, want Staging", n2.Suffrage)
 	}
 }
 
-// A server that was taken in and has got nothing yet asks again when it is started: it may have moved, or been removed.
+// A server that was admitted but has no log yet asks for admission again after a restart, because it may have moved or
+// been removed.
 func TestAdmissionIsAskedForAgain(t *testing.T) {
 	conf := DefaultConfig()
 	conf.LocalID, conf.LogOutput = "a", io.Discard
@@ -284,7 +289,8 @@ func TestAdmissionIsAskedForAgain(t *testing.T) {
 	}
 }
 
-// Services bootstrap each server with itself alone, and then one adds the other, or each does.
+// Two servers that were each bootstrapped alone merge into one cluster when one adds the other, or both add each other.
+// They do not merge if data would be lost.
 func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 	for _, how := range []string{"one adds the other", "each adds the other", "the other has data"} {
 		t.Run(how, func(t *testing.T) {
@@ -312,18 +318,18 @@ func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 				time.Sleep(time.Minute)
 				f := rafts[0].AddVoter("b", addrs[1], 0, 0)
 				if both {
-					_ = rafts[1].AddVoter("a", addrs[0], 0, 0).Error() // one of them leads on
+					_ = rafts[1].AddVoter("a", addrs[0], 0, 0).Error() // The call may fail, because only one of the two stays the leader.
 				}
 				if err := f.Error(); err != nil && !both {
 					t.Error(err)
 				}
 				time.Sleep(time.Minute)
-				if hasData { // what it has would be lost, or another thing on each server
+				if hasData { // A merge would lose b's data or make the servers diverge, so b must stay separate.
 					err := rafts[0].Apply([]byte("x"), 0).Error()
 					must(t, rafts[1].Apply([]byte("z"), 0).Error())
 					must(t, errors.Join(rafts[0].Shutdown().Error(), rafts[1].Shutdown().Error()))
 					if !errors.Is(err, ErrLeadershipLost) || !slices.Equal(fsms[1].cmds, []string{"y", "z"}) {
-						t.Errorf("error %v; b has %q", err, fsms[1].cmds)
+						t.Errorf("a write on a returned %v and b has %q; want ErrLeadershipLost and only b's own commands", err, fsms[1].cmds)
 					}
 					return
 				}
@@ -344,7 +350,8 @@ func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 	}
 }
 
-// Whoever joins another leader looks at the request before: a stranger may send anything, to a server that has just begun.
+// A sole leader validates a request from another leader of the same term before it joins that leader, because any
+// stranger can send one.
 func TestLoneLeaderIsCareful(t *testing.T) {
 	named := RPCHeader{3, []byte("nx"), []byte("addr-nx")}
 	for _, req := range []*AppendEntriesRequest{
@@ -362,7 +369,7 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 		}
 	}
 
-	// A newer term is followed at once, whatever is compared within one.
+	// A request with a newer term deposes the leader without any comparison of logs.
 	s := newStage(t)
 	s.do([]string{"cluster", "1"})
 	s.do([]string{"lead", "n1"})
@@ -373,7 +380,7 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 	}
 }
 
-// A voter that has lost its log keeps its vote while the other voters could commit nothing without it (R30).
+// A voter that has lost its log keeps its vote as long as the other voters could not commit without it (R30).
 func TestNeededVoterKeepsItsVote(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})

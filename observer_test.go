@@ -14,10 +14,10 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// number is an observation that tests know by its number.
+// number returns an observation whose data is the number i.
 func number(i int) Observation { return Observation{Data: i} }
 
-// drain returns what lies in a channel.
+// drain returns the values that are buffered in a channel.
 func drain[T any](ch <-chan T) (got []T) {
 	for {
 		select {
@@ -43,8 +43,7 @@ func count1to(n int) (got []int) {
 	return got
 }
 
-// LeaderCh has the newest change, NotifyCh every one, in order, however late they are
-// read.
+// LeaderCh delivers only the newest change, and NotifyCh delivers every change in order, however late they are read.
 func TestNotifierLeadership(t *testing.T) {
 	for _, room := range []int{0, 1, 10} {
 		race.Synctest(t, func(t *testing.T) {
@@ -77,7 +76,7 @@ func TestNotifierLeadership(t *testing.T) {
 	}
 }
 
-// What a channel has room for is there when leadership returns.
+// If NotifyCh has room, a change is in the channel by the time that notifier.leadership returns.
 func TestNotifierDeliversAtOnce(t *testing.T) {
 	notify := make(chan bool, 2)
 	n := newNotifier(notify)
@@ -104,7 +103,7 @@ func TestNotifierObservers(t *testing.T) {
 		room              int
 		blocking          bool
 		filter            FilterFn
-		late              bool // the channel is read after the last observation only
+		late              bool // If set, the channel is read only after the last observation.
 		want              []int
 		observed, dropped uint64
 	}{
@@ -119,7 +118,7 @@ func TestNotifierObservers(t *testing.T) {
 			or := NewObserver(ch, tt.blocking, tt.filter)
 			n := newNotifier(nil)
 			n.register(or)
-			n.register(or) // once more is not twice
+			n.register(or) // Registering an observer twice has no further effect.
 			var got []Observation
 			read := func() {
 				for {
@@ -149,7 +148,7 @@ func TestNotifierObservers(t *testing.T) {
 	}
 }
 
-// A filter alone, without a channel, sees everything.
+// An observer with a filter but no channel still gets every observation in its filter.
 func TestNotifierFilterOnly(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		var seen []int
@@ -172,8 +171,8 @@ func TestNotifierFilterOnly(t *testing.T) {
 	})
 }
 
-// An observer that nobody reads has a bounded queue, is counted, and holds up neither
-// the node nor another observer (A9).
+// An observer whose channel is never read has a bounded queue, and its dropped observations are counted. It delays
+// neither the node nor other observers.
 func TestNotifierStuckObserver(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		stuck := NewObserver(make(chan Observation), true, nil)
@@ -193,7 +192,7 @@ func TestNotifierStuckObserver(t *testing.T) {
 		if got := numbers(drain(ch)); !slices.Equal(got, count1to(maxObservations+extra)) {
 			t.Errorf("the healthy observer got %d", len(got))
 		}
-		// One is in the hands of the goroutine.
+		// The observer's goroutine holds one observation outside the queue.
 		if got := stuck.GetNumDropped(); got != extra-1 {
 			t.Errorf("dropped %d, want %d", got, extra-1)
 		}
@@ -202,8 +201,8 @@ func TestNotifierStuckObserver(t *testing.T) {
 	})
 }
 
-// After deregister returns, which it does at once, nothing is sent: the caller closes
-// the channel, and a send would panic.
+// deregister returns immediately and nothing is sent afterwards, because the caller may then close the channel and a
+// send would panic.
 func TestNotifierDeregister(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
@@ -227,7 +226,7 @@ func TestNotifierDeregister(t *testing.T) {
 			n.observe(number(1))
 			n.observe(number(2))
 			synctest.Wait()
-			n.register(or) // it is registered once all the same
+			n.register(or) // Registering an observer twice has no further effect.
 			start := time.Now()
 			n.deregister(or)
 			n.deregister(or)
@@ -245,7 +244,7 @@ func TestNotifierDeregister(t *testing.T) {
 	}
 }
 
-// An observer may leave from within its own filter.
+// An observer may deregister itself from within its own filter.
 func TestNotifierDeregisterFromFilter(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		n := newNotifier(nil)
@@ -259,13 +258,13 @@ func TestNotifierDeregisterFromFilter(t *testing.T) {
 		n.observe(number(1))
 		synctest.Wait()
 		if got := drain(ch); len(got) != 0 {
-			t.Errorf("got %v", got)
+			t.Errorf("a deregistered observer got %v", got)
 		}
 	})
 }
 
-// stop delivers what there is room for, ends all goroutines (or the bubble would
-// never end) and sends nothing afterwards.
+// stop delivers the observations that fit into their channels, and sends nothing afterwards. The synctest bubble checks
+// that all goroutines end.
 func TestNotifierStop(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		notify := make(chan bool)
@@ -284,13 +283,13 @@ func TestNotifierStop(t *testing.T) {
 		n.stop()
 		close(notify)
 		if got := numbers(drain(roomy)); !slices.Equal(got, count1to(5)) {
-			t.Errorf("got %v", got)
+			t.Errorf("the observer with room got %v, want 1 to 5", got)
 		}
 		if d := time.Since(start); d != 0 {
 			t.Errorf("stop took %v", d)
 		}
 		if got := stuck.GetNumDropped(); got != 5 {
-			t.Errorf("dropped %d", got)
+			t.Errorf("the stuck observer dropped %d observations, want 5", got)
 		}
 		close(roomy)
 		n.register(withRoom)
@@ -301,7 +300,7 @@ func TestNotifierStop(t *testing.T) {
 	})
 }
 
-// A filter that does not return delays stop by no more than its timeout.
+// A filter that never returns delays stop by at most notifierTimeout.
 func TestNotifierStopWithStuckFilter(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		leave := make(chan struct{})
@@ -321,7 +320,7 @@ func TestNotifierStopWithStuckFilter(t *testing.T) {
 	})
 }
 
-// Observations come from many goroutines while observers come and go.
+// The notifier is safe when several goroutines send observations while observers register and deregister.
 func TestNotifierConcurrency(t *testing.T) {
 	n := newNotifier(nil)
 	var wg sync.WaitGroup
@@ -346,9 +345,9 @@ func TestNotifierConcurrency(t *testing.T) {
 	n.stop()
 }
 
-// Delivery to one observer keeps the order when the channel is now full and now not.
+// Observations reach an observer in order, even if its channel is full at times.
 func TestNotifierKeepsOrder(t *testing.T) {
-	const total = maxObservations // more could be dropped
+	const total = maxObservations // With more observations than this, some could be dropped.
 	ch := make(chan Observation, 3)
 	n := newNotifier(nil)
 	n.register(NewObserver(ch, true, nil))
@@ -371,7 +370,7 @@ func TestNotifierKeepsOrder(t *testing.T) {
 	}
 }
 
-// The context of a WatchLeader may be that of the whole process. It does not keep nodes in memory that have ended.
+// The context of WatchLeader, which may live as long as the process, does not keep a stopped node in memory.
 func TestWatchedNodeIsForgotten(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -379,17 +378,17 @@ func TestWatchedNodeIsForgotten(t *testing.T) {
 	c := w.receive(ctx)
 	w.end()
 	if late := w.receive(ctx); len(drainClosed(c)) != 1 || len(drainClosed(late)) != 1 {
-		t.Error("a receiver has not got the newest value and the end")
+		t.Error("a receiver has not got the newest value before its channel was closed")
 	}
 	p := weak.Make(w)
 	w = nil
 	runtime.GC()
 	if p.Value() != nil {
-		t.Error("the context keeps it")
+		t.Error("the context keeps the leaderWatch in memory")
 	}
 }
 
-// drainClosed returns what a channel has until it is closed.
+// drainClosed returns all values from a channel until it is closed.
 func drainClosed[T any](ch <-chan T) (got []T) {
 	for v := range ch {
 		got = append(got, v)

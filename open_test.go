@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// restored is an FSM that notes what it was restored from, and refuses what is bad.
+// restored is an FSM that records the snapshots that it is given, and refuses those that begin with "bad".
 type restored struct {
 	journal
 	from []string
@@ -28,15 +28,15 @@ func (f *restored) Restore(rc io.ReadCloser) error {
 	return errors.Join(err, rc.Close())
 }
 
-// Which snapshot a start builds on, and what the FSM sees of it. A snapshot that was received, and
-// had not reached the FSM by the last crash, is restored whatever NoSnapshotRestoreOnStart says;
-// nothing rests on it, so one that the FSM refuses does no harm.
+// A starting node uses the newest snapshot that its FSM accepts. A received snapshot that had not reached the FSM
+// before a crash is restored despite NoSnapshotRestoreOnStart. If the FSM refuses that snapshot, the node still starts,
+// because the log does not depend on it.
 func TestSnapshotAtStart(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
-		snapshots  string // newest last, by index
+		snapshots  string // the snapshots' indexes, oldest first
 		unrestored uint64
-		keeps      bool // the FSM keeps its state itself
+		keeps      bool // The FSM keeps its own state (NoSnapshotRestoreOnStart).
 		want       string
 	}{
 		{"none", "", 0, false, "0 from []"},
@@ -70,12 +70,13 @@ func TestSnapshotAtStart(t *testing.T) {
 			t.Errorf("%s: %s, want %s (%v)", tt.name, got, tt.want, err)
 		}
 		if tt.keeps && tt.unrestored == 0 && snaps.opened > 0 {
-			t.Errorf("%s: a snapshot was opened that nobody wants", tt.name)
+			t.Errorf("%s: a snapshot was opened although the FSM keeps its own state", tt.name)
 		}
 	}
 }
 
-// The log has gone on without a snapshot that the FSM has refused. A start must not discard those entries for it.
+// A starting node does not use a snapshot that the FSM refused earlier, because that would discard the entries that the
+// log has received since.
 func TestRefusedSnapshotAtStart(t *testing.T) {
 	for snapshots, want := range map[string]string{"3 7": "from [3] to 9@2", "7": "lacks entry 9@2"} {
 		store, snaps, fsm := NewInmemStore(), &simSnapshots{}, &restored{}
@@ -121,12 +122,12 @@ func (s *simSnapshots) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
 	return nil, nil, errNoSnapshot
 }
 
-// blankShelf is a snapshot store that lists nothing where a snapshot should be.
+// blankShelf is a snapshot store whose List returns a nil element.
 type blankShelf struct{ shelf }
 
 func (*blankShelf) List() ([]*SnapshotMeta, error) { return []*SnapshotMeta{nil}, nil }
 
-// absentNetwork is a StreamLayer that returns no connections, and no errors.
+// absentNetwork is a StreamLayer whose Dial and Accept return neither a connection nor an error.
 type absentNetwork struct {
 	net.Listener
 	accepts chan struct{}
@@ -139,13 +140,13 @@ func (n absentNetwork) Accept() (net.Conn, error) {
 	return nil, nil
 }
 
-// What a user's part leaves out is named by an error. Those of the FSM and of snapshots are
-// tested with whole nodes.
+// If a user's SnapshotStore or StreamLayer returns nil without an error, the resulting error names the method. Tests
+// with whole nodes cover the same for the FSM.
 func TestPartsThatReturnNothing(t *testing.T) {
 	want := func(call string, err error) {
 		t.Helper()
 		if err == nil || !strings.Contains(err.Error(), call+" returned") {
-			t.Errorf("%s: %v", call, err)
+			t.Errorf("%s returned nil, but the error %v does not say so", call, err)
 		}
 	}
 	_, _, err := openNewest(new(blankShelf), func() uint64 { return 2 }, oneTerm(2), hclog.NewNullLogger())
@@ -173,18 +174,18 @@ func TestPartsThatReturnNothing(t *testing.T) {
 	}
 }
 
-// A server that starts with less than its snapshots prove says so, or refuses.
+// A server whose snapshots show that its log or StableStore has lost data logs an error, or refuses to start.
 func TestLosses(t *testing.T) {
 	const forgotVote, forgotLog, nowhere = "forgotten this server's term and vote", "LogStore has lost entries", "what it has is nowhere else"
 	for _, tt := range []struct {
 		name     string
-		term     uint64 // in the StableStore
-		log      uint64 // its last index, in term 1
-		snapshot string // "bad" can't be restored
+		term     uint64 // the term in the StableStore
+		log      uint64 // the log's last index; all entries are of term 1
+		snapshot string // "good", "damaged", or "" for no snapshot
 		index    uint64
-		of       uint64 // its term
+		of       uint64 // the snapshot's term
 		received bool
-		want     string // logged, or the error
+		want     string // part of the expected log line or error
 		base     uint64
 	}{
 		{"a new server", 0, 0, "", 0, 0, false, "", 0},
@@ -237,7 +238,7 @@ func TestLosses(t *testing.T) {
 	}
 }
 
-// damagedSnapshots is a SnapshotStore that knows of snapshots whose metadata is lost.
+// damagedSnapshots is a SnapshotStore that also reports snapshots whose metadata is damaged.
 type damagedSnapshots struct {
 	simSnapshots
 	lost []*SnapshotMeta
@@ -245,7 +246,7 @@ type damagedSnapshots struct {
 
 func (s *damagedSnapshots) damaged() []*SnapshotMeta { return s.lost }
 
-// A snapshot that has arrived just as the node ends is given up: nobody else would close it.
+// A snapshot that finishes arriving just as the node shuts down is cancelled, so that its sink does not stay open.
 func TestSnapshotArrivesAtTheEnd(t *testing.T) {
 	conf := DefaultConfig()
 	conf.LocalID, conf.LogOutput = "n1", io.Discard

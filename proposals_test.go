@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// proposal returns a future of an entry that counts size bytes.
+// proposal returns the future of an entry whose accounted size is size bytes.
 func proposal(name string, size int) *logFuture {
 	return newLogFuture(Log{Extensions: []byte(name), Data: make([]byte, size-64-len(name))})
 }
@@ -24,7 +24,7 @@ func proposalNames(fs []*logFuture) string {
 	return strings.Join(names, " ")
 }
 
-// testQueue is a queue of proposals with what it wakes.
+// testQueue is a proposalQueue together with the wakeups that it sets.
 type testQueue struct {
 	*proposalQueue
 	wakeups *wakeups
@@ -48,7 +48,7 @@ func TestProposalQueueOrder(t *testing.T) {
 	}{
 		{200, "a b"},
 		{199, "c"},
-		{1, "d"}, // one at least
+		{1, "d"}, // At least one proposal is taken, whatever the byte limit.
 		{1000, "e"},
 		{1000, ""},
 	} {
@@ -57,61 +57,60 @@ func TestProposalQueueOrder(t *testing.T) {
 		}
 	}
 	if q.bytes != 0 {
-		t.Errorf("empty, and %d bytes", q.bytes)
+		t.Errorf("the empty queue still counts %d bytes", q.bytes)
 	}
 }
 
-// Main is woken when there are as many proposals as it wants, or a full batch of bytes;
-// never if it wants none. Less than that it does not get.
+// The queue wakes the main loop, and hands out proposals, only when it has the requested number of them or a full batch
+// of bytes. With the threshold never, it does neither.
 func TestProposalQueueEnough(t *testing.T) {
 	q := newTestQueue()
 	q.wakeAt(2)
 	q.put(proposal("a", 100), 0)
 	if awake(q) || q.take(2, 1000) != nil {
-		t.Error("one is enough for two")
+		t.Error("one proposal met a threshold of two")
 	}
 	q.put(proposal("b", 100), 0)
 	if !awake(q) {
-		t.Error("two have come, and main sleeps")
+		t.Error("two proposals did not wake the main loop at a threshold of two")
 	}
 	if q.wakeAt(3); awake(q) {
-		t.Error("two are enough for three")
+		t.Error("two proposals met a threshold of three")
 	}
 	if q.wakeAt(1); !awake(q) {
-		t.Error("one would do, and main sleeps")
+		t.Error("lowering the threshold to one did not wake the main loop")
 	}
 	q.wakeAt(10)
 	if q.put(proposal("large", maxBatchBytes), 0); !awake(q) {
-		t.Error("main sleeps beside a full batch")
+		t.Error("a full batch of bytes did not wake the main loop")
 	}
 	if q.wakeAt(never); awake(q) || q.take(never, 1000) != nil {
-		t.Error("main gets what it does not want")
+		t.Error("the queue woke the main loop or handed out proposals at the threshold never")
 	}
 	if got := proposalNames(q.take(10, 2*maxBatchBytes)); got != "a b large" {
 		t.Errorf("took %q", got)
 	}
 }
 
-// Main is woken once for all that it can take at once, and again for what comes
-// later.
+// Several proposals wake the main loop only once, and a proposal after the next take wakes it again.
 func TestProposalQueueWakes(t *testing.T) {
 	q := newTestQueue()
 	if awake(q) {
-		t.Error("awake for nothing")
+		t.Error("an empty queue woke the main loop")
 	}
 	q.put(proposal("a", 100), 0)
 	q.put(proposal("b", 100), 0)
 	if !awake(q) || awake(q) {
-		t.Error("not woken once")
+		t.Error("two proposals did not wake the main loop exactly once")
 	}
 	q.take(1, 1000)
 	q.put(proposal("c", 100), 0)
 	if !awake(q) {
-		t.Error("not woken again")
+		t.Error("a later proposal did not wake the main loop")
 	}
 }
 
-// What was taken stays as it is, whatever comes later.
+// Appending to a slice that take has returned does not overwrite the proposals that are still queued.
 func TestProposalQueueTakenIsOurs(t *testing.T) {
 	q := newTestQueue()
 	q.put(proposal("a", 100), 0)
@@ -123,11 +122,11 @@ func TestProposalQueueTakenIsOurs(t *testing.T) {
 	}
 }
 
-// full returns a queue past its bound, with two proposals.
+// full returns a queue that two proposals have filled beyond its limit.
 func full() testQueue {
 	q := newTestQueue()
 	q.put(proposal("a", queueBytes-1000), 0)
-	q.put(proposal("b", 5000), 0) // there was room
+	q.put(proposal("b", 5000), 0) // The queue accepts this proposal because it was still below its limit.
 	return q
 }
 
@@ -165,7 +164,7 @@ func completed(f *logFuture) bool {
 	return done
 }
 
-// Who waits for room learns of it, however full the queue was.
+// A take wakes callers that wait for room, whether the queue was exactly at its limit or above it.
 func TestProposalQueueFullToTheByte(t *testing.T) {
 	for _, over := range []int{0, 1} {
 		q := newTestQueue()
@@ -178,12 +177,12 @@ func TestProposalQueueFullToTheByte(t *testing.T) {
 		select {
 		case <-room.over:
 		default:
-			t.Errorf("nobody is told of the room in a queue that had %d bytes more than it may", over)
+			t.Errorf("a waiting caller was not woken after a take from a queue %d bytes over its limit", over)
 		}
 	}
 }
 
-// A take that leaves the queue above its bound lets nobody in.
+// A take that leaves the queue above its limit admits no waiting caller.
 func TestProposalQueueNoRoomYet(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		q := newTestQueue()
@@ -194,7 +193,7 @@ func TestProposalQueueNoRoomYet(t *testing.T) {
 		synctest.Wait()
 		q.take(1, 100)
 		if f.Error() != ErrEnqueueTimeout {
-			t.Errorf("error %v", f.Error())
+			t.Errorf("the waiting proposal ended with %v, want ErrEnqueueTimeout", f.Error())
 		}
 	})
 }
@@ -206,7 +205,7 @@ func TestProposalQueueTimeout(t *testing.T) {
 		start := time.Now()
 		q.put(f, 3*time.Second)
 		if took := time.Since(start); took != 3*time.Second || f.Error() != ErrEnqueueTimeout {
-			t.Errorf("after %v: %v", took, f.Error())
+			t.Errorf("put returned after %v with %v, want 3s and ErrEnqueueTimeout", took, f.Error())
 		}
 		if got := proposalNames(q.take(1, 2*queueBytes)); got != "a b" {
 			t.Errorf("the queue held %q", got)
@@ -214,8 +213,8 @@ func TestProposalQueueTimeout(t *testing.T) {
 	})
 }
 
-// Who waits for room gets it before all who come later, so a caller whose turn it is does
-// not run out of time while others are served. Who has left is passed over.
+// Callers that wait for room are admitted in order of arrival, so none times out while later ones are served. A caller
+// that has timed out is skipped.
 func TestProposalQueueServesInOrder(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		q := full()
@@ -229,9 +228,9 @@ func TestProposalQueueServesInOrder(t *testing.T) {
 			synctest.Wait()
 		}
 		if err := impatient.Error(); err != ErrEnqueueTimeout {
-			t.Errorf("error %v", err)
+			t.Errorf("the impatient proposal ended with %v, want ErrEnqueueTimeout", err)
 		}
-		q.take(1, 2*queueBytes) // room for c only
+		q.take(1, 2*queueBytes) // This makes room for c only.
 		go q.put(proposal("e", 100), time.Hour)
 		synctest.Wait()
 		for _, want := range []string{"c", "d e"} {
@@ -242,7 +241,7 @@ func TestProposalQueueServesInOrder(t *testing.T) {
 	})
 }
 
-// close completes what is queued, what waits for room and what comes later.
+// close fails the queued proposals, those that wait for room, and all later ones.
 func TestProposalQueueClose(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		q := newTestQueue()
@@ -251,7 +250,7 @@ func TestProposalQueueClose(t *testing.T) {
 		go q.put(waiting, 0)
 		synctest.Wait()
 		if completed(queued) || completed(waiting) {
-			t.Fatal("completed too early")
+			t.Fatal("a proposal completed before close")
 		}
 		q.close(ErrRaftShutdown)
 		q.put(late, 0)
@@ -266,7 +265,7 @@ func TestProposalQueueClose(t *testing.T) {
 	})
 }
 
-// Many callers and one taker lose nothing, and keep each caller's order.
+// With many concurrent callers no proposal is lost, and each caller's proposals stay in order.
 func TestProposalQueueConcurrent(t *testing.T) {
 	q := newTestQueue()
 	const callers, each = 8, 200
@@ -328,9 +327,9 @@ func TestSaturatedLeaderDeposed(t *testing.T) {
 		RPCHeader: RPCHeader{3, []byte("nx"), []byte("addr-nx")}, Term: lead.raft.hard.term + 1, Leader: []byte("addr-nx"),
 	}, nil, func(interface{}, error) {})
 	if lead.raft.state != Follower {
-		t.Fatalf("still %v", lead.raft.state)
+		t.Fatalf("the old leader is still %v", lead.raft.state)
 	}
-	// What main does when it is woken, if it is.
+	// The main loop handles the proposals only if it was woken for them.
 	if lead.woke(wakeForProposals) {
 		lead.step(proposalsEvent{})
 	}
@@ -341,7 +340,7 @@ func TestSaturatedLeaderDeposed(t *testing.T) {
 	}
 }
 
-// A leader takes no more than it may hold, whether its disk or its FSM is slow.
+// A leader limits the bytes of unapplied entries that it holds, whether its disk or its FSM is slow.
 func TestLeaderBoundsWhatItHolds(t *testing.T) {
 	for _, hold := range []string{"hold", "holdfsm"} {
 		t.Run(hold, func(t *testing.T) {
@@ -351,9 +350,9 @@ func TestLeaderBoundsWhatItHolds(t *testing.T) {
 			s.do([]string{hold, "n1"})
 			n1 := s.node("n1")
 			cmd := strings.Repeat("x", 8<<20)
-			for range 30 { // 240 MiB
+			for range 30 { // The commands add up to 240 MiB.
 				f := newLogFuture(Log{Data: []byte(cmd)})
-				n1.raft.proposals.put(f, 1) // fails when the queue is full, as it should
+				n1.raft.proposals.put(f, 1) // The put fails once the queue is full, which is intended.
 				for n1.woke(wakeForProposals) {
 					n1.step(proposalsEvent{})
 				}

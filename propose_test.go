@@ -9,8 +9,9 @@ import (
 	"weak"
 )
 
-// What becomes of a command at an index and term, told as what the FSM runner and main do: "3@2" is
-// applied, "snapshot:3@2" restored, "await:3@2" asks, and "owe" and "settle" are around that.
+// awaitedEntries determines the outcome of a forwarded command from its index and term. In each story, "3@2" applies
+// that entry, "snapshot:3@2" restores a snapshot, and "await:3@2" waits for the command. "owe" and "settle" mark when
+// the command was forwarded and when the leader answered.
 func TestAwaitedEntries(t *testing.T) {
 	for _, tt := range []struct {
 		story string
@@ -18,15 +19,15 @@ func TestAwaitedEntries(t *testing.T) {
 	}{
 		{"2@2 await:3@2 3@2", nil},
 		{"2@2 await:3@2 3@3", errOverwritten},
-		{"2@2 await:5@2 3@3", errOverwritten}, // no log that has 3@3 has 5@2
+		{"2@2 await:5@2 3@3", errOverwritten}, // A log that has 3@3 cannot have 5@2.
 		{"owe 2@2 3@3 await:5@2 settle", errOverwritten},
-		{"2@2 await:3@2 snapshot:3@2", errCovered}, // of a user's Restore, for instance
+		{"2@2 await:3@2 snapshot:3@2", errCovered}, // The snapshot may come from a user's Restore, for instance.
 		{"2@2 await:3@2 snapshot:5@3", errCovered},
 		{"2@2 await:7@2 snapshot:5@3", errOverwritten},
 		{"2@2 await:3@2", errPending},
 		{"2@2 await:4@2 3@2", errPending},
 
-		// The answer that says where the command is comes late.
+		// In these stories the leader's answer arrives after the entry has been applied.
 		{"owe 2@2 3@2 4@2 await:3@2 settle", nil},
 		{"owe 2@2 3@3 4@3 await:3@2 settle", errOverwritten},
 		{"owe 2@2 3@2 snapshot:4@2 await:3@2 settle", errCovered},
@@ -68,14 +69,14 @@ func TestAwaitedEntries(t *testing.T) {
 			t.Errorf("%s: %v, response %v, want %v", tt.story, err, f.response, tt.want)
 		}
 		if n := w.active.Load(); done && n != 0 {
-			t.Errorf("%s: the FSM runner goes on telling, for %d", tt.story, n)
+			t.Errorf("%s: the FSM runner still reports entries for %d waiters", tt.story, n)
 		}
 	}
 }
 
 var errPending = errors.New("pending")
 
-// A leader appends what members have forwarded to it, in its own term (R22).
+// A leader accepts a forwarded command only from a member, and only for its own term (R22).
 func TestWhoseCommandsALeaderTakes(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 2", "lead n1"} {
@@ -106,7 +107,8 @@ func staged(t *testing.T, cluster string) *stage {
 	return s
 }
 
-// Commands that their callers gave up while nobody led, several batches of them, don't hold up the next one.
+// Commands that their callers abandoned while there was no leader do not delay the next command, even if they fill
+// several batches.
 func TestGivenUpCommandsHoldUpNobody(t *testing.T) {
 	s := staged(t, "cluster 3")
 	n := s.node("n2")
@@ -118,11 +120,11 @@ func TestGivenUpCommandsHoldUpNobody(t *testing.T) {
 	f := n.propose("x")
 	s.run(nil)
 	if done, err := f.completed(); !done || err != nil {
-		t.Errorf("done %t, error %v", done, err)
+		t.Errorf("the next command is done: %t, error %v; want success", done, err)
 	}
 }
 
-// forwarded is a request for a command, as a server sends it to the leader of a term.
+// forwarded returns a request that forwards one command to the leader of a term.
 func forwarded(from string, term, number uint64) *ForwardRequest {
 	return &ForwardRequest{
 		RPCHeader: RPCHeader{ProtocolVersion: 3, ID: []byte(from)},
@@ -130,7 +132,7 @@ func forwarded(from string, term, number uint64) *ForwardRequest {
 	}
 }
 
-// A request that is repeated until there is an answer takes memory once.
+// The leader keeps only one copy of a forwarded request that is repeated until it is answered.
 func TestRepeatedForwardIsNotKept(t *testing.T) {
 	s := staged(t, "cluster 2")
 	r := s.node("n1").raft
@@ -147,7 +149,7 @@ func TestRepeatedForwardIsNotKept(t *testing.T) {
 	runtime.KeepAlive(s)
 }
 
-// What a leader remembers of the commands of others is bounded by the number of members.
+// A leader remembers forwarded batches only for members, so strangers cannot use up its memory.
 func TestStrangersAreNotRemembered(t *testing.T) {
 	s := staged(t, "cluster 2")
 	r := s.node("n1").raft
@@ -160,7 +162,7 @@ func TestStrangersAreNotRemembered(t *testing.T) {
 	}
 }
 
-// While the FSM hangs callers of Propose come and go. Those who have left are not waited for.
+// Propose calls whose callers have given up do not pile up while the FSM hangs.
 func TestLeftProposalsAreForgotten(t *testing.T) {
 	var w awaitedEntries
 	propose := func(index uint64) *logFuture {
@@ -176,10 +178,10 @@ func TestLeftProposalsAreForgotten(t *testing.T) {
 		f.giveUp(errPending, nil)
 	}
 	if n := len(w.waiting); n > 2*minSweep || int(w.active.Load()) != n {
-		t.Errorf("%d are waited for, the FSM runner tells %d", n, w.active.Load())
+		t.Errorf("%d calls are still kept and %d count as active, want equal and few", n, w.active.Load())
 	}
 	w.applied(appliedEntry{id: entryID{1, 1}})
 	if done, err := stays.completed(); !done || err != nil {
-		t.Errorf("who has stayed: done %t, %v", done, err)
+		t.Errorf("the call that was not given up is done: %t, error %v; want success", done, err)
 	}
 }

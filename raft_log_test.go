@@ -11,13 +11,13 @@ import (
 	"weak"
 )
 
-// naiveLog is raftLog as a plain list, without memory bounds.
+// naiveLog is a simple model of raftLog: a plain list without memory limits.
 type naiveLog struct {
-	terms   []uint64 // of entries 1, 2, …; those up to base are not the log's
-	base    uint64   // the log's entries that are usable begin above it
+	terms   []uint64 // the terms of entries 1, 2, …, including the compacted ones
+	base    uint64   // Entries up to this index are compacted.
 	snap    uint64
 	durable uint64
-	entries map[uint64]*Log // those that may be in memory
+	entries map[uint64]*Log // the entries that the real log may have in memory
 }
 
 func (n *naiveLog) last() uint64 { return uint64(len(n.terms)) }
@@ -29,9 +29,9 @@ func (n *naiveLog) term(index uint64) (uint64, bool) {
 	return termAt(n.terms, index), true
 }
 
-// Whatever happens to a log, it answers like a plain list of its terms.
+// After any sequence of operations, raftLog gives the same answers as a plain list of terms.
 func TestRaftLogAgainstNaive(t *testing.T) {
-	payload := make([]byte, 3<<20) // some entries are so large that the tail is trimmed
+	payload := make([]byte, 3<<20) // Some entries are so large that the tail gets trimmed.
 	for seed := range uint64(400) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		log, model := new(raftLog), &naiveLog{entries: map[uint64]*Log{}}
@@ -54,7 +54,7 @@ func TestRaftLogAgainstNaive(t *testing.T) {
 				}
 				fmt.Fprintf(&trace, " append%s", entriesString(entries))
 				log.append(entries)
-			case 3: // like main: only what is above the snapshot
+			case 3: // Like the main loop, this truncates only above the snapshot.
 				from := model.snap + 1 + rng.Uint64N(model.last()-model.snap+2)
 				fmt.Fprintf(&trace, " truncate(%d)", from)
 				log.truncate(from)
@@ -154,8 +154,8 @@ func compareRecent(log *raftLog, model *naiveLog, lo, hi uint64, maxEntries, max
 	return nil
 }
 
-// Requests hold slices of the tail; what is appended after a truncation must not
-// show in them.
+// Requests in flight hold slices of the log's tail. Entries that are appended after a truncation must not overwrite
+// those slices.
 func TestRaftLogRequestsKeepTheirEntries(t *testing.T) {
 	log := logWithTerms(t, "1 1 1 1")
 	held := log.recent(2, 4, 10, 1<<20)
@@ -170,7 +170,7 @@ func TestRaftLogRequestsKeepTheirEntries(t *testing.T) {
 	}
 }
 
-// The tail holds entries up to its budget, and all that are not durable.
+// The in-memory tail is trimmed to its budget, but keeps all entries that are not durable.
 func TestRaftLogTrim(t *testing.T) {
 	data := make([]byte, tailBudget/4)
 	log := new(raftLog)
@@ -189,8 +189,8 @@ func TestRaftLogTrim(t *testing.T) {
 	}
 }
 
-// Small entries leave an array with thousands of places. Large ones that come after them are not kept for as long as
-// it takes to fill these.
+// Trimmed large entries are freed promptly, even if earlier small entries have left the tail's array with thousands of
+// free slots.
 func TestRaftLogForgetsLargeEntries(t *testing.T) {
 	const large = 64 << 10
 	for _, leads := range []bool{true, false} {
@@ -226,7 +226,7 @@ func TestRaftLogForgetsLargeEntries(t *testing.T) {
 	}
 }
 
-// Entries of one size leave the array in time by themselves: the tail is moved no oftener than it takes to make room.
+// With entries of equal size, the tail is copied to a new array only when it runs out of room.
 func TestRaftLogMovesSeldom(t *testing.T) {
 	log, moves := new(raftLog), 0
 	for i := range uint64(200_000) {
@@ -238,7 +238,7 @@ func TestRaftLogMovesSeldom(t *testing.T) {
 		}
 	}
 	if most := 20 + 200_000/(tailBudget/1100/2); moves > most {
-		t.Errorf("moved %d times, want %d at most", moves, most)
+		t.Errorf("the tail was copied %d times, want %d at most", moves, most)
 	}
 }
 
@@ -255,7 +255,7 @@ func TestRaftLogAsserts(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			defer func() {
 				if recover() == nil {
-					t.Error("was accepted")
+					t.Error("the invalid operation did not panic")
 				}
 			}()
 			tt.do(logWithTerms(t, "[1 1] 1 2"))
@@ -289,7 +289,7 @@ func storeWith(t *testing.T, entries []*Log) *countingStore {
 	return s
 }
 
-// describeLog tells what matters of an opened log.
+// describeLog formats the important fields of an opened log.
 func describeLog(l *loadedLog) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "floor %v", l.floor)
@@ -321,8 +321,8 @@ func TestOpenLog(t *testing.T) {
 		{"begins above the snapshot", "3@2", "4@2 5@3", "floor 3@2 run 5@3 last 5@3 durable 5"},
 		{"begins above it in a newer term", "3@2", "4@5", "floor 3@2 run 4@5 last 4@5 durable 4"},
 
-		// R10: what has another entry at the snapshot's index is not below it, and
-		// not above it either.
+		// A log that has a different entry at the snapshot's index is discarded, both below and above the snapshot
+		// (R10).
 		{"another term at the snapshot", "3@2", "2@1 3@1 4@4", "floor 3@2 last 3@2 durable 3 stale"},
 		{"a newer term at the snapshot", "3@2", "2@1 3@3 4@4", "floor 3@2 last 3@2 durable 3 stale"},
 		{"another term, nothing above", "3@2", "2@1 3@1", "floor 3@2 last 3@2 durable 3 stale"},
@@ -358,7 +358,7 @@ func TestOpenLog(t *testing.T) {
 	}
 }
 
-// storedIDs lists what a store holds.
+// storedIDs lists the index and term of each entry in a store.
 func storedIDs(t *testing.T, s LogStore) string {
 	t.Helper()
 	var entries []*Log
@@ -375,11 +375,11 @@ func storedIDs(t *testing.T, s LogStore) string {
 	return entriesString(entries)
 }
 
-// The error of a gap is one to act upon, and can be told from others.
+// The error for a gap in the log is errLogGap, names the missing entry, and says what to do.
 func TestOpenLogGapSaysWhatToDo(t *testing.T) {
 	_, err := openLog(storeWith(t, parseEntries(t, "5@2 6@2")), entryID{3, 2}, addrTransport{})
 	if !errors.Is(err, errLogGap) {
-		t.Fatalf("error %v", err)
+		t.Fatalf("got error %v, want errLogGap", err)
 	}
 	for _, want := range []string{"entry 4", "snapshot at 3", "last entry 6", remedy} {
 		if !strings.Contains(err.Error(), want) {
@@ -388,25 +388,25 @@ func TestOpenLogGapSaysWhatToDo(t *testing.T) {
 	}
 }
 
-// A store that cannot be read is no store without entries.
+// openLog reports a read error instead of treating the entry as absent.
 func TestOpenLogReportsReadErrors(t *testing.T) {
-	for _, broken := range []uint64{1, 4, 8, 9, 12} { // the floor, a bisection, the snapshot, above
+	for _, broken := range []uint64{1, 4, 8, 9, 12} { // These are the first entry, one that the bisection reads, the snapshot's entry, and two above it.
 		s := storeWith(t, entriesOf([]uint64{1, 1, 2, 3, 3, 4, 5, 6, 6, 6, 6, 6}))
 		s.broken = broken
 		if l, err := openLog(s, entryID{8, 6}, addrTransport{}); !errors.Is(err, errBroken) {
-			t.Errorf("entry %d broken: %v, %v", broken, l, err)
+			t.Errorf("with entry %d unreadable openLog returned %v, %v; want the read error", broken, l, err)
 		}
 	}
 }
 
-// An entry in the wrong place is not taken for the one asked for.
+// openLog fails if the store returns an entry with another index than the requested one.
 func TestOpenLogChecksIndexes(t *testing.T) {
 	s := new(swappingStore)
 	if err := s.StoreLogs(parseEntries(t, "1@1 2@1 3@1")); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := openLog(s, entryID{}, addrTransport{}); err == nil || !strings.Contains(err.Error(), "the store returned entry 3") {
-		t.Errorf("error %v", err)
+		t.Errorf("got error %v, want one that names the wrong entry", err)
 	}
 }
 
@@ -420,8 +420,8 @@ func (s *swappingStore) GetLog(index uint64, log *Log) error {
 	return err
 }
 
-// Below the snapshot only a few entries are read, however many there are, and
-// every change of term is found.
+// openLog finds every change of term below the snapshot by bisection, so it reads only a few entries however long the
+// log is.
 func TestOpenLogBisects(t *testing.T) {
 	const entries = 20_000
 	for seed := range uint64(20) {
@@ -448,13 +448,13 @@ func TestOpenLogBisects(t *testing.T) {
 		if got := describeLog(l); got != want {
 			t.Errorf("seed %d: %s, want %s", seed, got, want)
 		}
-		if most := 2 + (1+len(starts))*15; s.gets > most { // 2^15 > entries
+		if most := 2 + (1+len(starts))*15; s.gets > most { // A bisection takes at most 15 reads, because 2^15 > entries.
 			t.Errorf("seed %d: %d changes of term took %d reads, want %d at most", seed, len(starts), s.gets, most)
 		}
 	}
 }
 
-// Every configuration above the snapshot is found, in the form of any version.
+// openLog finds every configuration above the snapshot, in the encoding of any protocol version.
 func TestOpenLogFindsConfigurations(t *testing.T) {
 	three := Configuration{[]Server{{Voter, "a", "addr-a"}, {Voter, "b", "addr-b"}, {Nonvoter, "n", "addr-n"}}}
 	peers, err := encodePeers(three, addrTransport{})
@@ -484,16 +484,16 @@ func TestOpenLogFindsConfigurations(t *testing.T) {
 	}
 }
 
-// Terms going back behind a snapshot that the log contains are a corrupt log, not
-// one that may be dropped.
+// If the log contains the snapshot's last entry, a decreasing term after it is an error, and not a stale log that may
+// be dropped.
 func TestOpenLogJoinedTermsGoingBack(t *testing.T) {
 	l, err := openLog(storeWith(t, parseEntries(t, "2@2 3@2 4@1 5@1")), entryID{3, 2}, addrTransport{})
 	if err == nil {
-		t.Errorf("opened: %s", describeLog(l))
+		t.Errorf("a corrupt log was opened: %s", describeLog(l))
 	}
 }
 
-// An entry that the LogStore has written into takes the place of the one that was sent to it.
+// replace swaps in the entries that the LogStore has modified, without changing requests in flight.
 func TestRaftLogReplace(t *testing.T) {
 	var l raftLog
 	l.append(entriesOf([]uint64{1, 1, 2}))
@@ -511,7 +511,7 @@ func TestRaftLogReplace(t *testing.T) {
 	}
 }
 
-// A store may write into every entry: what that costs does not grow with the square of the log.
+// replace copies the tail only once per call, even if the store has modified every entry.
 func TestReplaceCopiesOnce(t *testing.T) {
 	var l raftLog
 	var entries []*Log
@@ -520,16 +520,17 @@ func TestReplaceCopiesOnce(t *testing.T) {
 	}
 	l.append(entries)
 	if n := testing.AllocsPerRun(1, func() { l.replace(entries) }); n > 2 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("replace made %v allocations, want at most 2", n)
 	}
 }
 
-// A follower gives entries to its FSM when they are on disk, but none that it may have sent as leader.
+// A follower hands ownership of durable entries to its FSM, except for entries that it may have sent while it was the
+// leader.
 func TestRaftLogGivesAway(t *testing.T) {
 	var l raftLog
 	l.append(entriesOf([]uint64{1, 1, 1}))
 	l.append([]*Log{{Index: 4, Term: 2}})
-	l.lend() // it does not lead any more
+	l.lend() // The server stops being the leader here.
 	l.append([]*Log{{Index: 5, Term: 3}, {Index: 6, Term: 3}, {Index: 7, Term: 3}})
 	if l.giveAway(4, 4) || l.tail[0].Index != 1 {
 		t.Error("an entry was given away that may be on its way to others")
@@ -538,11 +539,11 @@ func TestRaftLogGivesAway(t *testing.T) {
 		t.Errorf("%v are left, of %d bytes", entriesString(l.tail), l.tailBytes)
 	}
 	if term, ok := l.term(5); !ok || term != 3 {
-		t.Error("the log has forgotten what it had")
+		t.Error("the log no longer knows the term of an entry that it gave away")
 	}
 }
 
-// An empty slice still keeps its array alive, and with it the entries that were evicted last.
+// An idle log frees its evicted entries, which even an empty slice would keep alive through its array.
 func TestRaftLogAtRestFreesEvictedEntries(t *testing.T) {
 	log, entry := new(raftLog), &Log{Index: 1, Term: 1, Data: make([]byte, 1<<10)}
 	kept := weak.Make(entry)

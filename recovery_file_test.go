@@ -25,7 +25,7 @@ func TestPeersJSONGolden(t *testing.T) {
 	}
 	loadGolden(t, "disk/peers-cases.json", &cases)
 	if len(cases) == 0 {
-		t.Fatal("no cases")
+		t.Fatal("peers-cases.json has no test cases")
 	}
 	for _, tt := range cases {
 		path := filepath.Join(t.TempDir(), "peers.json")
@@ -38,7 +38,8 @@ func TestPeersJSONGolden(t *testing.T) {
 			if err != nil {
 				text = err.Error()
 			}
-			// Texts of encoding/json vary with its version. Here each has the file and the line in front.
+			// The texts of encoding/json vary with its version, and this library prefixes each error with the file and
+			// the line.
 			if text != wantErr && !(wantErr != "" && (strings.HasSuffix(text, wantErr) || strings.HasPrefix(wantErr, "json:") && err != nil)) {
 				t.Errorf("%s: %s: %q, want %q", tt.Name, what, text, wantErr)
 			}
@@ -65,7 +66,7 @@ func TestPeersJSONFiles(t *testing.T) {
 	}
 }
 
-// The files that operators write by hand: a valid configuration or an error.
+// Any content of a peers.json file yields either a valid configuration or an error.
 func FuzzPeersJSON(f *testing.F) {
 	var cases []struct{ Content string }
 	if err := json.Unmarshal(readFile(f, goldenPath("disk/peers-cases.json")), &cases); err != nil {
@@ -96,7 +97,7 @@ func FuzzPeersJSON(f *testing.F) {
 	})
 }
 
-// As editors of Windows save it: with a byte-order mark, in UTF-16, with CRLF.
+// ReadConfigJSON accepts files as Windows editors save them: with a byte-order mark, in UTF-16, and with CRLF.
 func TestPeersJSONOfWindows(t *testing.T) {
 	const text = "[\r\n {\"id\": \"n\u00f61\", \"address\": \"10.0.0.1:8300\"}\r\n]\r\n"
 	utf16le := func(s string) (b []byte) {
@@ -117,7 +118,7 @@ func TestPeersJSONOfWindows(t *testing.T) {
 	}
 }
 
-// A mistake is named with its line, and what it is.
+// The error for a mistake in peers.json names the file, the line and the problem.
 func TestPeersJSONMistakes(t *testing.T) {
 	const good = "[\n{\"id\": \"a\", \"address\": \"a:1\"},\n"
 	for _, tt := range []struct{ content, want string }{
@@ -148,18 +149,19 @@ func TestPeersJSONMistakes(t *testing.T) {
 	}
 }
 
-// What does not change the meaning of a file is no mistake.
+// Extra fields and trailing text are accepted if they do not change the meaning of the file.
 func TestPeersJSONHarmlessExtras(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "peers.json")
 	must(t, os.WriteFile(path, []byte(`[{"id": "a", "address": "A", "voter": true, "suffrage": "Voter"},
 		{"id": "b", "address": "B", "voter": false, "non_voter": true}]
 		EOF`), 0o600))
 	if c, err := ReadConfigJSON(path); err != nil || memberText(c) != "a b-" {
-		t.Errorf("%v, %v", c, err)
+		t.Errorf("got configuration %v and error %v, want voter a and non-voter b", c, err)
 	}
 }
 
-// The largest configuration can be read, stored and read again. One more server is refused wherever it enters.
+// The largest allowed configuration can be read, encoded and decoded. One more server is refused, whether it comes from
+// a file, a membership change or a bootstrap.
 func TestLargestConfiguration(t *testing.T) {
 	const most = 1 << 16
 	var addresses []string
@@ -184,7 +186,7 @@ func TestLargestConfiguration(t *testing.T) {
 			t.Errorf("one server too many: %.200v", err)
 		}
 	}
-	// A search in quadratic time would not end within the test's limit.
+	// A quadratic search for duplicates would make this check time out.
 	if _, err := read(append(addresses[:most-1], "h0")); !strings.Contains(fmt.Sprint(err), "line 65537: found duplicate ID") {
 		t.Errorf("the last server repeats the first: %.200v", err)
 	}

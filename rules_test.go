@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// naiveQuorum is quorumValue by its definition: the greatest reported value that
-// more than half of the voters reach.
+// naiveQuorum computes quorumValue by its definition: the greatest value that more than half of the voters have
+// reached.
 func naiveQuorum(values []uint64) (best uint64) {
 	for _, v := range values {
 		reach := 0
@@ -33,7 +33,7 @@ func TestQuorumValue(t *testing.T) {
 		want   uint64
 	}{
 		{[]uint64{7}, 7},
-		{[]uint64{7, 5}, 5}, // of two, both are needed
+		{[]uint64{7, 5}, 5}, // With two voters, both are needed.
 		{[]uint64{7, 5, 0}, 5},
 		{[]uint64{7, 5, 3, 0}, 3},
 		{[]uint64{7, 5, 3, 0, 0}, 3},
@@ -83,7 +83,7 @@ func permutations(s []uint64) (all [][]uint64) {
 	return all
 }
 
-// Of any two majorities one server at least is in both.
+// quorumSize is the smallest size for which any two quorums have a server in common.
 func TestQuorumSize(t *testing.T) {
 	for n := 1; n < 20; n++ {
 		if q := quorumSize(n); 2*q <= n || 2*(q-1) > n {
@@ -92,8 +92,7 @@ func TestQuorumSize(t *testing.T) {
 	}
 }
 
-// Each step is an acknowledgement, "server:index", and the commit index that must
-// follow.
+// Each step, "server:index→commit", is an acknowledgement and the commit index that must result.
 func TestCommitIndex(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -110,8 +109,8 @@ func TestCommitIndex(t *testing.T) {
 		{"other servers do not count", "a b c", 1, "x:5→0 y:5→0 a:5→0 z:5→0"},
 		{"an older term is not counted", "a b c", 10, "a:9→0 b:9→0 c:9→0"},
 		{"the own term commits the older", "a b c", 10, "a:9→0 b:9→0 a:10→0 b:10→10"},
-		// Figure 8: entry 2 is on three of five servers, and of an older term. The
-		// leader's own entry is 3; until a majority has that, 2 may still go.
+		// This is Figure 8 of the Raft paper. Entry 2, of an older term, is on three of five servers, but may still be
+		// overwritten until a majority has the leader's own entry 3.
 		{"Figure 8", "a b c d e", 3, "a:2→0 b:2→0 c:2→0 a:3→0 b:3→0 c:3→3"},
 		{"nobody votes", "", 1, "a:5→0"},
 	} {
@@ -134,9 +133,8 @@ func TestCommitIndex(t *testing.T) {
 	}
 }
 
-// A candidate is written as its ID, "a", whose address is "addr-a"; as "a@addr-b"
-// if it is elsewhere; and as "@addr-a" if it has no ID, like those of hashicorp/raft
-// before protocol version 3.
+// parseCandidate parses a candidate. "a" is server a at the address "addr-a", and "a@addr-b" is that server at another
+// address. "@addr-a" has no ID, like hashicorp/raft servers before protocol version 3.
 func parseCandidate(s string) serverRef {
 	id, addr, ok := strings.Cut(s, "@")
 	if !ok {
@@ -145,8 +143,8 @@ func parseCandidate(s string) serverRef {
 	return serverRef{ServerID(id), ServerAddress(addr)}
 }
 
-// A question is written as "candidate term last", with "transfer" behind it if the
-// leader asked the candidate to campaign.
+// parseQuestion parses a vote request of the form "candidate term last". A trailing "transfer" means that the leader
+// asked the candidate to campaign.
 func parseQuestion(t *testing.T, s string) voteQuestion {
 	t.Helper()
 	f := strings.Fields(s)
@@ -159,8 +157,8 @@ func parseQuestion(t *testing.T, s string) voteQuestion {
 }
 
 func TestVote(t *testing.T) {
-	// The voter is in term 5, its log ends with entry 8 of term 4. a, b and c are
-	// voters, n is none, x is not in the configuration.
+	// The voter is in term 5, and its log ends with entry 8 of term 4. Servers a, b and c are voters, n is a non-voter,
+	// and x is not in the configuration.
 	base := voter{hard: hardState{term: 5}, last: entryID{8, 4}, config: Configuration{[]Server{
 		{Voter, "a", "addr-a"}, {Voter, "b", "addr-b"}, {Voter, "c", "addr-c"}, {Nonvoter, "n", "addr-n"},
 	}}}
@@ -188,19 +186,19 @@ func TestVote(t *testing.T) {
 		vote     string
 		preVote  string
 	}{
-		// §5.4.1
+		// The candidate's log must be at least as up to date as the voter's (§5.4.1 of the Raft paper).
 		{"same log", base, "a 5 8@4", granted, granted},
 		{"longer log", base, "a 5 9@4", granted, granted},
 		{"shorter log of a newer term", base, "a 5 1@5", granted, granted},
 		{"shorter log", base, "a 5 7@4", longer, longer},
 		{"longer log of an older term", base, "a 5 99@3", newer, newer},
 
-		// §5.1
+		// An older term is rejected, and a newer one is adopted (§5.1 of the Raft paper).
 		{"older term", base, "a 4 99@4", "stale term", "stale term"},
 		{"newer term", base, "a 6 8@4", adopted, granted},
 		{"newer term, shorter log", base, "a 6 7@4", longer + ", term adopted", longer},
 
-		// One vote a term (R1); a pre-vote is none.
+		// A server votes once per term (R1), and a pre-vote does not count as a vote.
 		{"voted for another", votedFor("b"), "a 5 8@4", voted, granted},
 		{"voted for another in an older term", votedFor("b"), "a 6 8@4", adopted, granted},
 		{"asked again", votedFor("a"), "a 5 8@4", granted, granted},
@@ -212,7 +210,8 @@ func TestVote(t *testing.T) {
 		{"voted for an address, it asks", votedFor("@addr-a"), "a 5 8@4", granted, granted},
 		{"voted for an address, another asks", votedFor("@addr-b"), "a 5 8@4", voted, granted},
 
-		// Stickiness, §4.2.3 of the dissertation. The term is not adopted either (R7).
+		// A voter with a live leader refuses the vote (§4.2.3 of the dissertation), and does not adopt the term either
+		// (R7).
 		{"leader alive", leader("b"), "a 6 8@4", led, led},
 		{"leader alive, newer log", leader("b"), "a 6 99@5", led, led},
 		{"leader alive, older term", leader("b"), "a 4 8@4", "stale term", "stale term"},
@@ -221,10 +220,11 @@ func TestVote(t *testing.T) {
 		{"leader known by address asks", leader("@addr-a"), "a 6 8@4", adopted, granted},
 		{"another behind the leader's address", leader("b@addr-a"), "a 6 8@4", led, led},
 		{"transfer", leader("b"), "a 6 8@4 transfer", adopted, granted},
-		{"transfer to a nonvoter", leader("b"), "n 6 99@5 transfer", led, led}, // no leader asks for that
+		{"transfer to a nonvoter", leader("b"), "n 6 99@5 transfer", led, led}, // No leader would transfer to a non-voter.
 		{"transfer to a stranger", leader("b"), "x 6 99@5 transfer", led, led},
 		{"transfer to a stranger at a voter's address", leader("b"), "x@addr-a 6 99@5 transfer", led, led},
-		// R20: not even to the leader itself, nor when it is gone.
+		// A voter that has promised a lease refuses every candidate, even its own leader, and even if that leader is
+		// gone (R20).
 		{"promised", promising, "a 6 99@5", bound, bound},
 		{"promised, transfer", promising, "a 6 8@4 transfer", bound, bound},
 		{"promised, the leader asks", promising, "b 6 8@4", bound, bound},
@@ -232,7 +232,7 @@ func TestVote(t *testing.T) {
 		{"promised, older term", promising, "a 4 8@4", "stale term", "stale term"},
 		{"transfer with a shorter log", leader("b"), "a 6 7@4 transfer", longer + ", term adopted", longer},
 
-		// R9: who is no voter here needs a newer log; its term counts in any case.
+		// A candidate that is not a known voter needs a strictly newer log, but its term is adopted in any case (R9).
 		{"nonvoter, same log", base, "n 6 8@4", outside + ", term adopted", outside},
 		{"nonvoter, longer log", base, "n 6 9@4", adopted, granted},
 		{"nonvoter, newer last term", base, "n 6 2@5", adopted, granted},
@@ -258,13 +258,12 @@ func TestVote(t *testing.T) {
 	}
 }
 
-// Logs are written as the terms of their entries, "1 1 2" has three. Those in
-// brackets have been compacted into a snapshot. A request is the leader's log up to
-// the last entry that it sends, with a slash before the first.
+// A log is written as the terms of its entries, so "1 1 2" has three entries. Entries in brackets are compacted into a
+// snapshot. A request is written as the leader's log, with a slash before the first entry that is sent.
 func TestPlanAppend(t *testing.T) {
 	for _, tt := range []struct {
 		log    string
-		commit uint64 // what this node knows to be committed
+		commit uint64 // the follower's commit index
 		req    string
 		leader uint64 // the leader's commit index
 		want   string
@@ -279,7 +278,7 @@ func TestPlanAppend(t *testing.T) {
 		{"1 1 3", 0, "1 1 2 / 2", 0, "mismatch"},
 		{"1 1 3", 2, "1 1 2 / 2", 0, "mismatch"},
 
-		// Conflicts: the log goes from the first entry that differs, and no sooner.
+		// On a conflict, the log is truncated from the first entry that differs, and no earlier.
 		{"1 1", 0, "1 / 2 2", 0, "truncate 2 append 2..3 match 3 commit 0"},
 		{"1 1 1", 0, "1 / 1 2", 0, "truncate 3 append 3..3 match 3 commit 0"},
 		{"1 1 1 1", 1, "1 / 2", 2, "truncate 2 append 2..2 match 2 commit 2"},
@@ -291,23 +290,23 @@ func TestPlanAppend(t *testing.T) {
 		{"1 1 1", 0, "1 / 1 1 1", 0, "append 4..4 match 4 commit 0"},
 		{"1 1 2", 3, "/ 1", 1, "match 1 commit 1"},
 
-		// R3: what follows the match may be a deposed leader's: it is not committed.
+		// Entries after the match may be a deposed leader's, so they are not committed (R3).
 		{"1 1 1", 0, "1 /", 3, "match 1 commit 1"},
 		{"1 1 1", 0, "1 / 1", 3, "match 2 commit 2"},
 		{"1 1 1", 0, "/", 3, "match 0 commit 0"},
 
-		// A leader that denies what is committed here is no leader of this history.
+		// A request that conflicts with a committed entry is a contradiction.
 		{"1 1 1", 3, "1 / 2", 3, "contradiction"},
 		{"1 1 1", 2, "1 / 1 2", 3, "truncate 3 append 3..3 match 3 commit 3"},
 		{"1 1 1", 3, "1 2 /", 3, "contradiction"},
 		{"1 1 1", 3, "1 1 2 /", 3, "contradiction"},
-		{"1 1 1", 3, "1 1 1 2 /", 3, "mismatch"}, // it may just be ahead
+		{"1 1 1", 3, "1 1 1 2 /", 3, "mismatch"}, // The leader may just be ahead.
 
-		// After a failed write the log may be shorter than what is committed.
+		// After a failed write the log may end below the commit index.
 		{"1 1", 4, "1 1 / 1 1", 4, "append 3..4 match 4 commit 4"},
 		{"1 1", 4, "1 1 1 /", 4, "mismatch"},
 
-		// What is below the floor is committed, here and on the leader.
+		// Compacted entries are committed, so the leader must have the same ones.
 		{"[1 1 1] 1", 3, "1 / 1", 4, "match 2 commit 2"},
 		{"[1 1 1] 1", 3, "/", 4, "match 0 commit 0"},
 		{"[1 1 1] 1", 3, "1 / 1 1", 4, "match 3 commit 3"},
@@ -315,10 +314,10 @@ func TestPlanAppend(t *testing.T) {
 		{"[1 1 1] 1", 3, "1 / 1 1 2", 4, "truncate 4 append 4..4 match 4 commit 4"},
 		{"[1 1 1]", 3, "1 1 1 / 2", 4, "append 4..4 match 4 commit 4"},
 		{"[1 1 1]", 3, "1 1 2 / 2", 4, "contradiction"},
-		{"[1 1 1] 1", 3, "1 / 1 2 2", 4, "contradiction"}, // another entry at the floor
+		{"[1 1 1] 1", 3, "1 / 1 2 2", 4, "contradiction"}, // The leader has a different entry at the snapshot's index.
 		{"[1 1 1] 1", 3, "1 1 / 2", 4, "contradiction"},
 		{"[1 1 1]", 3, "1 1 1 1 / 1", 4, "mismatch"},
-		{"[1 1 1]", 3, "1 / 2", 4, "contradiction"}, // terms never fall along a log
+		{"[1 1 1]", 3, "1 / 2", 4, "contradiction"}, // Terms never decrease along a log.
 		{"[1 1 1]", 3, "1 2 /", 4, "contradiction"},
 	} {
 		t.Run(fmt.Sprintf("%s,%d|%s,%d", tt.log, tt.commit, tt.req, tt.leader), func(t *testing.T) {
@@ -334,9 +333,8 @@ func TestPlanAppend(t *testing.T) {
 	}
 }
 
-// Against any log that may exist beside the leader's (§5.3), an obeyed request
-// makes the logs equal through the match, touches nothing that is committed, and
-// drops what follows only if it differs.
+// For any pair of logs that Raft allows (§5.3 of the paper), an accepted request makes the logs equal up to the match.
+// It never truncates committed entries, and drops later entries only on a conflict.
 func TestPlanAppendProperty(t *testing.T) {
 	for seed := range uint64(3000) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -402,7 +400,7 @@ func termAt(terms []uint64, index uint64) uint64 {
 	return terms[index-1]
 }
 
-// Requests that no leader sends, one fault each (R17).
+// checkAppend rejects requests that no correct leader sends (R17). Each invalid case has one fault.
 func TestCheckAppend(t *testing.T) {
 	withType := func(typ LogType) func(*AppendEntriesRequest) {
 		return func(r *AppendEntriesRequest) { r.Entries[0].Type = typ }
@@ -413,7 +411,7 @@ func TestCheckAppend(t *testing.T) {
 		prev    string
 		entries string
 		change  func(*AppendEntriesRequest)
-		want    string // "" if it is fine
+		want    string // part of the expected error, or "" for a valid request
 	}{
 		{"first entries", 2, "0@0", "1@1 2@2", nil, ""},
 		{"no entries", 2, "4@2", "", nil, ""},
@@ -448,13 +446,13 @@ func TestCheckAppend(t *testing.T) {
 	}
 }
 
-// An index at the end of the number range is refused without harm.
+// planAppend rejects a request whose previous index is the largest uint64, without overflowing.
 func TestPlanAppendAtTheEndOfNumbers(t *testing.T) {
 	const most = ^uint64(0)
 	for _, entries := range [][]*Log{nil, {{Index: 0, Term: 1}}} {
 		req := &AppendEntriesRequest{Term: most, PrevLogEntry: most, PrevLogTerm: 1, LeaderCommitIndex: most, Entries: entries}
 		if plan := planAppend(logWithTerms(t, "1 1"), 2, req); plan.verdict != mismatch {
-			t.Errorf("%d entries: %v", len(entries), plan)
+			t.Errorf("with %d entries the plan is %v, want a mismatch", len(entries), plan)
 		}
 	}
 }
@@ -487,7 +485,7 @@ func requestWithTerms(t *testing.T, s string, commit uint64) *AppendEntriesReque
 	return appendRequest(termEntries(t, prev+" "+next), len(strings.Fields(prev)), commit)
 }
 
-// appendRequest sends what follows the first prev entries.
+// appendRequest returns a request with the leader's entries after the first prev.
 func appendRequest(leader []*Log, prev int, commit uint64) *AppendEntriesRequest {
 	req := &AppendEntriesRequest{Term: 99, Entries: leader[prev:], LeaderCommitIndex: commit}
 	if prev > 0 {
@@ -514,7 +512,7 @@ func entriesOf(terms []uint64) []*Log {
 	return entries
 }
 
-// parseEntries parses "4@2 5@2".
+// parseEntries parses a list of entries written as index@term, such as "4@2 5@2".
 func parseEntries(t *testing.T, s string) (entries []*Log) {
 	t.Helper()
 	for f := range strings.FieldsSeq(s) {
@@ -524,12 +522,12 @@ func parseEntries(t *testing.T, s string) (entries []*Log) {
 	return entries
 }
 
-// parseID parses "8@4".
+// parseID parses an entry's index and term, written as "8@4".
 func parseID(t *testing.T, s string) entryID {
 	t.Helper()
 	index, term, ok := strings.Cut(s, "@")
 	if !ok {
-		t.Fatalf("no entry: %q", s)
+		t.Fatalf("%q is not of the form index@term", s)
 	}
 	return entryID{parseUint(t, index), parseUint(t, term)}
 }
@@ -537,33 +535,33 @@ func parseID(t *testing.T, s string) entryID {
 func parseUint(t *testing.T, s string) (n uint64) {
 	t.Helper()
 	if _, err := fmt.Sscan(s, &n); err != nil {
-		t.Fatalf("no number: %q", s)
+		t.Fatalf("%q is not a number", s)
 	}
 	return n
 }
 
-// PrevLogTerm means nothing for entry 0: the request is no contradiction.
+// A non-zero PrevLogTerm for index 0 does not count as a contradiction.
 func TestPlanAppendPrevTermOfNothing(t *testing.T) {
 	req := &AppendEntriesRequest{Term: 5, PrevLogEntry: 0, PrevLogTerm: 3, Entries: parseEntries(t, "1@1")}
 	if err := checkAppend(req); err != nil {
-		return // refused: fine
+		return // Rejecting the request is also correct.
 	}
 	if plan := planAppend(new(raftLog), 0, req); plan.verdict == contradiction {
 		t.Errorf("accepted by checkAppend, then %v on an empty log", plan)
 	}
 }
 
-// A vote for a candidate without any name would not be recorded.
+// A candidate without an address gets no vote, because the vote could not be stored.
 func TestVoteForNobody(t *testing.T) {
 	v := voter{hard: hardState{term: 5}, last: entryID{8, 4}, config: Configuration{[]Server{{Voter, "a", "addr-a"}}}}
 	for _, from := range []serverRef{{}, {id: "a"}} {
 		if b := v.vote(voteQuestion{term: 6, from: from, last: entryID{9, 4}}); b.granted || b.adopt {
-			t.Errorf("%+v gets: %v", from, b)
+			t.Errorf("the candidate %+v got %v, want a refusal", from, b)
 		}
 	}
 }
 
-// An answer counts for the server that was asked, and for nobody else (R26).
+// An answer counts only if it comes from the server that was asked (R26).
 func TestIsAnswerOf(t *testing.T) {
 	members := Configuration{Servers: []Server{{Voter, "a", "A"}, {Voter, "b", "B"}, {Voter, "C", "C"}}}
 	for _, tt := range []struct {
@@ -585,14 +583,15 @@ func TestIsAnswerOf(t *testing.T) {
 	}
 }
 
-// However large a leap, whoever insists is believed in the end: one refusal for each step.
+// growthLimit rejects a large jump in term or index, but raises its limit by one step with each rejection, so a
+// repeated value is accepted in the end.
 func TestGrowthLimit(t *testing.T) {
 	const step = 100
 	for _, tt := range []struct {
 		name    string
 		known   uint64
 		claimed uint64
-		refused int // so often before it is believed
+		refused int // number of rejections before the value is accepted
 	}{
 		{"what is known", 7, 7, 0},
 		{"less", 7, 1, 0},
@@ -615,16 +614,17 @@ func TestGrowthLimit(t *testing.T) {
 	}
 }
 
-// Whoever can be reached by one request must be able to count on from there for all others.
+// A server that one request has raised to the highest plausible term can still raise its term further and be accepted
+// by the others.
 func TestLeapsLeaveRoom(t *testing.T) {
 	var c growthLimit
 	if !c.allows(maxPlausible, maxPlausible+termStep, termStep) || !isStep(maxAnswered, maxPlausible+termStep+1, termStep) {
-		t.Error("a server that went as far as it may is not believed any more")
+		t.Error("terms just above maxPlausible are rejected")
 	}
 }
 
-// A follower's word is written as what it had when it was asked, and its last entry. The leader's log ends
-// with 20, and its term begins with 10.
+// checkVouched rejects a follower's last index if it is impossible. Each case has the follower's known match index and
+// its reported last index. The leader's term begins at index 10, and its log ends at 20.
 func TestCheckVouched(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
@@ -656,9 +656,9 @@ func TestContradicts(t *testing.T) {
 		{"1 2 2", 2, entryID{2, 1}, true},
 		{"1 2 2", 2, entryID{2, 3}, true},
 		{"1 2 2", 2, entryID{1, 2}, true},
-		{"1 2 2", 2, entryID{3, 3}, false}, // an entry above the commit index may differ
+		{"1 2 2", 2, entryID{3, 3}, false}, // An entry above the commit index may differ.
 		{"1 2 2", 2, entryID{9, 2}, false},
-		{"1 2 2", 2, entryID{9, 1}, true}, // terms never fall
+		{"1 2 2", 2, entryID{9, 1}, true}, // Terms never decrease along a log.
 		{"[1 2 2]", 3, entryID{1, 1}, false},
 		{"[1 2 2]", 3, entryID{2, 2}, false},
 		{"[1 2 2]", 3, entryID{2, 3}, true},
@@ -669,29 +669,30 @@ func TestContradicts(t *testing.T) {
 	}
 }
 
-// An answer is believed far, but not to where terms overflow.
+// A node adopts a very high term from an answer, but not one that is near overflow.
 func TestTermOfAnAnswer(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
 	r := s.node("n1").raft
 	if r.adoptTerm(math.MaxUint64) || !r.adoptTerm(maxAnswered) || !r.adoptTerm(maxAnswered+termStep) {
-		t.Errorf("in term %d", r.hard.term)
+		t.Errorf("the node adopted or rejected the wrong term, and is in term %d", r.hard.term)
 	}
 }
 
-// A snapshot at the end of numbers is refused, one far ahead is not.
+// A snapshot with the largest possible index is refused, but one that is merely far ahead is accepted.
 func TestIndexOfASnapshot(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
 	r := s.node("n1").raft
 	if r.checkIndex(math.MaxUint64) == nil || r.checkIndex(maxPlausible) != nil {
-		t.Error("believed the wrong one")
+		t.Error("checkIndex must reject MaxUint64 and accept maxPlausible")
 	}
 }
 
-// A server is recognized by what its log has in common with ours, and betrayed by one entry that is another (R33).
+// A server is recognized as a member by the entries that its log shares with ours, and is rejected if any entry with
+// the same index and term differs (R33).
 func TestRecognize(t *testing.T) {
-	marks := func(text string) (all []landmark) { // INDEX@TERM:DATA, or INDEX:CONFIGURATION
+	marks := func(text string) (all []landmark) { // Each word is INDEX@TERM:DATA, or INDEX:CONFIGURATION.
 		for word := range strings.FieldsSeq(text) {
 			id, data, _ := strings.Cut(word, ":")
 			index, term, _ := strings.Cut(id, "@")
@@ -736,7 +737,7 @@ func TestRecognize(t *testing.T) {
 				got = err.Error()
 			}
 			if got != tt.want {
-				t.Errorf("%q, want %q", got, tt.want)
+				t.Errorf("recognize returned %q, want %q", got, tt.want)
 			}
 		})
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// A server remembers an hour, and no more: when there were writes, and who led.
+// Raft.Samples covers exactly the last hour, and shows when writes were committed and which server was the leader.
 func TestSamples(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		c := rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// deafTransport takes a minute to fail each AppendEntries, also after Close.
+// deafTransport takes a minute to fail each AppendEntries, even after Close.
 type deafTransport struct{ raft.Transport }
 
 func (deafTransport) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error {

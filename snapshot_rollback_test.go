@@ -17,7 +17,7 @@ type choosyFSM struct {
 	journal
 	last     entryID
 	refuses  string
-	discards bool // it empties itself before it refuses
+	discards bool // If set, the FSM erases its state before it refuses.
 }
 
 func (f *choosyFSM) Apply(e *Log) interface{} {
@@ -118,7 +118,7 @@ func (s *rollbackStage) expectRefused(u *restoreCall, noEffect bool) {
 	}
 }
 
-// Writes and reads that are made at any step of a refused restore succeed, and never see an older state.
+// Writes and reads that are made at any step of a refused restore succeed, and the applied index never goes back.
 func TestRollback(t *testing.T) {
 	for _, kind := range choosyKinds {
 		for _, servers := range []int{1, 3} {
@@ -152,7 +152,7 @@ func TestRollback(t *testing.T) {
 	}
 }
 
-// While the FSM may be empty nothing reads it: no client, with or without a lease, and no snapshot.
+// During a rollback the FSM may be empty, so neither a read, a lease read nor a snapshot may see it.
 func TestRollbackHidesTheEmptyFSM(t *testing.T) {
 	s := newRollbackStage(t, 1, "memory")
 	s.restore("foreign")
@@ -173,8 +173,8 @@ func TestRollbackHidesTheEmptyFSM(t *testing.T) {
 	}
 }
 
-// Whatever step of a refused restore is interrupted, the cluster keeps its state. The refused snapshot does not
-// come back later either, when the FSM would accept it.
+// The cluster keeps its state whichever step of a refused restore is interrupted. The refused snapshot is not restored
+// later either, even if the FSM would accept it by then.
 func TestRollbackInterrupted(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -205,7 +205,7 @@ func TestRollbackInterrupted(t *testing.T) {
 	}
 }
 
-// If the old state cannot be saved, the previous snapshot and the log replace it.
+// If the state before a restore cannot be saved, the rollback rebuilds it from the previous snapshot and the log.
 func TestRollbackWithoutFreshSnapshot(t *testing.T) {
 	for _, fault := range []string{"fails", "hangs"} {
 		s := newRollbackStage(t, 1, "memory")

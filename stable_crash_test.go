@@ -13,14 +13,14 @@ import (
 	"github.com/hashicorp/raft/raftboltdb"
 )
 
-// This file tests that a crash makes a node forget no term and no vote that it has told
-// of, and remember none that it has not cast (R1).
+// This file tests that after a crash a node remembers every term and vote that it has announced, and no vote that it
+// has not cast (R1).
 
-// oneByOne is a store that writes one value at a time.
+// oneByOne is a store without SetAll, so values are written one at a time.
 type oneByOne struct{ raft.StableStore }
 
-// voteTermFirst is a plain store with a fault: the term of a vote, which alone makes it
-// valid, gets to the disk before whom it is for.
+// voteTermFirst is a store with a deliberate bug. It writes a vote's term, which makes the vote valid, before the
+// vote's candidate.
 type voteTermFirst struct {
 	raft.StableStore
 	late []func() error
@@ -42,7 +42,7 @@ func (s *voteTermFirst) SetUint64(key []byte, val uint64) error {
 	return errors.Join(errs...)
 }
 
-// tapedBolt is a bolt store that keeps what its file was after each write.
+// tapedBolt is a bolt store that keeps an image of its file after each write.
 type tapedBolt struct {
 	*raftboltdb.BoltStore
 	path string
@@ -61,12 +61,12 @@ func (s *tapedBolt) SetAll(values []raft.StableValue) error {
 	return s.wrote(s.BoltStore.SetAll(values))
 }
 
-// openBolt opens a bolt store quickly: what a crash leaves is worked out, not tried.
+// openBolt opens a bolt store without fsync, because the tests compute the effects of a crash instead of causing one.
 func openBolt(path string) (*raftboltdb.BoltStore, error) {
 	return raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true})
 }
 
-// hardStateIn returns the hard state in a file of this content.
+// hardStateIn writes a database image to path, and returns the term and vote in it.
 func hardStateIn(path string, i crashtest.Image) (string, error) {
 	if err := i.WriteFile(path); err != nil {
 		return "", err
@@ -79,8 +79,8 @@ func hardStateIn(path string, i crashtest.Image) (string, error) {
 	return state, errors.Join(err, s.Close())
 }
 
-// hardStateCrashes changes the hard state a few times, through what wrap puts before the
-// store, and opens what crashes leave. It returns the first thing that was wrong.
+// hardStateCrashes changes the term and vote a few times in the store that wrap returns, and checks each file that a
+// crash could leave. It returns the first problem.
 func hardStateCrashes(t *testing.T, seed uint64, tally crashtest.Tally, wrap func(*tapedBolt) raft.StableStore) error {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")
@@ -151,7 +151,7 @@ func TestHardStateCrashFindsVoteTermFirst(t *testing.T) {
 		return &voteTermFirst{StableStore: oneByOne{s}}
 	})
 	if err == nil {
-		t.Error("the wrong order was not found")
+		t.Error("the crash test did not detect the wrong order of writes")
 	}
 	t.Log(err)
 }

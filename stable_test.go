@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// plainStable is a StableStore without SetAll that fails after so many writes.
+// plainStable is a StableStore without SetAll that fails after a given number of writes.
 type plainStable struct {
 	StableStore
 	writes int
@@ -52,13 +52,12 @@ func mustLoad(t *testing.T, s StableStore) string {
 	return stateText(h)
 }
 
-// A crash between the writes loses the new vote, and never makes an older one a vote
-// in the new term.
+// A crash between the writes of a vote loses the new vote, and never turns an older vote into a vote of the new term.
 func TestSaveHardStateCrash(t *testing.T) {
 	forA, forB := serverRef{"a", "A"}, serverRef{"b", "B"}
 	for _, tt := range []struct {
 		before, save hardState
-		want         []string // after a crash before the first write, the second, …
+		want         []string // the expected state after a crash before the first write, the second write, and so on
 	}{
 		{hardState{}, hardState{1, forA},
 			[]string{"term 0", "term 1", "term 1", "term 1", "term 1 vote a at A"}},
@@ -66,10 +65,10 @@ func TestSaveHardStateCrash(t *testing.T) {
 			[]string{"term 4 vote a at A", "term 5", "term 5", "term 5", "term 5 vote b at B"}},
 		{hardState{4, forA}, hardState{5, serverRef{}},
 			[]string{"term 4 vote a at A", "term 5"}},
-		// The term was saved before, the vote follows.
+		// The term is already stored, and only the vote is new.
 		{hardState{5, serverRef{}}, hardState{5, forB},
 			[]string{"term 5", "term 5", "term 5", "term 5", "term 5 vote b at B"}},
-		// One address, two servers: the vote is never for the wrong one.
+		// Two servers have had the same address, and the vote must never go to the wrong one.
 		{hardState{4, serverRef{"a", "X"}}, hardState{5, serverRef{"b", "X"}},
 			[]string{"term 4 vote a at X", "term 5", "term 5", "term 5", "term 5 vote b at X"}},
 	} {
@@ -89,16 +88,16 @@ func TestSaveHardStateCrash(t *testing.T) {
 	}
 }
 
-// A store that can write all in one step does.
+// A store with SetAll gets the term and vote under the keys that hashicorp/raft reads.
 func TestSaveHardStateAtOnce(t *testing.T) {
 	s := NewInmemStore()
 	if err := saveHardState(s, hardState{7, serverRef{"a", "A"}}); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := mustLoad(t, s), "term 7 vote a at A"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("loaded %s, want %s", got, want)
 	}
-	// hashicorp/raft reads the first three keys.
+	// hashicorp/raft reads these three keys.
 	addr, err1 := s.Get([]byte("LastVoteCand"))
 	voteTerm, err2 := s.GetUint64([]byte("LastVoteTerm"))
 	term, err3 := s.GetUint64([]byte("CurrentTerm"))
@@ -107,9 +106,9 @@ func TestSaveHardStateAtOnce(t *testing.T) {
 	}
 }
 
-// The stores below embed one of ours and inherit its SetAll, which knows nothing of what they do themselves.
+// The stores below embed InmemStore and inherit its SetAll, which bypasses their own methods.
 
-// group is the store of one of several Raft groups that share another one.
+// group is the store of one Raft group among several. It prefixes its keys, so that the groups can share one store.
 type group struct{ *InmemStore }
 
 func (g group) Set(key, val []byte) error { return g.InmemStore.Set(g.key(key), val) }
@@ -120,7 +119,7 @@ func (g group) Get(key []byte) ([]byte, error)       { return g.InmemStore.Get(g
 func (g group) GetUint64(key []byte) (uint64, error) { return g.InmemStore.GetUint64(g.key(key)) }
 func (g group) key(key []byte) []byte                { return append([]byte("g/"), key...) }
 
-// secret encrypts numbers, and reads those that were stored before it did.
+// secret is a store that encrypts numbers, and can still read unencrypted ones.
 type secret struct{ *InmemStore }
 
 func (s secret) SetUint64(key []byte, val uint64) error {
@@ -135,7 +134,7 @@ func (s secret) GetUint64(key []byte) (uint64, error) {
 	return s.InmemStore.GetUint64(key)
 }
 
-// cachedNumbers remembers the numbers that it has written or read.
+// cachedNumbers is a store that caches the numbers that it has written or read.
 type cachedNumbers struct {
 	*InmemStore
 	numbers map[string]uint64
@@ -155,7 +154,7 @@ func (c cachedNumbers) GetUint64(key []byte) (val uint64, err error) {
 	return val, err
 }
 
-// flushed is a store that writes to memory, and its disk. What Get returns need not be on that.
+// flushed is a store that writes each value both to memory and to a simulated disk. Get reads only the memory.
 type flushed struct{ *InmemStore }
 
 func (f flushed) Set(key, val []byte) error {
@@ -166,7 +165,7 @@ func (f flushed) SetUint64(key []byte, val uint64) error {
 	return errors.Join(f.InmemStore.SetUint64(key, val), f.InmemStore.SetUint64(append([]byte("disk/"), key...), val))
 }
 
-// onDisk is what a crash leaves of a flushed store.
+// onDisk reads the simulated disk of a flushed store, as a restart after a crash would.
 type onDisk struct{ *InmemStore }
 
 func (d onDisk) Get(key []byte) ([]byte, error) {
@@ -176,14 +175,15 @@ func (d onDisk) GetUint64(key []byte) (uint64, error) {
 	return d.InmemStore.GetUint64(append([]byte("disk/"), key...))
 }
 
-// A store that embeds one of ours, and does something else, gets term and vote by the methods that it has itself (R1).
+// A store that embeds InmemStore and overrides its methods gets the term and vote through those methods, not through
+// the inherited SetAll (R1).
 func TestHardStateOfEmbeddingStore(t *testing.T) {
 	for name, make := range map[string]func(*InmemStore) (store, restarted StableStore){
 		"prefix": func(s *InmemStore) (StableStore, StableStore) { return group{s}, group{s} },
 		"secret": func(s *InmemStore) (StableStore, StableStore) { return secret{s}, secret{s} },
 		"cache": func(s *InmemStore) (StableStore, StableStore) {
 			c := cachedNumbers{s, map[string]uint64{}}
-			return c, c // a node that is made anew in the same process
+			return c, c // The node restarts within the same process, so the cache survives.
 		},
 		"flush": func(s *InmemStore) (StableStore, StableStore) { return flushed{s}, onDisk{s} },
 	} {
@@ -193,26 +193,27 @@ func TestHardStateOfEmbeddingStore(t *testing.T) {
 			for term := range uint64(3) {
 				must(t, saveHardState(store, hardState{term + 7, serverRef{"a", "A"}}))
 				if got, want := mustLoad(t, restarted), fmt.Sprintf("term %d vote a at A", term+7); got != want {
-					t.Errorf("%s, want %s", got, want)
+					t.Errorf("loaded %s, want %s", got, want)
 				}
 			}
 			if term, _ := inner.GetUint64(keyCurrentTerm); name == "secret" && term == 9 {
-				t.Error("the term is stored in plain")
+				t.Error("the term is stored unencrypted")
 			}
 		})
 	}
 }
 
-// What was written with the first release of BatchStableStore declares SetAll alone, and has its votes in one write.
+// A store that declares only SetAll, as the first release of BatchStableStore required, still gets each vote in a
+// single write.
 func TestHardStateInOneWrite(t *testing.T) {
 	s := new(tapedStore)
 	must(t, saveHardState(s, hardState{7, serverRef{"a", "A"}}))
 	if len(s.tape) != 1 {
-		t.Errorf("written: %q", s.tape)
+		t.Errorf("the store got the writes %q, want a single one", s.tape)
 	}
 }
 
-// hashicorpVote is what hashicorp/raft writes when it votes.
+// hashicorpVote stores a vote in the way that hashicorp/raft does.
 func hashicorpVote(t *testing.T, s StableStore, term uint64, addr string) {
 	t.Helper()
 	err := errors.Join(s.SetUint64(keyCurrentTerm, term), s.SetUint64(keyLastVoteTerm, term), s.Set(keyLastVoteCand, []byte(addr)))
@@ -221,8 +222,8 @@ func hashicorpVote(t *testing.T, s StableStore, term uint64, addr string) {
 	}
 }
 
-// Votes of hashicorp/raft are for an address, and one that follows ours makes our
-// record of the ServerID worthless.
+// A vote that hashicorp/raft stored is loaded as a vote for an address, and invalidates the ServerID that this library
+// stored for an earlier vote.
 func TestLoadHardStateOfHashicorp(t *testing.T) {
 	s := NewInmemStore()
 	if got, want := mustLoad(t, s), "term 0"; got != want {
@@ -230,30 +231,30 @@ func TestLoadHardStateOfHashicorp(t *testing.T) {
 	}
 	hashicorpVote(t, s, 3, "A")
 	if got, want := mustLoad(t, s), "term 3 vote  at A"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("loaded %s, want %s", got, want)
 	}
 	if err := saveHardState(s, hardState{4, serverRef{"a", "A"}}); err != nil {
 		t.Fatal(err)
 	}
-	hashicorpVote(t, s, 5, "A") // the same address, by now another server perhaps
+	hashicorpVote(t, s, 5, "A") // The same address may belong to another server by now.
 	if got, want := mustLoad(t, s), "term 5 vote  at A"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("loaded %s, want %s", got, want)
 	}
-	// It writes a new term without a vote, too.
+	// hashicorp/raft may also store a new term without a vote.
 	if err := s.SetUint64(keyCurrentTerm, 6); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := mustLoad(t, s), "term 6"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("loaded %s, want %s", got, want)
 	}
-	// A vote without an address is none.
+	// A vote with an empty address counts as no vote.
 	hashicorpVote(t, s, 7, "")
 	if got, want := mustLoad(t, s), "term 7"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("loaded %s, want %s", got, want)
 	}
 }
 
-// A damaged record costs the ServerID, not the vote.
+// If the record of a vote's ServerID is damaged, the vote is still loaded, by its address.
 func TestLoadHardStateDamagedID(t *testing.T) {
 	good := encodeVoteID(hardState{5, serverRef{"a", "A"}})
 	huge := binary.AppendUvarint(binary.BigEndian.AppendUint64(nil, 5), 1<<63)
@@ -270,7 +271,8 @@ func TestLoadHardStateDamagedID(t *testing.T) {
 	}
 }
 
-// A server that was told nonsense by its disk says so: it would never campaign.
+// loadPromise rejects an absurdly long lease promise from a damaged store, because the server would otherwise never
+// campaign.
 func TestLoadPromise(t *testing.T) {
 	failed := errors.New("failed")
 	saved := NewInmemStore()
@@ -285,7 +287,7 @@ func TestLoadPromise(t *testing.T) {
 		name  string
 		store StableStore
 		want  time.Duration
-		err   string // "" for none
+		err   string // part of the expected error, or "" for none
 	}{
 		{"none", NewInmemStore(), 0, ""},
 		{"one", saved, time.Second, ""},
@@ -320,8 +322,7 @@ func (s failingStable) GetUint64(key []byte) (uint64, error) {
 	return s.StableStore.GetUint64(key)
 }
 
-// "not found" is an absence in all the ways in which stores say it, anything else a
-// failure.
+// loadHardState treats each way in which stores say "not found" as a missing key, and any other error as a failure.
 func TestLoadHardStateErrors(t *testing.T) {
 	for key, text := range map[string]string{
 		"CurrentTerm":  "failed to load current term: injected",
@@ -351,9 +352,9 @@ func TestCandidateIs(t *testing.T) {
 		want bool
 	}{
 		{serverRef{"a", "A"}, serverRef{"a", "A"}, true},
-		{serverRef{"a", "A"}, serverRef{"a", "B"}, true},  // it moved
-		{serverRef{"a", "A"}, serverRef{"b", "A"}, false}, // its address was recycled
-		{serverRef{"", "A"}, serverRef{"a", "A"}, true},   // a record by address
+		{serverRef{"a", "A"}, serverRef{"a", "B"}, true},  // The server has moved.
+		{serverRef{"a", "A"}, serverRef{"b", "A"}, false}, // Another server has reused the address.
+		{serverRef{"", "A"}, serverRef{"a", "A"}, true},   // Without an ID the addresses are compared.
 		{serverRef{"", "A"}, serverRef{"a", "B"}, false},
 	} {
 		if tt.a.is(tt.b) != tt.want || tt.b.is(tt.a) != tt.want {
@@ -362,7 +363,7 @@ func TestCandidateIs(t *testing.T) {
 	}
 }
 
-// rawStable is a StableStore that keeps numbers as bytes, as those on disk do.
+// rawStable is a StableStore that keeps numbers as bytes, as on-disk stores do.
 type rawStable map[string][]byte
 
 func (s rawStable) Set(key, val []byte) error { s[string(key)] = val; return nil }
@@ -384,9 +385,8 @@ func (s rawStable) GetUint64(key []byte) (uint64, error) {
 	}
 }
 
-// The hard state, whatever the store holds: a number that is none is an error, a
-// damaged record of the ServerID costs the ServerID only, and what was loaded is
-// loaded again after it was saved.
+// loadHardState copes with arbitrary stored bytes. A malformed number is an error, a damaged ServerID record loses only
+// the ServerID, and a loaded state survives being saved and loaded again.
 func FuzzHardState(f *testing.F) {
 	five := binary.BigEndian.AppendUint64(nil, 5)
 	f.Add(five, five, []byte("A"), encodeVoteID(hardState{5, serverRef{"a", "A"}}))
@@ -421,16 +421,15 @@ func FuzzHardState(f *testing.F) {
 	})
 }
 
-// nonMinimalUvarint reports whether b begins with a number in more bytes than it
-// needs.
+// nonMinimalUvarint reports whether b begins with a varint that is longer than necessary.
 func nonMinimalUvarint(b []byte) bool {
 	n, k := binary.Uvarint(b)
 	return k > len(binary.AppendUvarint(nil, n))
 }
 
-// What follows is for stable_crash_test.go, which is outside the package.
+// The following functions are exported for stable_crash_test.go, which is outside the package.
 
-// SaveHardState is what a node does when its term or vote changes.
+// SaveHardState stores a term and vote as a node does when they change.
 func SaveHardState(s StableStore, term uint64, vote ServerID) error {
 	h := hardState{term: term}
 	if vote != "" {
@@ -439,13 +438,13 @@ func SaveHardState(s StableStore, term uint64, vote ServerID) error {
 	return saveHardState(s, h)
 }
 
-// LoadHardState is what a node knows of its term and vote when it starts.
+// LoadHardState loads the term and vote as a starting node does, and returns them as text.
 func LoadHardState(s StableStore) (string, error) {
 	h, err := loadHardState(s)
 	return stateText(h), err
 }
 
-// unwritableStable fails to set byte values.
+// unwritableStable is a store whose Set always fails.
 type unwritableStable struct {
 	StableStore
 	err error
@@ -453,7 +452,7 @@ type unwritableStable struct {
 
 func (s unwritableStable) Set(key, val []byte) error { return s.err }
 
-// A store that fails at the start is not taken for one that knows only the keys of hashicorp/raft.
+// A store that fails during startup is not mistaken for one that accepts only the keys of hashicorp/raft.
 func TestFailureIsNoRefusalOfKeys(t *testing.T) {
 	for _, tt := range []struct {
 		name              string
@@ -500,14 +499,14 @@ func (s *lateStable) Get(key []byte) ([]byte, error) {
 	return s.StableStore.Get(key)
 }
 
-// An error that comes and goes does not mean that a key is missing: the server would forget its vote.
+// A transient read error is not treated as a missing key, because the server would then forget its vote.
 func TestFailureIsNoMissingKey(t *testing.T) {
 	store := NewInmemStore()
 	must(t, saveHardState(store, hardState{3, serverRef{"a", "A"}}))
 	s, err := inPlainWords(&lateStable{failingStable{store, "LastVoteCand", errInjected}, "NoSuchKey"})
 	must(t, err)
 	if h, err := loadHardState(s); !errors.Is(err, errInjected) {
-		t.Errorf("loaded %s, %v", stateText(h), err)
+		t.Errorf("loaded %s with error %v, want the injected error", stateText(h), err)
 	}
 	s, _, err = checkKeys(&lateStable{store, "LastVoteID"})
 	must(t, err)
@@ -516,7 +515,7 @@ func TestFailureIsNoMissingKey(t *testing.T) {
 	}
 }
 
-// outageStable fails a run of calls, from the given one on.
+// outageStable is a store that fails a number of consecutive calls, from a given call on.
 type outageStable struct {
 	StableStore
 	calls, from, length int
@@ -550,7 +549,8 @@ func (s *outageStable) Set(key, value []byte) error {
 	return s.StableStore.Set(key, value)
 }
 
-// An outage of any length, at any moment of the start, either fails the start or hides nothing.
+// Whenever a store outage happens during startup, and however long it lasts, the node either fails to start or has read
+// all its keys.
 func TestOutageAtStartHidesNoKey(t *testing.T) {
 	const id = clusterid.ID(10)
 	for from := range 20 {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// An I/O error stops the node wherever it comes from, also from deleting a prefix (R16).
+// An I/O error during compaction stops the node, but a full disk does not (R16).
 func TestCompactionFails(t *testing.T) {
 	for _, tt := range []struct {
 		err  error
@@ -26,7 +26,7 @@ func TestCompactionFails(t *testing.T) {
 	}
 }
 
-// A node whose log store fails while it asks for pre-votes does not campaign any more (R16).
+// A node whose log store fails while it waits for pre-votes stops campaigning (R16).
 func TestNoElectionDuringStoreOutage(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -35,15 +35,15 @@ func TestNoElectionDuringStoreOutage(t *testing.T) {
 	do("lead", "n1")
 	do("cut", "n3")
 	do("hold", "n2")
-	s.node("n1").apply("a") // accepted by n2, on its way to its disk
+	s.node("n1").apply("a") // n2 accepts this entry, but has not written it yet.
 	s.run(nil)
 	do("heal")
-	do("cut", "n1") // the leader is gone
+	do("cut", "n1") // The leader becomes unreachable.
 	s.now = s.now.Add(3e9)
 	s.slow[link{"n3", "n2"}] = time.Millisecond
 	s.delay = func(from, to ServerID) time.Duration { return s.slow[link{from, to}] }
 	n2 := s.node("n2")
-	s.timeout(n2) // the pre-vote request is out, the answer under way
+	s.timeout(n2) // n2 has sent its pre-vote request, and the answer is in flight.
 	failures := 0
 	n2.disk.fail = func(op string) error {
 		if op == "store" && failures == 0 {
@@ -52,7 +52,7 @@ func TestNoElectionDuringStoreOutage(t *testing.T) {
 		}
 		return nil
 	}
-	do("release", "n2") // the batch in flight fails
+	do("release", "n2") // The batch in flight fails.
 	if n2.raft.storeOutage == nil {
 		t.Fatal("the store did not fail")
 	}
@@ -66,11 +66,11 @@ func TestNoElectionDuringStoreOutage(t *testing.T) {
 	if n2.raft.state != Leader {
 		return
 	}
-	// It gets worse: the probe deletes what a batch in flight has stored.
+	// If n2 did become the leader, check that the store probe does not delete the entries of a batch in flight.
 	n2.holdDisk = true
-	n2.apply("p") // in flight
+	n2.apply("p") // This entry's batch stays in flight.
 	s.now = s.now.Add(90 * time.Millisecond)
-	n2.step(timeoutEvent{}) // the probe is due
+	n2.step(timeoutEvent{}) // The store probe is due now.
 	do("release", "n2")
 	s.run(nil)
 	n2.apply("q")
@@ -88,8 +88,8 @@ func TestNoElectionDuringStoreOutage(t *testing.T) {
 	}
 }
 
-// A full disk behind a snapshot that joined what was not durable yet: the log never ends
-// before its snapshot (R16).
+// The log never ends before its snapshot, even if the disk fills up while entries that the snapshot covers are still
+// unwritten (R16).
 func TestSnapshotAboveDurableThenDiskFails(t *testing.T) {
 	for _, trailing := range []string{"0", "100"} {
 		t.Run("trailing="+trailing, func(t *testing.T) {
@@ -129,7 +129,7 @@ func TestSnapshotAboveDurableThenDiskFails(t *testing.T) {
 	}
 }
 
-// Nothing above what is durable is compacted: a truncation may still be pending.
+// Compaction never goes above the durable index, because a truncation may still be pending there.
 func TestCompactionStaysBelowDurable(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -137,7 +137,7 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	do("cluster", "3")
 	do("lead", "n1")
 	n3 := s.node("n3")
-	do("deliver", "n1", "n3", "append", "term=5", "prev=2@2", "3@5,4@5,5@5,6@5,7@5,8@5,9@5") // a dead leader's tail
+	do("deliver", "n1", "n3", "append", "term=5", "prev=2@2", "3@5,4@5,5@5,6@5,7@5,8@5,9@5") // These entries are the uncommitted tail of a dead leader.
 	s.run(nil)
 	do("deliver", "n2", "n3", "beat", "term=6")
 	s.run(nil)
@@ -145,7 +145,7 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	do("deliver", "n2", "n3", "snapshot", "term=6", "last=4@4", "a,b")
 	s.run(nil)
 	do("hold", "n3")
-	do("deliver", "n2", "n3", "append", "term=6", "prev=2@2", "3@4,4@4,5@6", "commit=4") // pending: truncate 3, 3..5
+	do("deliver", "n2", "n3", "append", "term=6", "prev=2@2", "3@4,4@4,5@6", "commit=4") // The truncation at 3 and the entries 3 to 5 stay pending.
 	s.run(nil)
 	n3.holdFSM = false
 	n3.finishTask(n3.life)
@@ -155,7 +155,7 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	if target := n3.raft.writer.compact.Load(); target > n3.raft.log.durable {
 		t.Errorf("the writer may delete up to %d, durable is %d", target, n3.raft.log.durable)
 	}
-	// What the writer goroutine does between the end of a batch and the next one.
+	// The writer's goroutine would compact now, between two batches.
 	if e := n3.raft.writer.compactSome(); e != nil && e.err != nil {
 		t.Fatal(e.err)
 	}
@@ -163,13 +163,13 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	must(t, n3.start())
 	for i := uint64(5); i <= n3.raft.log.last.index; i++ {
 		if term, _ := n3.raft.log.term(i); term == 5 {
-			t.Fatalf("after a crash the dead entry %d@%d lies behind the snapshot %v", i, term, n3.raft.log.snap)
+			t.Fatalf("after a crash the dead leader's entry %d@%d follows the snapshot %v", i, term, n3.raft.log.snap)
 		}
 	}
 }
 
-// A node whose store has failed is well again when the store is, also if a snapshot has replaced the log while the probe
-// waited for a slow disk.
+// A store outage ends when the store works again, even if a snapshot has replaced the log while the probe waited for a
+// slow disk.
 func TestSnapshotOvertakesProbe(t *testing.T) {
 	s := newStage(t)
 	do := func(line string) { s.do(strings.Fields(line)); s.run(nil) }
@@ -193,7 +193,7 @@ func TestSnapshotOvertakesProbe(t *testing.T) {
 	}
 }
 
-// A server is not bootstrapped while its store fails: the probe would delete the entry.
+// A server refuses to bootstrap during a store outage, because the store probe would delete the bootstrap entry.
 func TestBootstrapWhileStoreFails(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"add", "n1"})
@@ -215,7 +215,8 @@ func TestBootstrapWhileStoreFails(t *testing.T) {
 	}
 }
 
-// Nothing is compacted that the FSM has yet to read: it may have gone back behind a snapshot that is in the store.
+// Compaction keeps the entries that the FSM has not applied yet, because a rollback may have put the FSM behind the
+// newest snapshot.
 func TestCompactionStaysBelowApplied(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option trailing=0", "cluster 1", "lead n1", "apply n1 a", "apply n1 b", "apply n1 c"} {
@@ -233,7 +234,7 @@ func TestCompactionStaysBelowApplied(t *testing.T) {
 	}
 }
 
-// A store that fails again soon after it has worked is tried more and more rarely, as if it had never worked.
+// If a store fails again soon after it has recovered, the backoff of its probes keeps growing instead of starting over.
 func TestStoreThatComesAndGoes(t *testing.T) {
 	n := staged(t, "cluster 1").node("n1").raft
 	var waits []time.Duration
@@ -244,7 +245,7 @@ func TestStoreThatComesAndGoes(t *testing.T) {
 		n.recovered()
 	}
 	if want := []time.Duration{firstProbe, 2 * firstProbe, 4 * firstProbe, firstProbe}; !slices.Equal(waits, want) {
-		t.Errorf("tried after %v, want %v", waits, want)
+		t.Errorf("the store was probed after %v, want %v", waits, want)
 	}
 	for range 20 {
 		n.beginOutage(&batch{err: &StoreError{"store", 1, syscall.ENOSPC}})
@@ -254,7 +255,7 @@ func TestStoreThatComesAndGoes(t *testing.T) {
 	}
 }
 
-// The pause between snapshots that make room ends once the store has worked for a while.
+// The backoff between snapshots that free disk space is reset once the store has worked for a while.
 func TestNewOutageMakesRoomAtOnce(t *testing.T) {
 	n, full := staged(t, "cluster 1").node("n1").raft, &batch{err: &StoreError{"store", 1, syscall.ENOSPC}}
 	for range 100 {
@@ -265,18 +266,18 @@ func TestNewOutageMakesRoomAtOnce(t *testing.T) {
 	n.recovered()
 	n.now = n.now.Add(3 * lastProbe)
 	if n.taking.triesForRoom(n.now) {
-		t.Fatal("the pause is over already")
+		t.Fatal("bad setup: the backoff has already expired")
 	}
 	if n.beginOutage(full); !n.taking.triesForRoom(n.now) {
-		t.Error("the new outage waits for the pause of the old one")
+		t.Error("the new outage waits for the backoff of the old one")
 	}
 }
 
-// A log of large entries has filled the disk long before a snapshot was due. The server makes room by itself: of what
-// followers might need as well. Where that does not help it tries less and less often, as a snapshot may take long.
+// If the log fills the disk before a snapshot is due, the server takes one early and compacts even the entries that
+// followers might need. If that does not help it backs off, because snapshots can be slow.
 func TestFullDiskIsMadeRoomOn(t *testing.T) {
 	for _, tt := range []struct {
-		room      int // for entries
+		room      int // number of entries for which the full disk has room
 		want      RaftState
 		snapshots int
 	}{{20, Leader, 1}, {0, Follower, 10}} {
@@ -307,7 +308,7 @@ func TestFullDiskIsMadeRoomOn(t *testing.T) {
 	}
 }
 
-// What a snapshot covers leaves the log even if that did not work when the snapshot was taken: later, or after a restart.
+// A compaction that fails after a snapshot is repeated later, or after a restart.
 func TestCompactionIsMadeUpFor(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		s := newStage(t)
@@ -328,7 +329,7 @@ func TestCompactionIsMadeUpFor(t *testing.T) {
 		s.do([]string{"snapshot", "n1"})
 		s.run(nil)
 		if n := len(n1.disk.entries); n1.disk.made != 1 || n < 10 {
-			t.Fatalf("%d snapshots, %d entries", n1.disk.made, n)
+			t.Fatalf("bad setup: %d snapshots and %d entries, want 1 and at least 10", n1.disk.made, n)
 		}
 		n1.disk.fail = nil
 		if restart {
@@ -344,7 +345,7 @@ func TestCompactionIsMadeUpFor(t *testing.T) {
 	}
 }
 
-// A server that never runs for a SnapshotInterval takes snapshots all the same.
+// A server takes snapshots even if it always restarts before a SnapshotInterval has passed.
 func TestSnapshotOfAServerThatIsRestartedOften(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "1"})
