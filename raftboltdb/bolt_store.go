@@ -27,7 +27,7 @@ var (
 	keyCommit  = []byte("commit")
 )
 
-// Options says how New opens a store.
+// Options holds the settings with which [New] opens a store.
 type Options struct {
 	// Path is the database file. If it does not exist it is created with mode 0600, under the suffix ".new"
 	// until it is complete. Its directory must exist.
@@ -141,7 +141,7 @@ func (s *BoltStore) prepare() error {
 	case s.db.IsReadOnly():
 		return fmt.Errorf("raftboltdb: %s has no bucket %s: %w", s.path, strings.Join(missing, " and "), bolterrors.ErrBucketNotFound)
 	case len(missing) == 1 || transactions > emptyFile: // both are made by the first transaction
-		return damaged(s.path, errors.New("it has lost its log, or its term and vote, or was copied while it was in use"))
+		return damaged(s.path, errors.New("the file has lost its log, or its term and vote, or was copied while it was in use"))
 	default:
 		err = s.update(func(tx *bbolt.Tx) error {
 			_, err1 := tx.CreateBucket(bucketLogs)
@@ -240,7 +240,7 @@ func (s *BoltStore) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(val) < 8 {
-		return 0, fmt.Errorf("raftboltdb: the value of key %q has %d bytes and is no number", key, len(val))
+		return 0, fmt.Errorf("raftboltdb: the value of key %q is not a uint64: it has %d bytes instead of 8", key, len(val))
 	}
 	return binary.BigEndian.Uint64(val), nil
 }

@@ -79,7 +79,7 @@ func (s *BoltStore) copyFrom(from *bbolt.Tx) error {
 
 func copyBucket(to, from *bbolt.Bucket) error {
 	if from == nil {
-		return errors.New("the source does not have it")
+		return errors.New("the source file has no such bucket")
 	}
 	to.FillPercent = fillPercent
 	return from.ForEach(to.Put)

@@ -45,7 +45,7 @@ func checkSeal(tx *bbolt.Tx) error {
 	if len(rec) != 12 || binary.BigEndian.Uint64(rec) != uint64(tx.ID()) || binary.BigEndian.Uint32(rec[8:]) == sumOf(tx) {
 		return nil
 	}
-	return errors.New("term, vote or log are not what they were when it was closed")
+	return errors.New("the term, the vote or the log has changed since the file was closed")
 }
 
 // sumOf returns a CRC-32C of the stable values, the indexes of all log entries and the commit index.

@@ -66,7 +66,7 @@ func (s *BoltStore) ensureReserve(logs []*raft.Log) error {
 		return nil
 	}
 	if err := s.reserve.Keep(); isFull(err) {
-		return fmt.Errorf("raftboltdb: no entries are stored while there is no room to spare for term and vote: %w", err)
+		return fmt.Errorf("raftboltdb: no entries are stored while the disk has no space to reserve for term and vote: %w", err)
 	}
 	return nil // any other problem of the disk fails the transaction as well
 }
@@ -98,7 +98,7 @@ func (s *BoltStore) view(do func(*bbolt.Tx) error) error {
 
 // fail marks the store as unusable and returns the error that every call gets from now on.
 func (s *BoltStore) fail(err error) error {
-	err = fmt.Errorf("raftboltdb: %s is of no use until it is opened again, which shows what the disk holds: %w", s.path, vfs.Broken(err))
+	err = fmt.Errorf("raftboltdb: %s cannot be used until it is opened again, because the state of the disk is unknown after this error: %w", s.path, vfs.Broken(err))
 	s.failure.CompareAndSwap(nil, &err)
 	return *s.failure.Load()
 }
@@ -153,7 +153,7 @@ func (s *BoltStore) guard(tx *bbolt.Tx, do func(*bbolt.Tx) error) (err error) {
 		if !ok || fault.Addr()-s.db.Info().Data >= uintptr(tx.Size()) {
 			panic(p) // not a fault in the mapped file
 		}
-		err = s.fail(fmt.Errorf("the disk can't read a page of it: %w", syscall.EIO))
+		err = s.fail(fmt.Errorf("the disk can't read a page of the file: %w", syscall.EIO))
 	}()
 	return do(tx)
 }

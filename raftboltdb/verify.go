@@ -27,7 +27,7 @@ func verify(f *os.File) error {
 	case err == nil || errors.Is(err, bolterrors.ErrVersionMismatch):
 		return err
 	case vfs.IsBroken(err):
-		return fmt.Errorf("raftboltdb: the disk can't read %s: %w; if that does not pass, %s", name, err, remedy)
+		return fmt.Errorf("raftboltdb: the disk can't read %s: %w; if the error persists, %s", name, err, remedy)
 	}
 	return damaged(name, err)
 }
@@ -80,7 +80,7 @@ func verifyPages(f io.ReaderAt) error {
 	}
 	end := newest.end
 	if _, err := f.ReadAt(make([]byte, 1), int64(end)*size-1); err != nil {
-		return fmt.Errorf("it is shorter than its %d pages: %w", end, err)
+		return fmt.Errorf("the file is shorter than its %d pages: %w", end, err)
 	}
 	p := &pages{f: f, size: size, end: end, seen: make([]bool, end)}
 	p.seen[0], p.seen[1] = true, true
@@ -96,7 +96,7 @@ func verifyPages(f io.ReaderAt) error {
 // meta is the content of a meta page, one of the first two pages of the file.
 type meta struct{ root, freelist, end, txid, size uint64 }
 
-var errNoMeta = errors.New("neither of its first pages is whole")
+var errNoMeta = errors.New("both meta pages are damaged")
 
 // readMeta reads the meta page at an offset; ok is false if the page is damaged. It returns an error only for a
 // failed read or another version of the format.
@@ -166,7 +166,7 @@ func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
 	}
 	more := uint64(order.Uint32(b[12:]))
 	if order.Uint64(b) != id || id+more >= p.end {
-		return nil, 0, fmt.Errorf("page %d is not what was written there", id)
+		return nil, 0, fmt.Errorf("page %d has an invalid header", id)
 	}
 	for i := id; i <= id+more; i++ {
 		if p.seen[i] {
@@ -201,7 +201,7 @@ type node struct {
 // necessary.
 func (n node) bytes(from, size int64) ([]byte, error) {
 	if from+size > n.length {
-		return nil, errors.New("an element reaches beyond it")
+		return nil, errors.New("an element extends beyond the end of the page")
 	}
 	if from+size <= int64(len(n.b)) {
 		return n.b[from : from+size], nil
@@ -232,14 +232,14 @@ func (n node) element(i int, kind uint16) (e element, err error) {
 	} else {
 		flags := order.Uint32(b)
 		if flags&^isBucket != 0 {
-			return e, errors.New("an element is of no known kind")
+			return e, errors.New("an element has unknown flags")
 		}
 		e.bucket = flags == isBucket
 		pos, size, e.size = int64(order.Uint32(b[4:])), int64(order.Uint32(b[8:])), int64(order.Uint32(b[12:]))
 	}
 	e.value = at + pos + size
 	if size > bbolt.MaxKeySize || e.value+e.size > n.length {
-		return e, errors.New("an element reaches beyond it")
+		return e, errors.New("an element extends beyond the end of the page")
 	}
 	e.key, err = n.bytes(at+pos, size)
 	return e, err
@@ -248,7 +248,7 @@ func (n node) element(i int, kind uint16) (e element, err error) {
 func (p *pages) checkPage(n node, depth int, low, high []byte) error {
 	kind, count := order.Uint16(n.b[8:]), int(order.Uint16(n.b[10:]))
 	if kind != leafPage && (kind != branchPage || count == 0) {
-		return errors.New("it is no page of a tree")
+		return errors.New("the page is neither a leaf nor a valid branch")
 	}
 	var e, next element
 	var err error
@@ -284,7 +284,7 @@ func (p *pages) checkPage(n node, depth int, low, high []byte) error {
 	return nil
 }
 
-var errMisplacedKey = errors.New("a key is not in its place")
+var errMisplacedKey = errors.New("a key is out of order")
 
 // checkBucket checks the pages of a bbolt bucket, which is a tree of its own, for damage.
 func (p *pages) checkBucket(n node, e element, depth int) error {
@@ -316,7 +316,7 @@ func (p *pages) checkFreelist(id uint64) error {
 		count, at = order.Uint64(b[pageHead:]), at+8
 	}
 	if order.Uint16(b[8:]) != freelistPage || count > uint64(length/8) {
-		return fmt.Errorf("page %d is no list of free pages", id)
+		return fmt.Errorf("page %d is not a valid list of free pages", id)
 	}
 	all, err := n.bytes(at, int64(count)*8)
 	if err != nil {
@@ -325,7 +325,7 @@ func (p *pages) checkFreelist(id uint64) error {
 	for ; len(all) > 0; all = all[8:] {
 		free := order.Uint64(all)
 		if free >= p.end || p.seen[free] {
-			return fmt.Errorf("page %d is in the list of free ones, and is not free", free)
+			return fmt.Errorf("page %d is listed as free, but is in use or does not exist", free)
 		}
 		p.seen[free] = true
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// leaders returns the leader of each group, as a host sees it.
+// leaders returns the leader of each group, as the host named witness sees it.
 func (c *cluster) leaders(witness string, groups []string) map[string]string {
 	of := map[string]string{}
 	for _, group := range groups {
@@ -56,19 +56,21 @@ func TestDrainingOverridesAChosenLeader(t *testing.T) {
 	})
 }
 
-// Balancing takes the leadership back to a host whose disk has recovered, and that disk hangs again and again.
+// A leader whose disk hangs transfers its leadership every time, even if balancing has repeatedly returned the
+// leadership to it.
 func TestLeaderThatWasHandedBackLeavesAHungDisk(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.found(1, abc...)[0]
 		preferred, others := c.roles(group)
 		for range 4 {
 			c.await("return of the leader", time.Hour, func() bool { return c.leader(others[0], group) == preferred })
-			c.expectFlight(preferred, others[0], group)
+			c.expectTransferFromHungDisk(preferred, others[0], group)
 		}
 	})
 }
 
-// A host that has given way to a preferred one leads again when that dies.
+// A host that once yielded to the preferred host, and leads again after that host died, still transfers its leadership
+// when its disk hangs.
 func TestLeaderThatHasGivenWayLeavesAHungDisk(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		all := []string{"a", "b", "c", "d", "e"}
@@ -84,12 +86,12 @@ func TestLeaderThatHasGivenWayLeavesAHungDisk(t *testing.T) {
 		c.kill(preferred)
 		c.awaitSuccessors(second, preferred, time.Minute, group)
 		c.lead(second, group)
-		c.expectFlight(second, slices.DeleteFunc(others, func(id string) bool { return id == second })[0], group)
+		c.expectTransferFromHungDisk(second, slices.DeleteFunc(others, func(id string) bool { return id == second })[0], group)
 	})
 }
 
-// expectFlight lets a write hang on the leader's disk, and waits for a transfer.
-func (c *cluster) expectFlight(leader, witness, group string) {
+// expectTransferFromHungDisk lets a write hang on the leader's disk, and waits for a transfer.
+func (c *cluster) expectTransferFromHungDisk(leader, witness, group string) {
 	c.Helper()
 	time.Sleep(time.Second)
 	release := make(chan struct{})
@@ -101,7 +103,7 @@ func (c *cluster) expectFlight(leader, witness, group string) {
 
 var (
 	rollingGroups = flag.Int("rolling.groups", 30, "the number of groups in TestLeadersStayAfterARollingRestart")
-	rollingRest   = flag.Duration("rolling.rest", 5*time.Minute, "the virtual time for which that test watches the leaders")
+	rollingWatch  = flag.Duration("rolling.rest", 5*time.Minute, "the virtual time for which that test watches the leaders")
 )
 
 func TestLeadersStayAfterARollingRestart(t *testing.T) {
@@ -123,7 +125,7 @@ func TestLeadersStayAfterARollingRestart(t *testing.T) {
 			t.Errorf("the leaders were %v, and are %v", preferred, c.leaders("a", groups))
 		}
 		before := terms()
-		if time.Sleep(*rollingRest); !slices.Equal(terms(), before) {
+		if time.Sleep(*rollingWatch); !slices.Equal(terms(), before) {
 			t.Errorf("the terms were %v, and are %v", before, terms())
 		}
 	})

@@ -25,7 +25,8 @@ func (f *hookedFSM) Apply(e *raft.Log) any {
 	return f.counter.Apply(e)
 }
 
-// foundHooked founds a group of one host, and waits until that leads it.
+// foundHooked creates a group on a single host, with an FSM that calls before for each command, and waits until the
+// host leads the group.
 func (c *cluster) foundHooked(id, group string, before func()) *raftnode.Node {
 	node, err := c.hosts[id].Open(group, &hookedFSM{before: before}, id)
 	must(c, err)
@@ -54,7 +55,7 @@ func TestBlockedGroupsHoldABoundedShare(t *testing.T) {
 	})
 }
 
-// blockedBatches is an FSM that blocks in its first batch, and adds the bytes of that to held.
+// blockedBatches is an FSM that blocks in its first batch, and adds that batch's size to held.
 type blockedBatches struct {
 	counter
 	held    *atomic.Int64
@@ -107,7 +108,8 @@ func TestFSMProposesToAnotherGroupUnderLoad(t *testing.T) {
 	})
 }
 
-// Each host leads some groups and follows others, so none may wait for the budget of another.
+// Hosts that have all used up their memory budgets still make progress. Each leads some groups and follows others, so
+// none may wait for another's budget.
 func TestSaturatedHostsGoOn(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.config.MemoryBudget = 1 << 20

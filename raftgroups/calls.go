@@ -15,11 +15,11 @@ import (
 // This file answers and sends the requests that concern a whole host.
 
 func init() {
-	hostcall.CallerOf = func(host any) hostcall.Caller { return host.(*Host).desk.call }
+	hostcall.CallerOf = func(host any) hostcall.Caller { return host.(*Host).hostCalls.call }
 }
 
-// desk is a host's end of the requests of package hostcall.
-type desk struct {
+// hostCalls sends and answers the requests that concern a whole host, which package hostcall defines.
+type hostCalls struct {
 	host   *Host
 	remote hostcall.Caller
 
@@ -28,7 +28,7 @@ type desk struct {
 }
 
 // open starts to answer requests. They end when the host's transport is closed.
-func (d *desk) open(h *Host) error {
+func (d *hostCalls) open(h *Host) error {
 	trans, err := h.network.Group(hostcall.Group)
 	if err != nil {
 		return err
@@ -39,15 +39,15 @@ func (d *desk) open(h *Host) error {
 	return nil
 }
 
-// call sends a request. One to this host needs no connection, so it works also after the disk has failed.
-func (d *desk) call(ctx context.Context, target raft.ServerAddress, req hostcall.Request) (hostcall.Page, error) {
+// call sends a request. A request to this host itself needs no connection, so it works also after the disk has failed.
+func (d *hostCalls) call(ctx context.Context, target raft.ServerAddress, req hostcall.Request) (hostcall.Page, error) {
 	if string(target) == d.host.Address() {
 		return d.answer(req)
 	}
 	return d.remote(ctx, target, req)
 }
 
-func (d *desk) answer(req hostcall.Request) (hostcall.Page, error) {
+func (d *hostCalls) answer(req hostcall.Request) (hostcall.Page, error) {
 	switch req.Kind {
 	case hostcall.Describe:
 		return d.describe(string(req.After))
@@ -59,7 +59,7 @@ func (d *desk) answer(req hostcall.Request) (hostcall.Page, error) {
 	}
 }
 
-func (d *desk) setDraining(isDraining bool) {
+func (d *hostCalls) setDraining(isDraining bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.isDraining == isDraining {
@@ -74,7 +74,7 @@ func (d *desk) setDraining(isDraining bool) {
 	}
 }
 
-func (d *desk) emptyPage() hostcall.Page {
+func (d *hostCalls) emptyPage() hostcall.Page {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return hostcall.Page{ID: raft.ServerID(d.host.config.ID), Address: d.host.network.LocalAddr(), IsDraining: d.isDraining}
@@ -84,9 +84,9 @@ func (d *desk) emptyPage() hostcall.Page {
 const pageGroups = 500
 
 // describe returns the page of groups that follow the given name.
-func (d *desk) describe(after string) (page hostcall.Page, err error) {
+func (d *hostCalls) describe(after string) (page hostcall.Page, err error) {
 	page, groups := d.emptyPage(), d.host.Groups()
-	d.host.network.CheckCertificate(page.ID, attest.Patience) // the statuses below use this reading
+	d.host.network.CheckCertificate(page.ID, attest.Patience) // refreshes the certificate state that the statuses below report
 	first, isFound := slices.BinarySearch(groups, after)
 	if isFound {
 		first++

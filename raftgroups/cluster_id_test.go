@@ -10,9 +10,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the histories of groups with their cluster IDs (R38).
+// This file tests how cluster IDs keep groups of the same name apart (R38).
 
-// The replica of a deleted group returns, with a later term and a longer log than the group that now has its name.
+// The replica of a deleted group cannot disturb a new group of the same name, although it returns with a later term and
+// a longer log.
 func TestDeletedGroupStaysOutOfItsNamesake(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.found(1, abc...)[0]
@@ -35,8 +36,8 @@ func TestDeletedGroupStaysOutOfItsNamesake(t *testing.T) {
 	})
 }
 
-// Two groups have the same name, members, leader, term and index. The address of one's follower comes to lead to the
-// other's.
+// A follower from another cluster does not confirm a leader's batched heartbeats. The two groups have the same name,
+// members, leader, term and index, and one follower's address is redirected to the other group's follower.
 func TestNamesakeConfirmsNoBatchedHeartbeat(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		var twins [2]*cluster
@@ -47,7 +48,7 @@ func TestNamesakeConfirmsNoBatchedHeartbeat(t *testing.T) {
 		}
 		ours, theirs := twins[0].hosts["a"].Node(group).Status(), twins[1].hosts["a"].Node(group).Status()
 		if ours.Leader.ID != theirs.Leader.ID || ours.Term != theirs.Term || ours.LastIndex != theirs.LastIndex || ours.Cluster == theirs.Cluster {
-			c.Fatalf("the groups are no twins:\n%+v\n%+v", ours, theirs)
+			c.Fatalf("the two groups must differ only in their cluster ID:\n%+v\n%+v", ours, theirs)
 		}
 		leader, follower := string(ours.Leader.ID), map[raft.ServerID]string{"a": "b", "b": "a"}[ours.Leader.ID]
 		twins[0].kill(follower)
@@ -79,7 +80,7 @@ func (c *cluster) relay(addr raft.ServerAddress, to *cluster) {
 	}()
 }
 
-// A host without IDs, as leader or as follower, lets its groups go idle, and they keep their leaders.
+// Groups become idle and keep their leaders even if one host, leader or follower, has cluster IDs disabled.
 func TestGroupsWithAHostWithoutIDsStayIdle(t *testing.T) {
 	for _, hadIDs := range []bool{false, true} {
 		virtual(t, func(c *cluster) {

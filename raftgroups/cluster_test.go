@@ -118,7 +118,7 @@ func (c *cluster) open(id, group string, join ...string) *raftnode.Node {
 	return node
 }
 
-// found founds n groups on hosts, writes to each once, and lets them become idle.
+// found creates n groups on the given hosts, writes to each once, and lets them become idle.
 func (c *cluster) found(n int, hosts ...string) (groups []string) {
 	c.Helper()
 	for i := range n {
@@ -135,7 +135,8 @@ func (c *cluster) found(n int, hosts ...string) (groups []string) {
 	return groups
 }
 
-// write writes to groups through a host, all within a time.
+// write proposes one command to each group through the host id. It fails the test unless all succeed within the given
+// time.
 func (c *cluster) write(id string, within time.Duration, groups ...string) {
 	c.Helper()
 	ctx, cancel := context.WithTimeout(c.Context(), within)
@@ -180,7 +181,7 @@ func (c *cluster) await(what string, within time.Duration, holds func() bool) {
 	}
 }
 
-// slowStream takes a time to look up the address of each dial.
+// slowStream delays every dial, as a slow name lookup does.
 type slowStream struct {
 	raft.StreamLayer
 	lookUp time.Duration

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// flip flips a bit of a text in the first file of a host's log.
+// flip finds text in the first segment of a host's log, and flips one bit of it.
 func (c *cluster) flip(m *machine, text []byte) {
 	f, err := m.drive.OpenReadWrite(wal.SegmentName(layout.SharedLog(c.config.Dir), 1))
 	must(c, err)
@@ -28,7 +28,7 @@ func TestDamagedReplicaReturnsByJoin(t *testing.T) {
 		hit, spared := groups[0], groups[1]
 		_, _, err := c.hosts["c"].Node(hit).Propose(c.Context(), text)
 		must(c, err)
-		c.write("c", time.Minute, spared) // a damaged end would keep the whole host down
+		c.write("c", time.Minute, spared) // damage in the last record would keep the whole host from starting
 		c.kill("c")
 		c.flip(c.hosts["c"], text)
 		c.boot("c", c.hosts["c"].drive.Restart())
@@ -52,7 +52,8 @@ func TestDamagedReplicaReturnsByJoin(t *testing.T) {
 	})
 }
 
-// An entry that is hit while the host runs, and then moved by cleaning, is in a record with a right checksum.
+// Open refuses a group with an entry that was damaged while the host ran, even though cleaning has since copied the
+// entry into a record with a valid checksum.
 func TestDamageThatWasMovedFailsOpen(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		m, text := c.bootSmall("a"), []byte("acknowledged")

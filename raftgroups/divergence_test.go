@@ -18,7 +18,8 @@ func (c *auditedCounter) Digest() (string, func(context.Context) ([]byte, error)
 	return "counter/1", func(context.Context) ([]byte, error) { return fmt.Append(nil, count), nil }
 }
 
-// The comparisons of a host's groups name the replicas that differ, and leave all groups as idle as they were (R41).
+// State comparisons identify the diverged replicas of idle groups, and afterwards the groups use no more traffic or
+// goroutines than before (R41).
 func TestDivergedReplicasOfIdleGroups(t *testing.T) {
 	const interval = 2 * time.Minute
 	virtual(t, func(c *cluster) {

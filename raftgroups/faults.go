@@ -16,7 +16,8 @@ type Fault struct {
 	Reason string `json:"reason"`
 }
 
-// faults holds the reasons for which a replica is Failed and Diverged. An empty one does not apply.
+// faults holds the reasons why Status lists a replica as Failed or Diverged. An empty reason means that it is not
+// listed there.
 type faults struct{ failure, divergence string }
 
 func faultsOf(node raft.Status) (f faults) {
@@ -42,7 +43,7 @@ func (h *Host) keepFaults(group string, stopped *raftnode.Node) {
 	}
 }
 
-// forgetFaults is called when a group is being removed.
+// forgetFaults discards the recorded failure and divergence of a group that is being removed.
 func (h *Host) forgetFaults(group string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// haltingCounter halts at the command "halt".
+// haltingCounter is a counter FSM that returns raft.Halt for the command "halt".
 type haltingCounter struct{ counter }
 
 func (c *haltingCounter) Apply(l *raft.Log) any {
@@ -83,7 +83,7 @@ func TestStatusNamesDivergedReplica(t *testing.T) {
 		c.reopen("b", group, new(comparedCounter))
 		c.reopen("c", group, fsm)
 		must(c, host.Node(group).RequireVersion(c.Context(), 2))
-		time.Sleep(time.Minute) // for the comparisons that follow the restarts
+		time.Sleep(time.Minute) // lets the comparisons after the restarts finish
 		fsm.Add(1)
 		c.write("a", time.Minute, group)
 		c.await("a verdict within the CompareInterval", 2*time.Minute, func() bool { return host.Status().Diverged != nil })

@@ -17,7 +17,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/certs"
 )
 
-// The groups of a dead machine get leaders at once, on both survivors, and the log is not flooded.
+// When a machine dies, the groups that it led elect new leaders at once, spread over both surviving hosts, without
+// flooding the log.
 func TestMachineDies(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		var lines atomic.Int64
@@ -62,7 +63,8 @@ func TestNetworkIsCutAndMended(t *testing.T) {
 	})
 }
 
-// One write that hangs moves the leaders of all groups, also of those that write nothing. A short stall moves none.
+// When one write hangs on a host's disk, the host transfers the leadership of all its groups, including idle ones. A
+// short stall causes no transfer.
 func TestDiskHangs(t *testing.T) {
 	for hang, moves := range map[time.Duration]bool{silence / 3: false, 3 * silence: true} {
 		virtual(t, func(c *cluster) {
@@ -123,7 +125,8 @@ func TestCloseTransfersLeadership(t *testing.T) {
 	})
 }
 
-// More groups than may send a snapshot at a time bring a host up to date by one.
+// A restarted host catches up by snapshots in all its groups, even if there are more groups than may send a snapshot at
+// a time.
 func TestSnapshots(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = 0 }
@@ -144,7 +147,7 @@ func TestSnapshots(t *testing.T) {
 	})
 }
 
-// The snapshots that a dead host needs do not hold up those for its replacement.
+// Snapshots waiting to be sent to a dead host do not delay the snapshots for its replacement.
 func TestDeadHostBlocksNoSnapshots(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = 0 }
@@ -166,7 +169,7 @@ func TestDeadHostBlocksNoSnapshots(t *testing.T) {
 	})
 }
 
-// Nor do the snapshots that were already waiting for a host when it fell silent.
+// Snapshots that were already queued for a host when it stopped answering do not delay the snapshots for another host.
 func TestSilentHostLeavesTheQueueOfSnapshots(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs, conf.SnapshotSendRate = 0, 64<<10 }
@@ -206,7 +209,8 @@ func TestJoinListIsKept(t *testing.T) {
 	})
 }
 
-// A host that has lost a group, while it was still a member, does not found a second one of that name.
+// A host that deleted its replica while it was still a member does not create a second group of that name: Open
+// requires the list of hosts again.
 func TestRemovedGroupNeedsItsList(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group, m := c.found(1, abc...)[0], c.hosts["c"]
@@ -243,7 +247,7 @@ func TestDifferentSilenceIsLogged(t *testing.T) {
 			}
 		}))
 		if c.found(2, "a", "b"); lines.Load() != 0 {
-			c.Fatal("equal settings are warned of")
+			c.Fatal("a warning was logged although all hosts have the same Silence")
 		}
 		c.config.Silence = 2 * silence
 		c.found(4, abc...)

@@ -12,11 +12,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the histories in which idle groups are most likely to miss that they have to act (R36, R37).
+// This file tests the situations in which an idle group is most likely to miss that it must act (R36, R37).
 
 const silence = defaultSilence
 
-// electionLimit is the longest election timeout, and time for one split vote.
+// electionLimit is the longest election timeout plus time for one split vote.
 const electionLimit = 2*silence + time.Second
 
 func TestLeaderClosesOnALivingHost(t *testing.T) {
@@ -53,7 +53,8 @@ func TestGroupsWithoutAMajorityBlockNoOthers(t *testing.T) {
 	})
 }
 
-// The clock of virtual time stops while a goroutine waits for the lock of the hung node, so this runs in real time.
+// A leader whose main loop hangs is replaced, and the other groups of its host keep working. The test runs in real
+// time, because virtual time stops while a goroutine waits for the hung node's lock.
 func TestHungLeaderIsReplaced(t *testing.T) {
 	c := newCluster(t)
 	var hangs atomic.Pointer[string]
@@ -144,7 +145,7 @@ func goroutinesInBubble() int {
 	return bytes.Count(stacks[:runtime.Stack(stacks, true)], []byte("synctest bubble"))
 }
 
-// Idle groups keep their leaders, write nothing, and show fresh contacts.
+// Idle groups keep their leaders, write nothing, and report no peer as unreachable.
 func TestIdleGroupsStay(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		groups := c.found(6, abc...)

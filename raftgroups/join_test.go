@@ -28,7 +28,7 @@ func (c *cluster) waitJoined(id, group string, within time.Duration) error {
 	return c.hosts[id].WaitJoined(ctx, group)
 }
 
-// member returns the entry for a host among the members of the leader that a follows.
+// member returns the leader's entry for the host id in a group's list of members. It asks host a who the leader is.
 func (c *cluster) member(id, group string) raft.Member {
 	if leader := c.hosts[c.leader("a", group)]; leader != nil {
 		for _, m := range leader.Node(group).Status().Members {
@@ -40,7 +40,7 @@ func (c *cluster) member(id, group string) raft.Member {
 	return raft.Member{}
 }
 
-// takeOut takes a host out of a group, and waits until the leader has given up telling it.
+// takeOut removes a host from a group, and waits until the leader has stopped trying to notify that host.
 func (c *cluster) takeOut(id, group string) {
 	c.Helper()
 	c.awaitSuccessors("a", id, time.Minute, group)
@@ -74,7 +74,7 @@ func (c *cluster) remove(group string, ids ...string) {
 	}
 }
 
-// leaveBehind founds a group on a, b and c, and takes c out while its node is shut down.
+// leaveBehind creates a group on hosts a, b and c, and removes c from it while c's node is shut down.
 func (c *cluster) leaveBehind() (group string) {
 	group = c.found(1, abc...)[0]
 	c.stop(group, "c")
@@ -153,7 +153,8 @@ func TestHostThatIsTakenOutWhileItJoinsStaysOut(t *testing.T) {
 	})
 }
 
-// No group is founded by or with a host that joins, also after its restart, until Open is called with a list.
+// A host that was started with Join takes no part in founding a group, even after a restart, until Open is called with
+// a list of hosts.
 func TestJoinFoundsNoGroup(t *testing.T) {
 	for _, joins := range abc {
 		virtual(t, func(c *cluster) {
@@ -174,7 +175,8 @@ func TestJoinFoundsNoGroup(t *testing.T) {
 	}
 }
 
-// The replica of a deleted group is reported and kept, whether or not the namesake counts the host as a voter.
+// Join reports the replica of a deleted group as foreign and leaves it intact, whether or not the new group of that
+// name lists the host as a voter.
 func TestJoinReportsAForeignReplica(t *testing.T) {
 	for _, hosts := range [][]string{{"a", "b"}, abc} {
 		virtual(t, func(c *cluster) {
@@ -209,7 +211,7 @@ func TestJoinReportsAForeignReplica(t *testing.T) {
 				c.Errorf("%d log lines\nhost %+v\nnode %+v", lines.Load(), s, now)
 			}
 
-			c.remove(group, "c") // as the error says
+			c.remove(group, "c") // follow the advice in the error
 			c.join("c", group, "a", "b")
 			must(c, c.waitJoined("c", group, time.Minute))
 		})

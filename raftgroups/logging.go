@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// maxRepeats is how often the groups of a host may log the same message in one housekeepingInterval before it
-// is suppressed. When a machine dies, thousands of groups have the same to say.
+// maxRepeats is how often the groups of a host may log the same message in one housekeepingInterval before it is
+// suppressed. When a machine dies, thousands of groups log the same message.
 const maxRepeats = 5
 
 // repeatLimiter counts identical log messages across all groups, so that frequent ones can be suppressed.
@@ -91,9 +91,9 @@ func isRoutine(r slog.Record) bool {
 		return attr("last-index") == "0"
 	case "appendEntries rejected, sending older logs":
 		return attr("last-of-peer") == "0"
-	case "failed to appendEntries to", "failed to heartbeat to": // the request has overtaken the news of the admission
+	case "failed to appendEntries to", "failed to heartbeat to": // the request arrived before the peer learned of its admission
 		return strings.HasSuffix(attr("error"), "no cluster has taken it in")
 	}
 	isRefusal := strings.HasPrefix(r.Message, "rejecting ") && strings.Contains(r.Message, "vote request")
-	return isRefusal && attr("leader-id") != "" && attr("leader-id") == attr("candidate-id") // it has won meanwhile
+	return isRefusal && attr("leader-id") != "" && attr("leader-id") == attr("candidate-id") // the candidate has won meanwhile
 }

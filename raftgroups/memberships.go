@@ -14,9 +14,9 @@ import (
 // Memberships asks other hosts which groups have this host's ID among their members, and returns the addresses of the
 // other members of each. After a lost disk, call [Host.Join] with them for each group that [Host.Groups] lacks.
 //
-// hosts has one or more addresses. Memberships goes on to all hosts that share a group with those, and waits for them until
-// ctx is done, or for Config.Silence at most. An error means that groups may be missing, because a host did not answer or
-// a group ran nowhere. The result then has the groups that were found: join those, and ask again later.
+// hosts has one or more addresses. Memberships also asks all hosts that share a group with those hosts, and waits for
+// them until ctx is done, or for Config.Silence at most. An error means that groups may be missing, because a host did
+// not answer or a group ran nowhere. The result then has the groups that were found: join those, and ask again later.
 func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]string, error) {
 	var addresses []raft.ServerAddress
 	for _, address := range h.others(hosts) {
@@ -30,7 +30,7 @@ func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]s
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()
-	found, err := membershipsOf(raft.ServerID(h.config.ID), hostcall.Survey(ctx, h.desk.call, addresses))
+	found, err := membershipsOf(raft.ServerID(h.config.ID), hostcall.Survey(ctx, h.hostCalls.call, addresses))
 	if err != nil {
 		return found, fmt.Errorf("raftgroups: memberships: groups may be missing: %w", err)
 	}

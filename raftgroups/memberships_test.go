@@ -12,7 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
-// A host with a new disk learns its groups from one address, also those that the host there lacks, and joins them.
+// A host with a new disk finds all its groups from one other host's address, including groups that the other host is
+// not in, and joins them.
 func TestMemberships(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		own := slices.Concat(c.found(2, "a", "b", "c"), c.found(2, "b", "c", "d"))
@@ -37,21 +38,21 @@ func TestMemberships(t *testing.T) {
 			c.Errorf("without b: %q, %v", found, err)
 		}
 		if _, err := fresh.Memberships(c.Context(), "c"); err == nil {
-			c.Error("the host's own address is enough")
+			c.Error("Memberships accepted a list with only the host's own address")
 		}
 	})
 }
 
 func TestDescribeInPages(t *testing.T) {
 	if len(hostcall.Group) <= layout.MaxGroupName {
-		t.Error("a group can have the name of the requests to hosts")
+		t.Error("hostcall.Group is short enough to collide with the name of a real group")
 	}
 	virtual(t, func(c *cluster) {
 		c.start("a", "b")
 		for i := range pageGroups + 1 {
 			must(c, c.hosts["a"].withReplica(string([]byte{0xff, byte(i >> 8), byte(i)}), replica.stopAsking))
 		}
-		a := hostcall.Ask(c.Context(), c.hosts["b"].desk.call, "a")
+		a := hostcall.Ask(c.Context(), c.hosts["b"].hostCalls.call, "a")
 		must(c, a.Err)
 		if got := hostcall.Groups([]hostcall.Answer{a}); len(a.Replicas) != pageGroups+1 || !slices.Equal(got, c.hosts["a"].Groups()) {
 			c.Errorf("%d replicas of %d groups have arrived, want %d", len(a.Replicas), len(got), pageGroups+1)

@@ -20,10 +20,10 @@ type opening struct {
 type joinMode uint64
 
 const (
-	mayFound   joinMode = iota // Open with a list
-	onlyJoins                  // Join
-	asksToJoin                 // Join, and the host has yet to get the leader to add it
-	asBefore                   // Open without a list; never stored
+	mayFound   joinMode = iota // the group was opened by Open with a list of hosts
+	onlyJoins                  // the group was opened by Join
+	asksToJoin                 // the group was opened by Join, and the leader has not added the host yet
+	asBefore                   // Open without a list: the stored mode applies; never stored itself
 )
 
 // The StableStore keys of an opening. The addresses are separated by newlines.
@@ -34,7 +34,8 @@ var (
 
 var errNoJoin = errors.New("this host does not have the group: pass the addresses of its hosts, this one included")
 
-// keep stores an opening, and returns the one that applies.
+// keep stores the arguments of Open or Join, and returns those that apply: the stored ones if Open was called without a
+// list.
 func (r replica) keep(o opening) (opening, error) {
 	list, listErr := r.text(keyJoin)
 	mode, modeErr := r.number(keyJoinMode)

@@ -7,11 +7,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file finds out which other hosts answer. Only leaders send heartbeats, so without it a host would know nothing of
-// a peer in whose groups it follows a third.
+// This file finds out which other hosts answer. Only leaders send heartbeats, so two hosts that are both followers
+// would otherwise know nothing about each other.
 
-// silentAfter is how many calls in a row a host must leave unanswered to count as silent. One may fail on a connection
-// that has just been replaced.
+// silentAfter is how many calls in a row a host must leave unanswered to count as silent. A single call may fail on a
+// connection that has just been replaced.
 const silentAfter = 2
 
 // rollCall counts the calls that each peer has left unanswered.
@@ -25,7 +25,7 @@ type peerKey struct {
 	address raft.ServerAddress
 }
 
-// update makes peers the hosts to be called, and returns the silent ones among them.
+// update sets the list of hosts to call, and returns those among them that do not answer.
 func (r *rollCall) update(peers []Peer) (silent []raft.ServerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

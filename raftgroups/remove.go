@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file removes a replica atomically. The snapshots can't be deleted in one step, so a mark in the shared log
-// decides: a replica without it is whole, and one with it is never started again.
+// This file removes a replica atomically. The snapshots can't be deleted in one step, so a removal mark in the shared
+// log decides: a replica without the mark is complete, and a replica with the mark is never started again.
 
 // keyRemoved is the StableStore key of the mark. Its value is the log's last index plus 1, which makes the mark void if
 // an earlier release, which ignores it, has gone on to store entries.
@@ -51,8 +51,8 @@ func (h *Host) erase(group string) error {
 	return h.log.Remove(group)
 }
 
-// finishRemovals erases the replicas whose removal a crash has interrupted. One that resists must not keep the other
-// groups down.
+// finishRemovals erases the replicas whose removal a crash has interrupted. A failure is only logged, so that the other
+// groups can still start.
 func (h *Host) finishRemovals() {
 	for _, group := range h.Groups() {
 		if err := h.finishRemoval(group); errors.Is(err, sharedlog.ErrDamaged) {
@@ -75,7 +75,7 @@ func (h *Host) finishRemoval(group string) error {
 		if isMarked = mark == last+1; isMarked || mark == 0 {
 			return nil
 		}
-		return r.store.SetUint64(keyRemoved, 0) // a void mark must not fit the log again later
+		return r.store.SetUint64(keyRemoved, 0) // clear the outdated mark, which could otherwise match the log again later
 	})
 	if err != nil || !isMarked {
 		return err

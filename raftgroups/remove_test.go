@@ -19,8 +19,8 @@ func (c *cluster) keepTrailing(entries uint64) {
 	c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = entries }
 }
 
-// foundWithSnapshots founds a group on a alone, with three commands and two snapshots, and shuts it down. The log is
-// compacted some time after the snapshots, as on a leader that sends one.
+// foundWithSnapshots creates a group on host a alone, with three commands and two snapshots, and shuts it down. The log
+// is compacted some time after the snapshots, as on a leader that sends one.
 func (c *cluster) foundWithSnapshots() (group string) {
 	group = c.found(1, "a")[0]
 	node := c.hosts["a"].Node(group)
@@ -38,7 +38,7 @@ func (c *cluster) foundWithSnapshots() (group string) {
 	return group
 }
 
-// expectCount opens a group on a, and checks that its next command has a number.
+// expectCount opens a group on host a, writes one command, and checks that the FSM has then counted want commands.
 func (c *cluster) expectCount(want int64, group string, join ...string) {
 	c.Helper()
 	c.open("a", group, join...)
@@ -77,7 +77,8 @@ func TestRemoveIsAtomic(t *testing.T) {
 	})
 }
 
-// failRemoval makes a call of Remove on a fail before it deletes a file, and returns the switch for that failure.
+// failRemoval calls Remove on host a and makes it fail before it deletes a file. Clearing the returned flag ends the
+// disk's failures.
 func (c *cluster) failRemoval(group string) (fails *atomic.Bool) {
 	fails = new(atomic.Bool)
 	fails.Store(true)
@@ -100,7 +101,7 @@ func TestReplicaIsNotStartedAfterAFailedRemove(t *testing.T) {
 		c.kill("a")
 		m := c.boot("a", c.hosts["a"].drive)
 		if _, err := m.Open(group, new(counter)); !errors.Is(err, syscall.EACCES) {
-			c.Fatalf("Open while the files resist: %v", err)
+			c.Fatalf("Open while the files cannot be deleted: %v", err)
 		}
 		fails.Store(false)
 		if _, err := m.Open(group, new(counter)); !errors.Is(err, errNoJoin) || len(m.Groups()) > 0 {
@@ -109,7 +110,8 @@ func TestReplicaIsNotStartedAfterAFailedRemove(t *testing.T) {
 	})
 }
 
-// An earlier release ignores the mark of a removal. The entries that it stores afterwards are kept.
+// Entries that an earlier release stored after an interrupted Remove are kept. That release ignores the removal mark,
+// so new entries invalidate the mark.
 func TestMarkOfARemovalIsVoidAfterMoreEntries(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.foundWithSnapshots()
@@ -128,7 +130,8 @@ func (c *cluster) forgetBase(id, group string) {
 	must(c, c.hosts[id].withReplica(group, func(r replica) error { return r.store.Set(keyBase, nil) }))
 }
 
-// Each of these deletes a part of a group's directory, as the Remove of earlier releases does before the log.
+// losses holds functions that each delete part of a group's directory, as an interrupted Remove of an earlier release
+// would.
 var losses = map[string]func(drive *crashtest.Disk, dir string) error{
 	"directory": (*crashtest.Disk).RemoveAll,
 	"snapshots": func(drive *crashtest.Disk, dir string) error {
@@ -192,7 +195,8 @@ func TestHalfRemovedReplica(t *testing.T) {
 	}
 }
 
-// A snapshot from the leader empties the log, whatever TrailingLogs says.
+// A replica that has lost a snapshot received from the leader is refused as half removed. Such a snapshot empties the
+// log, whatever TrailingLogs says.
 func TestHalfRemovedReplicaThatHadReceivedASnapshot(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.keepTrailing(1)
@@ -217,7 +221,8 @@ func TestHalfRemovedReplicaThatHadReceivedASnapshot(t *testing.T) {
 	})
 }
 
-// A replica without entries and snapshots opens if it never had any, also a founder that has voted.
+// A replica that never had entries or snapshots is not mistaken for a half-removed one, even if it has already voted
+// while founding its group.
 func TestReplicaWithoutEntriesIsNotHalfRemoved(t *testing.T) {
 	for name, test := range map[string]struct {
 		trailing, term uint64

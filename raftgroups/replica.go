@@ -34,25 +34,26 @@ type HalfRemovedError struct {
 
 func (e *HalfRemovedError) Error() string {
 	return fmt.Sprintf("a snapshot is missing in %s, and the log does not have its entries, as after a crash during Remove: "+
-		"call Remove, and then Join if this host is to have the group; only if no other host has the data restore its files from a copy", e.Dir)
+		"call Remove, and then Join if this host is to have the group; restore its files from a copy only if no other host has the data", e.Dir)
 }
 
 // DamagedReplicaError says that a replica can't be started, because damage in the shared log has hit its entries, its
 // term or its vote. It could otherwise break promises that it has forgotten. That lasts until [Host.Remove].
 type DamagedReplicaError struct {
-	Err error // what was found
+	Err error // the damage that was found
 }
 
 func (e *DamagedReplicaError) Error() string {
-	return fmt.Sprintf("%v: call Remove, and then Join; only if no other host has the data restore it from a backup", e.Err)
+	return fmt.Sprintf("%v: call Remove, and then Join; restore the group from a backup only if no other host has the data", e.Err)
 }
 
-// Unwrap returns Err.
+// Unwrap returns the error that describes the damage.
 func (e *DamagedReplicaError) Unwrap() error { return e.Err }
 
 var (
-	// keyBase is the StableStore key of the ID of the snapshot that took the place of the log when that was last
-	// emptied, or of noBase. Earlier releases do not write it, and package raft misses a compaction that comes late.
+	// keyBase is the StableStore key for the ID of the snapshot that replaced the log when the log was last emptied;
+	// its value is noBase if that never happened. Earlier releases do not write it. keyReceived is not enough, because
+	// package raft does not update it when a later compaction empties the log.
 	keyBase = []byte("EmptiedFor")
 
 	// These are keys of package raft. The first line of keyReceived is the ID of the last snapshot that was received,
@@ -81,7 +82,7 @@ func (r replica) number(key []byte) (uint64, error) {
 	return value, err
 }
 
-// position is the last entry of a snapshot.
+// position is the term and index of a snapshot's last entry.
 type position struct{ term, index uint64 }
 
 // positionOf reads the position in the ID of a snapshot. It returns zero for any other text.
@@ -150,9 +151,9 @@ func (r replica) hasLostBase(newest position, hasDir bool, conf *raft.Config) (b
 	received, receivedErr := r.text(keyReceived)
 	term, termErr := r.number(keyTerm)
 	received, _, _ = strings.Cut(received, "\n")
-	// A founder may have voted before its first entry, and its group may need that vote again. If an earlier release has
-	// stored the replica, a founder differs only in that it has its directory, and that a snapshot of its own empties
-	// the log only without TrailingLogs.
+	// A server that founded its group may have voted before storing its first entry, and must still start, because the
+	// group may need its vote. For a replica stored by an earlier release, only two signs tell such a server from one
+	// that lost its snapshot: its directory exists, and with TrailingLogs its own snapshots never empty the log.
 	isSuspect := term > 1 && newest == position{} && (!hasDir || base == "" && conf.TrailingLogs == 0)
 	return isSuspect || newest.isBefore(positionOf(base)) || newest.isBefore(positionOf(received)), errors.Join(baseErr, receivedErr, termErr)
 }

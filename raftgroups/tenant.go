@@ -24,30 +24,31 @@ const (
 	// turnSilences is how long the other groups wait for the snapshot of one, in units of Config.Silence. Its FSM may hang.
 	turnSilences = 10
 
-	// The pauses of a group whose turns free nothing.
+	// firstPause and maxPause bound the backoff of a group whose snapshots free no space.
 	firstPause = time.Second
 	maxPause   = 5 * time.Minute
 )
 
-// tenant is a running group as a user of the host's disk. It is the [vfs.SharedDisk] of its node.
+// tenant tracks one running group's use of the host's disk. It implements [vfs.SharedDisk] for the group's node.
 type tenant struct {
 	keeper    *spaceKeeper
 	store     *sharedlog.Store
 	snapshots *snapdir.Store
 	node      *raftnode.Node // set before the keeper knows the tenant
 
-	base   atomic.Pointer[string] // the ID of the snapshot on which the log stands; nil if there is none
-	isBusy atomic.Bool            // the node has yet to finish its last turn
+	base   atomic.Pointer[string] // the ID of the snapshot that the log continues; nil if there is none
+	isBusy atomic.Bool            // the node is still taking its snapshot or compacting its log
 
 	// Owned by the keeper.
 	sized, pruned *string // the last base whose size was read, and whose predecessors were deleted
 	expected      int64   // the size of the next snapshot: somewhat more than the base's
-	goal          uint64  // the last turn has helped once the log begins at this index
+	goal          uint64  // the last compaction counts as successful once the log begins at this index
 	retryAt       time.Time
 	turns         again.Backoff
 }
 
-// newTenant makes the node that will use these stores follow the keeper.
+// newTenant returns the tenant for a group's stores, and makes the group's node use the host's measurements of the
+// disk.
 func (k *spaceKeeper) newTenant(store *sharedlog.Store, snapshots any) *tenant {
 	t := &tenant{keeper: k, store: store, snapshots: snapdir.Of(snapshots)}
 	t.snapshots.Watch = vfs.SpaceWatch{Measure: k.host.measure, LimitsLog: true, Shared: t}
@@ -113,13 +114,13 @@ func (k *spaceKeeper) endPauses() {
 // chores are the next steps that free space. Either group may be nil.
 type chores struct {
 	prune   *tenant           // the group whose old snapshots are deleted
-	compact *tenant           // the group whose turn it is
-	held    sharedlog.Holding // what that group holds
+	compact *tenant           // the group that takes a snapshot and compacts its log
+	held    sharedlog.Holding // that group's entries in the shared log
 	aside   int64             // the space that commands must leave to the snapshots of the groups that wait for a turn
 }
 
-// plan chooses the next chores. A snapshot that is not expected to fit waits until the disk is full: it may then use
-// the margin, and it is the only way out.
+// plan chooses the next chores. A snapshot that is not expected to fit waits until the disk is full: the snapshot may
+// then use the margin, and nothing else can free space.
 func (k *spaceKeeper) plan(stage vfs.DiskStage, isFull bool) (c chores) {
 	if !stage.Tight && !isFull {
 		return c
@@ -147,7 +148,7 @@ func (k *spaceKeeper) plan(stage vfs.DiskStage, isFull bool) (c chores) {
 	return c
 }
 
-// isReady reports whether a group may have a turn: its last one has helped, or its pause is over.
+// isReady reports whether a group may be asked to shrink its log: its last attempt freed space, or its backoff is over.
 func (t *tenant) isReady(held sharedlog.Holding, now time.Time) bool {
 	return !t.isBusy.Load() && isRunning(t.node) && (held.First >= t.goal || !now.Before(t.retryAt))
 }
@@ -179,7 +180,7 @@ func (k *spaceKeeper) begin(c chores) {
 	})
 }
 
-// giveTurn has a group shrink its log, and waits for that unless it takes too long.
+// giveTurn makes a group compact its log, with a new snapshot if necessary. It waits for that, up to a timeout.
 func (k *spaceKeeper) giveTurn(t *tenant, held sharedlog.Holding) {
 	done := make(chan struct{})
 	t.isBusy.Store(true)

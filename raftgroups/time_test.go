@@ -49,7 +49,8 @@ func TestHealthyFoundingAndJoinLogNoWarning(t *testing.T) {
 	})
 }
 
-// The same messages remain warnings if something is wrong.
+// A node's warnings are lowered to the level Info only when they are routine. The same messages stay warnings if their
+// attributes show a real problem.
 func TestOnlyRoutineIsLowered(t *testing.T) {
 	const notTakenIn = "this server has no state, and no cluster has taken it in"
 	for _, c := range []struct{ message, key, routine, wrong string }{

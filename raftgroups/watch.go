@@ -62,7 +62,8 @@ func (h *Host) watch() {
 	}
 }
 
-// activity changes whenever the peers of a host may have: a group's members change by a write to the log.
+// activity is a summary that changes whenever a host's peers may have changed. Every membership change is a write to
+// the log.
 type activity struct {
 	flushes uint64
 	nodes   int
@@ -82,7 +83,7 @@ func (h *Host) abandon(cause error) {
 	_ = h.network.Close()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	go h.Close(ctx) // it waits for watch, and keeps its error for the owner's call
+	go h.Close(ctx) // Close waits for this goroutine; a later Close returns its error
 }
 
 func (h *Host) reportDisk(stats sharedlog.Stats) {

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Exchanges with a server that answers at once, by this transport and by TCP.
+// BenchmarkExchange compares this transport with the TCP transport, on AppendEntries to a server that answers at once.
 func BenchmarkExchange(b *testing.B) {
 	for _, kind := range []string{"tcp", "grpc"} {
 		for _, entries := range []int{0, 1, 64} {
@@ -47,7 +47,8 @@ func BenchmarkExchange(b *testing.B) {
 	}
 }
 
-// openPair returns a transport, and the address of one that answers.
+// openPair opens two transports, of which the second answers every request. It returns the first, and the second's
+// address.
 func openPair(b *testing.B, kind string) (raft.Transport, raft.ServerAddress) {
 	openOne := func() raft.Transport {
 		if kind == "grpc" {

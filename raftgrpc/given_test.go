@@ -6,7 +6,8 @@ import (
 	"github.com/hashicorp/raft/internal/given"
 )
 
-// A node need not copy what this transport gives it. Of a transport that wraps this one nobody knows that.
+// The transport passes ownership of received requests to the node, which then need not copy them. A transport that
+// wraps it makes no such promise.
 func TestRequestsAreGivenAway(t *testing.T) {
 	trans := new(Transport)
 	if !given.PassesOwnership(trans) || given.PassesOwnership(struct{ *Transport }{trans}) {

@@ -41,7 +41,7 @@ func WithTLSServerIDs(ids func(*x509.Certificate) []raft.ServerID) grpc.DialOpti
 // identity holds the server IDs in the certificate of a connection's remote end.
 type identity = attest.Peer[raft.ServerID]
 
-var errNoCertificate = errors.New("there is no certificate of the other end that package tls has verified: see raftgrpc.WithTLSServerIDs")
+var errNoCertificate = errors.New("the peer has presented no verified TLS certificate: see raftgrpc.WithTLSServerIDs")
 
 // identify returns the identity in a connection's verified peer certificate.
 func (s *settings) identify(info credentials.AuthInfo) (*identity, error) {

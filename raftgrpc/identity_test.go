@@ -15,10 +15,11 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// cluster is a name that all certificates have: gRPC compares it with the host.
+// cluster is a host name in every test certificate, because gRPC checks the server's certificate against a host name.
 const cluster = "cluster"
 
-// openCertified returns a transport whose certificate has these names. Without any it has no certificate as a client.
+// openCertified returns a transport whose certificate has these names. Without names, the transport presents no client
+// certificate.
 func openCertified(t *testing.T, a *certs.Authority, names ...string) *raftgrpc.Transport {
 	t.Helper()
 	server, err := a.Config(append(names, cluster)...)
@@ -34,7 +35,7 @@ func openCertified(t *testing.T, a *certs.Authority, names ...string) *raftgrpc.
 	return trans
 }
 
-// requestsOf are requests in the name of a server, of every way that there is.
+// requestsOf returns functions that each send one kind of request with id as the sender's ID.
 func requestsOf(id string) map[string]func(from *raftgrpc.Transport, to raft.ServerAddress) error {
 	h := raft.RPCHeader{ProtocolVersion: 3, ID: []byte(id)}
 	entries := func(size int) *raft.AppendEntriesRequest {
@@ -68,7 +69,8 @@ func requestsOf(id string) map[string]func(from *raftgrpc.Transport, to raft.Ser
 	}
 }
 
-// With certificates a message is believed only if its sender has that server's (R29).
+// With WithTLSServerIDs, a request or response is accepted only if its sender's ID is in the sender's certificate
+// (R29).
 func TestCertificates(t *testing.T) {
 	for _, tt := range []struct {
 		name                       string
@@ -76,7 +78,7 @@ func TestCertificates(t *testing.T) {
 		accepted                   bool
 	}{
 		{"of both servers", "n1", "n2", "n1", "n2", true},
-		{"and a request without a sender", "n1", "n2", "", "n2", false}, // both names may be it
+		{"and a request without a sender", "n1", "n2", "", "n2", false}, // the certificate has two names, so the sender is ambiguous
 		{"and a request in another's name", "n1", "n2", "n3", "n2", false},
 		{"and an answer in another's name", "n1", "n2", "n1", "n3", false},
 		{"of another server than is meant", "n1", "n3", "n1", "n3", false},
@@ -115,7 +117,8 @@ func TestCertificates(t *testing.T) {
 	}
 }
 
-// Without TLS nobody can be identified, so nothing is sent.
+// With WithTLSServerIDs but without TLS no peer can be authenticated, so the transport neither sends nor accepts
+// requests.
 func TestCertificatesWithoutTLS(t *testing.T) {
 	from, to := open(t, raftgrpc.WithTLSServerIDs(nil)), open(t)
 	for name, request := range requestsOf("n1") {

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Only what gRPC says of a message's size lowers a server's limit, and never so far that nothing could be sent.
+// Only gRPC's error for an oversized message lowers the known limit of a server, and never below minMessage.
 func TestLearnLimits(t *testing.T) {
 	for _, tt := range []struct {
 		err  error

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// server is a service with a node of its own, which can be started again on its stores.
+// server is a gRPC server with a Raft node. It can be restarted on the same stores.
 type server struct {
 	id    raft.ServerID
 	addr  raft.ServerAddress
@@ -77,8 +77,7 @@ func (s *server) start(t *testing.T) {
 	must(t, err)
 }
 
-// stop stops the server as services do: the node, which closes its transport, and then what clients still have under
-// way.
+// stop shuts the server down as a service would: first the node, which closes its transport, and then the gRPC server.
 func (s *server) stop(t *testing.T) {
 	t.Helper()
 	must(t, s.raft.Shutdown().Error())
@@ -115,7 +114,7 @@ func await(t *testing.T, what string, condition func() bool) {
 	}
 }
 
-// write has a command applied by whoever leads, and returns that server.
+// write applies a command on the current leader, and returns that server.
 func write(t *testing.T, all []*server, n uint64) (leader *server) {
 	t.Helper()
 	await(t, fmt.Sprintf("command %d is applied", n), func() bool {
@@ -148,8 +147,8 @@ func awaitAll(t *testing.T, all []*server, n uint64) {
 	})
 }
 
-// A cluster goes on while its connections break and its servers are stopped and started, and one that was away for long
-// gets a snapshot.
+// A cluster keeps committing while its connections break and its servers restart. A server that was down for long
+// catches up by a snapshot.
 func TestCluster(t *testing.T) {
 	all := startCluster(t)
 	n := uint64(0)
@@ -175,7 +174,7 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// Servers that come back at other ports are found again, the leader too.
+// When a server, even the leader, restarts on another port, the cluster learns its new address.
 func TestServersMove(t *testing.T) {
 	all := startCluster(t)
 	for n := uint64(1); n <= 3; n++ {
@@ -191,7 +190,7 @@ func TestServersMove(t *testing.T) {
 	}
 }
 
-// Close makes everything return that is under way, in both directions.
+// Close ends all calls in progress, both incoming and outgoing.
 func TestCloseDuringEverything(t *testing.T) {
 	for range 5 {
 		leaks.Check(t)

@@ -31,7 +31,7 @@ func (s *stream) sendPieces(kind *wire.Kind[wire.Data], piece []byte, data io.Re
 	for {
 		n, err := fill(piece, data)
 		if err != nil && err != io.EOF {
-			return fmt.Errorf("read what is to be sent: %w", err)
+			return fmt.Errorf("read the data to send: %w", err)
 		}
 		if n > 0 {
 			size -= int64(n)
@@ -109,7 +109,7 @@ func (t *Transport) appendEntries(c *conn, args *raft.AppendEntriesRequest, resp
 	}
 	err = t.invoke(c, "AppendEntries", req, answer)
 	if status.Code(err) == codes.ResourceExhausted {
-		return fmt.Errorf("%w: entries this large need grpc.MaxRecvMsgSize among the options of the grpc.Server there", err)
+		return fmt.Errorf("%w: to send entries this large, set grpc.MaxRecvMsgSize on the receiving grpc.Server", err)
 	}
 	return err
 }
@@ -221,11 +221,11 @@ func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 // countPiece adds n received bytes to the total held for reassembling large requests, t.pieces. request is the
 // size of its request so far; countPiece fails if that or the total exceeds its limit.
 func (t *Transport) countPiece(n, request int) error {
-	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // the largest one goes on, or it would never get through
-		return status.Error(codes.ResourceExhausted, "other large requests are arriving")
+	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // the largest request continues, or it could never complete
+		return status.Error(codes.ResourceExhausted, "other large requests are arriving, and use up this server's memory limit; try again")
 	}
 	if request > maxRequest {
-		return status.Error(codes.ResourceExhausted, "larger than any entry may be")
+		return status.Error(codes.ResourceExhausted, "the request is larger than raft.MaxEntrySize allows")
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A client that stops in the middle of what it sends in pieces does not keep the call, and its memory, for ever.
+// When a client stops sending in the middle of a chunked request, the server ends the call and frees its memory.
 func TestPiecesStall(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -30,7 +30,7 @@ func TestPiecesStall(t *testing.T) {
 	go server.Serve(listener)
 	defer server.Stop()
 	defer trans.Close()
-	go func() { // what the node does with a snapshot
+	go func() { // stands in for the node, which reads a snapshot to its end
 		for rpc := range trans.requests {
 			_, err := io.Copy(io.Discard, rpc.Reader)
 			rpc.Respond(nil, err)
@@ -65,7 +65,7 @@ func TestPiecesStall(t *testing.T) {
 	}
 }
 
-// Large requests that arrive at the same time share a bounded memory. One alone may have more.
+// Large requests that arrive at the same time share a memory limit. A single request may exceed that limit.
 func TestPiecesShareMemory(t *testing.T) {
 	trans := new(Transport)
 	if err := trans.countPiece(maxPieces+1, maxPieces+1); err != nil {

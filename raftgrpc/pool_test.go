@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// Connections to servers that nobody calls any more, because they were removed, are not kept for ever.
+// The pool closes idle connections to servers that are no longer called, for example because they were removed.
 func TestPoolForgetsServers(t *testing.T) {
 	var w workers
 	p := newConnPool(t.Context(), []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, &w)

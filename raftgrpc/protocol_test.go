@@ -18,12 +18,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// What follows speaks the protocol by itself, with nothing but protoc's messages and the names of the methods, as other
-// implementations do.
+// The tests in this file act as another implementation of the gRPC service. They use only protoc's generated messages
+// and the method names.
 
 var plainHeader = &pb.RPCHeader{ProtocolVersion: 3, Id: []byte("n1"), Addr: []byte("addr-1")}
 
-// Another implementation's client gets its answers.
+// The transport answers every method correctly when a client of another implementation calls it.
 func TestPlainClient(t *testing.T) {
 	to := open(t)
 	snapshot := bytes.Repeat([]byte("snapshot"), 50_000)
@@ -116,8 +116,8 @@ func TestPlainClient(t *testing.T) {
 	}
 }
 
-// plainServer has the service without pre-vote, and nothing that only this library has. It answers pipelines one
-// request at a time.
+// plainServer starts a server of another implementation, without pre-vote or any extension of this library, and returns
+// its address. It answers pipelines one request at a time.
 func plainServer(t *testing.T, options ...grpc.ServerOption) raft.ServerAddress {
 	appendEntries := func(receive func(any) error) (*pb.AppendEntriesResponse, error) {
 		req := new(pb.AppendEntriesRequest)
@@ -179,7 +179,7 @@ func plainServer(t *testing.T, options ...grpc.ServerOption) raft.ServerAddress 
 	return raft.ServerAddress(l.Addr().String())
 }
 
-// Another implementation's server is asked for what it knows, and its answers are understood.
+// The transport can call a server of another implementation and understands its responses.
 func TestPlainServer(t *testing.T) {
 	from, to := open(t), plainServer(t)
 	entries := &raft.AppendEntriesRequest{RPCHeader: header, Term: 5, PrevLogEntry: 7, Entries: []*raft.Log{{Index: 8}}, Capabilities: 1}
@@ -197,7 +197,7 @@ func TestPlainServer(t *testing.T) {
 	}
 	must(t, from.TimeoutNow("n1", to, &raft.TimeoutNowRequest{RPCHeader: header}, new(raft.TimeoutNowResponse)))
 	err := from.RequestPreVote("n1", to, &raft.RequestPreVoteRequest{RPCHeader: header, Term: 5}, new(raft.RequestPreVoteResponse))
-	if !errors.Is(err, io.EOF) { // so the node takes it for granted
+	if !errors.Is(err, io.EOF) { // a candidate counts io.EOF as a granted pre-vote
 		t.Errorf("RequestPreVote to a server without it: %v", err)
 	}
 	pipe, err := from.AppendEntriesPipeline("n1", to)
@@ -219,7 +219,8 @@ func TestPlainServer(t *testing.T) {
 	}
 }
 
-// Such a server gets large entries as a whole, and must have been told to take them.
+// A server of another implementation gets large entries in one message, so it needs grpc.MaxRecvMsgSize. Without that
+// option the error names it.
 func TestPlainServerAndLargeEntries(t *testing.T) {
 	from := open(t)
 	entries := &raft.AppendEntriesRequest{RPCHeader: header, Term: 5, PrevLogEntry: 7, Entries: []*raft.Log{{Index: 8, Data: make([]byte, 5<<20)}}}
@@ -261,7 +262,8 @@ func TestLargeEntriesInPipeline(t *testing.T) {
 	}
 }
 
-// A server that takes smaller messages than most gets in pieces what is larger. Its first refusal says how small.
+// If a server has a low limit on message size, the transport learns the limit from the first refusal and sends larger
+// requests in pieces.
 func TestSmallMessages(t *testing.T) {
 	for _, limit := range []int{1 << 20, 100 << 10, 20 << 10} {
 		listener := listen(t)
@@ -278,7 +280,7 @@ func TestSmallMessages(t *testing.T) {
 				rpc.Respond(&raft.InstallSnapshotResponse{Success: true}, err)
 			}
 		})
-		for _, size := range []int{1500 << 10, 5 << 20} { // that is refused as a whole, and in the usual pieces
+		for _, size := range []int{1500 << 10, 5 << 20} { // one size below gRPC's default limit, and one above
 			data := make([]byte, size)
 			entries := &raft.AppendEntriesRequest{RPCHeader: header, Term: 5, Entries: []*raft.Log{{Index: 8, Data: data}}}
 			var appended raft.AppendEntriesResponse
@@ -313,7 +315,7 @@ func TestSmallMessages(t *testing.T) {
 	}
 }
 
-// A forwarded command is sent once, whatever the service configuration says: the leader may have taken it.
+// A forwarded command is sent once, whatever the service configuration says: the leader may have appended it already.
 func TestForwardIsNotRetried(t *testing.T) {
 	calls := 0
 	listener := listen(t)

@@ -30,7 +30,7 @@ var service = grpc.ServiceDesc{
 	Metadata: "raftgrpc/internal/pb/messages.proto",
 }
 
-// The methods that have streams.
+// These are the service's streaming methods.
 var (
 	pipelineMethod = &grpc.StreamDesc{StreamName: "AppendEntriesPipeline", Handler: servePipeline, ClientStreams: true, ServerStreams: true}
 	snapshotMethod = &grpc.StreamDesc{StreamName: "InstallSnapshot", Handler: serveSnapshot, ClientStreams: true}

@@ -37,7 +37,7 @@ func (t *Transport) openStream(c *conn, method *grpc.StreamDesc) (*stream, error
 	return s, nil
 }
 
-var errNoProgress = errors.New("the server has neither taken nor sent anything for too long")
+var errNoProgress = errors.New("timed out: the server has neither read nor sent any data")
 
 // within runs step, and ends the stream if step takes longer than timeout. 0 means no timeout.
 func (s *stream) within(timeout time.Duration, step func() error) error {

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// proxy is the one that the environment of all tests here names. It answers nobody.
+// proxy is the listener that HTTPS_PROXY points to in all tests of this package. It never answers.
 var proxy net.Listener
 
 func TestMain(m *testing.M) {
@@ -34,13 +34,13 @@ func TestMain(m *testing.M) {
 	leaks.Main(m)
 }
 
-// Other servers are dialed directly, by whatever name, unless the service wants a proxy.
+// The transport dials other servers directly, ignoring HTTPS_PROXY, unless the service asks for a proxy.
 func TestProxy(t *testing.T) {
 	to := open(t)
 	answer(t, to, func(rpc raft.RPC) { rpc.Respond(new(raft.AppendEntriesResponse), nil) })
 	_, port, err := net.SplitHostPort(string(to.LocalAddr()))
 	must(t, err)
-	addr := raft.ServerAddress("0.0.0.0:" + port) // this machine, too, but a proxy is never asked for 127.0.0.1
+	addr := raft.ServerAddress("0.0.0.0:" + port) // also the local machine; 127.0.0.1 would always bypass the proxy
 	must(t, open(t).AppendEntries("n2", addr, heartbeat(), new(raft.AppendEntriesResponse)))
 
 	from := open(t, raftgrpc.WithProxyFromEnvironment())
@@ -100,7 +100,7 @@ func listen(t testing.TB) net.Listener {
 	return l
 }
 
-// serve has a transport reached by a listener until the test ends.
+// serve runs a gRPC server for the transport on the listener until the test ends.
 func serve(t testing.TB, l net.Listener, trans *raftgrpc.Transport, options ...grpc.ServerOption) *grpc.Server {
 	server := grpc.NewServer(options...)
 	trans.Register(server)
@@ -112,7 +112,7 @@ func serve(t testing.TB, l net.Listener, trans *raftgrpc.Transport, options ...g
 	return server
 }
 
-// answer has every request answered by a function until the test ends.
+// answer passes every incoming request of the transport to the function with, until the test ends.
 func answer(t testing.TB, trans raft.Transport, with func(raft.RPC)) {
 	go func() {
 		for {
@@ -135,12 +135,12 @@ func must(t testing.TB, err error) {
 
 var header = raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n1"), Addr: []byte("addr-1")}
 
-// heartbeat is a request as leaders send it between entries.
+// heartbeat returns an AppendEntries request without entries, as a leader sends it.
 func heartbeat() *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{RPCHeader: header, Term: 1, Leader: header.Addr}
 }
 
-// What there is of a snapshot that is sent slowly arrives before its receiver takes the sender for dead.
+// A slowly sent snapshot is passed on in small pieces, so that the receiver sees progress and does not time out.
 func TestSlowSnapshot(t *testing.T) {
 	from, to := open(t), open(t)
 	const part, size = 64 << 10, 4 * 64 << 10
@@ -172,7 +172,7 @@ func TestServerIsRestarted(t *testing.T) {
 		must(t, from.AppendEntries("n2", to, heartbeat(), new(raft.AppendEntriesResponse)))
 		must(t, first.Close())
 		server.Stop()
-		if i%2 == 1 { // else it is back before anybody has noticed
+		if i%2 == 1 { // in the other rounds the server is back before any call fails
 			if err := from.AppendEntries("n2", to, heartbeat(), new(raft.AppendEntriesResponse)); err == nil {
 				t.Fatal("a server that is down has answered")
 			}
@@ -186,7 +186,8 @@ func TestServerIsRestarted(t *testing.T) {
 	must(t, from.AppendEntries("n2", to, heartbeat(), new(raft.AppendEntriesResponse)))
 }
 
-// The end of a process is noticed after all that it has sent, and that nobody listens at its address any more.
+// When a leader's process ends, the follower's transport reports the lost connection, and later calls to the leader
+// fail with ECONNREFUSED.
 func TestProcessEnds(t *testing.T) {
 	listener := listen(t)
 	leader, follower := newTransport(listener), open(t)
@@ -200,10 +201,10 @@ func TestProcessEnds(t *testing.T) {
 	}
 	answer(t, leader, func(rpc raft.RPC) { rpc.Respond(new(raft.RequestPreVoteResponse), nil) })
 	if err := ask(); err != nil {
-		t.Errorf("of a server that is up: %v", err)
+		t.Errorf("a pre-vote request to a running server failed: %v", err)
 	}
 	if len(lost) > 0 {
-		t.Errorf("%s is lost, and lives", <-lost)
+		t.Errorf("%s is reported as lost although it is running", <-lost)
 	}
 	must(t, leader.Close())
 	server.Stop()
@@ -211,11 +212,12 @@ func TestProcessEnds(t *testing.T) {
 		t.Errorf("lost %s", from)
 	}
 	if err := ask(); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("of a server that is down: %v", err)
+		t.Errorf("a pre-vote request to a stopped server returned %v, want ECONNREFUSED", err)
 	}
 }
 
-// Heartbeats go through while the same server does not take entries and snapshots that it is sent.
+// Heartbeats reach a server even while entries and a snapshot for that server are blocked because it does not read
+// them.
 func TestHeartbeatsDoNotWait(t *testing.T) {
 	from, to := open(t), open(t)
 	to.SetHeartbeatHandler(func(rpc raft.RPC) { rpc.Respond(&raft.AppendEntriesResponse{Term: 1}, nil) })
@@ -238,12 +240,12 @@ func TestHeartbeatsDoNotWait(t *testing.T) {
 	<-stuck
 }
 
-// zeros is a snapshot without an end.
+// zeros is a reader that never ends, used as snapshot data.
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { return len(p), nil }
 
-// A node that was shut down does not refuse: to its peers it is gone, as if it had died.
+// A node that was shut down looks to its peers like a dead process: they do not receive ErrRaftShutdown as a refusal.
 func TestNodeIsShutDown(t *testing.T) {
 	from, to := open(t), open(t)
 	answer(t, to, func(rpc raft.RPC) { rpc.Respond(nil, raft.ErrRaftShutdown) })
@@ -253,7 +255,7 @@ func TestNodeIsShutDown(t *testing.T) {
 	}
 }
 
-// The text of a peer's error is kept, and nothing is put around it; what it may fill the log with is bounded.
+// The caller gets a peer's error text unchanged, except that a very long text is truncated.
 func TestRefusal(t *testing.T) {
 	from, to := open(t), open(t)
 	refusal := errors.New(string(make([]byte, 1<<20)))
@@ -262,7 +264,7 @@ func TestRefusal(t *testing.T) {
 		return from.RequestVote("n2", to.LocalAddr(), &raft.RequestVoteRequest{RPCHeader: header}, new(raft.RequestVoteResponse))
 	}
 	if err := vote(); err == nil || len(err.Error()) > 8<<10 {
-		t.Errorf("an endless error is one of %d bytes", len(err.Error()))
+		t.Errorf("a very long error text arrived with %d bytes, want it truncated", len(err.Error()))
 	}
 	refusal = errors.New("not now")
 	if err := vote(); err == nil || err.Error() != "not now" {
@@ -270,7 +272,7 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// A command that is larger than a message may be is passed on all the same, and its sender can give up waiting.
+// Forward delivers a command that exceeds gRPC's message limit, and returns when its context is canceled.
 func TestForwardLarge(t *testing.T) {
 	from, to := open(t), open(t)
 	forward := func(ctx context.Context, size int) (arrived uint64, err error) {
@@ -289,9 +291,9 @@ func TestForwardLarge(t *testing.T) {
 		}
 	}
 	ctx, giveUp := context.WithCancel(t.Context())
-	to.SetForwardHandler(func(raft.RPC) { giveUp() }) // and no answer
+	to.SetForwardHandler(func(raft.RPC) { giveUp() }) // cancels the call instead of answering
 	if _, err := forward(ctx, 5<<20); err != context.Canceled {
-		t.Errorf("given up: %v", err)
+		t.Errorf("Forward with a canceled context returned %v", err)
 	}
 }
 
@@ -310,7 +312,7 @@ func TestCloseStreams(t *testing.T) {
 	must(t, from.AppendEntries("n2", to.LocalAddr(), heartbeat(), new(raft.AppendEntriesResponse)))
 }
 
-// provider knows where one server has moved.
+// provider is a ServerAddressProvider that knows the new address of one server.
 type provider struct {
 	id   raft.ServerID
 	addr raft.ServerAddress
@@ -334,7 +336,7 @@ func TestServerAddressProvider(t *testing.T) {
 	}
 }
 
-// slowConn is a line that takes 16 KiB at a time.
+// slowConn is a slow connection that writes 16 KiB every 15 ms.
 type slowConn struct{ net.Conn }
 
 func (c slowConn) Write(b []byte) (n int, err error) {
@@ -347,7 +349,7 @@ func (c slowConn) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// A request may take longer than the timeout to get through, as long as it is as large.
+// The call timeout grows with a request's size, so a large request gets through a slow connection.
 func TestRequestsOverASlowLine(t *testing.T) {
 	from := open(t, raftgrpc.WithCallTimeout(500*time.Millisecond), grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)

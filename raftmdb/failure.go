@@ -54,7 +54,7 @@ func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 		needed += len(l.Data) + len(l.Extensions)
 	}
 	var enough bool
-	err := s.readInSlot(func(tx txn) (err error) { // the writer's own, so that it never waits for readers
+	err := s.readInSlot(func(tx txn) (err error) { // uses the writer's own slot, so that it never waits for readers
 		enough, err = tx.hasFreePages(uint64(needed/os.Getpagesize() + 1))
 		return err
 	})
@@ -62,7 +62,7 @@ func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 		return err
 	}
 	if err := s.reserve.Keep(); isFull(err) {
-		return fmt.Errorf("raftmdb: no entries are stored while there is no room to spare for term and vote: %w", err)
+		return fmt.Errorf("raftmdb: no entries are stored while the disk has no space to reserve for term and vote: %w", err)
 	}
 	return nil // any other problem of the disk fails the transaction as well
 }
@@ -77,7 +77,7 @@ func (s *MDBStore) transact(f func(txn) error) error {
 	s.mapped.Lock()
 	defer s.mapped.Unlock()
 	if s.unusable == nil {
-		s.unusable = fmt.Errorf("%w; open the store again to learn what the disk holds", err)
+		s.unusable = fmt.Errorf("%w; the state of the disk is unknown, so open the store again", err)
 	}
 	return s.unusable
 }

@@ -51,7 +51,8 @@ import (
 // This file wraps the C library; no other file uses cgo. Only a [txn] hands out slices that point into the map,
 // and they are invalid once the transaction ends.
 
-// Fails to compile on 32-bit systems: the file format depends on the word size, and verify.go assumes 64 bits.
+// This declaration fails to compile on 32-bit systems: the file format depends on the word size, and verify.go assumes
+// 64 bits.
 var _ [unsafe.Sizeof(C.size_t(0)) - 8]struct{}
 
 // lmdbError is one of LMDB's own error codes. Errors of the operating system are a [syscall.Errno].

@@ -157,7 +157,7 @@ func (s *MDBStore) openDatabases(tx txn) error {
 	return nil
 }
 
-func lostDatabase(name string) error { return fmt.Errorf("it has lost its database %q", name) }
+func lostDatabase(name string) error { return fmt.Errorf("the file has lost its database %q", name) }
 
 // Close waits for all calls and closes the files. It writes a checksum with which the next open detects damage
 // that is undetectable after a crash; see the package documentation.
@@ -269,7 +269,7 @@ func (s *MDBStore) SetsAllOf() raft.StableStore { return s }
 func (s *MDBStore) set(tx txn, key, val []byte) error {
 	err := tx.put(s.conf, key, val)
 	if err == errBadSize {
-		return fmt.Errorf("raftmdb: a key of %d bytes: it must have 1 to 511: %w", len(key), err)
+		return fmt.Errorf("raftmdb: the key has %d bytes, but must have 1 to 511: %w", len(key), err)
 	}
 	return err
 }
@@ -297,7 +297,7 @@ func (s *MDBStore) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(val) < 8 {
-		return 0, fmt.Errorf("raftmdb: the value of key %q has %d bytes and is no number", key, len(val))
+		return 0, fmt.Errorf("raftmdb: the value of key %q is not a uint64: it has %d bytes instead of 8", key, len(val))
 	}
 	return binary.BigEndian.Uint64(val), nil
 }

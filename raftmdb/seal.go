@@ -40,7 +40,7 @@ func (s *MDBStore) checkSeal(tx txn) error {
 		return err
 	}
 	if binary.BigEndian.Uint32(seal[8:]) != sum {
-		return errors.New("term, vote or log are not what they were when it was closed")
+		return errors.New("the term, the vote or the log has changed since the file was closed")
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func verify(path string) error {
 
 func damaged(path string, err error) error {
 	if vfs.IsBroken(err) {
-		return fmt.Errorf("raftmdb: %s can't be read: %w; if that remains so, %s", path, err, remedy)
+		return fmt.Errorf("raftmdb: %s can't be read: %w; if the error persists, %s", path, err, remedy)
 	}
 	return fmt.Errorf("raftmdb: %s is damaged: %w; %s", path, err, remedy)
 }
@@ -99,17 +99,17 @@ func readMeta(f io.ReaderAt, at int64) (meta, error) {
 	flags := order.Uint16(b[10:])
 	b = b[pageHead:]
 	if flags != metaPage || order.Uint32(b) != metaMagic {
-		return meta{}, errors.New("it is no file of LMDB, or has lost its beginning")
+		return meta{}, errors.New("the file is not an LMDB file, or its first pages are damaged")
 	}
 	if v := order.Uint32(b[4:]); v != metaVersion {
-		return meta{}, fmt.Errorf("it has version %d of the format, not %d", v, metaVersion)
+		return meta{}, fmt.Errorf("the file has format version %d, not %d", v, metaVersion)
 	}
 	m := meta{
 		pageSize: int64(order.Uint32(b[24:])), free: readDB(b[24:]), main: readDB(b[24+dbSize:]),
 		last: order.Uint64(b[24+2*dbSize:]), txid: order.Uint64(b[32+2*dbSize:]),
 	}
 	if m.pageSize < 512 || m.pageSize > 32<<10 || m.pageSize&(m.pageSize-1) != 0 {
-		return meta{}, fmt.Errorf("its pages would have %d bytes", m.pageSize)
+		return meta{}, fmt.Errorf("the file has an invalid page size of %d bytes", m.pageSize)
 	}
 	return m, nil
 }
@@ -125,7 +125,7 @@ func newestMeta(f io.ReaderAt) (meta, error) {
 		return meta{}, err
 	}
 	if second.pageSize != first.pageSize || first.txid%2 != 0 || second.txid%2 != 1 && second.txid != 0 {
-		return meta{}, errors.New("its first pages don't belong together")
+		return meta{}, errors.New("the two meta pages contradict each other")
 	}
 	if second.txid > first.txid {
 		return second, nil
@@ -156,10 +156,10 @@ func verifyPages(f *os.File) error {
 	// Each such page takes 8 bytes in the free list, which bounds their number.
 	written := uint64(info.Size() / m.pageSize)
 	if m.txid == 0 && written > firstPages {
-		return errors.New("its first pages are those of an empty file, the others are not")
+		return errors.New("the meta pages describe an empty file, but the file has data")
 	}
 	if m.last == 0 || m.last > written+uint64(info.Size()/8) {
-		return fmt.Errorf("it is shorter than its %d pages", m.last)
+		return fmt.Errorf("the file is shorter than its %d pages", m.last)
 	}
 	p := &pages{f: f, size: m.pageSize, last: m.last, txid: m.txid, seen: make([]bool, m.last+1)}
 	p.seen[0], p.seen[1] = true, true
@@ -189,10 +189,10 @@ type tree struct {
 
 func (p *pages) checkDatabase(name string, db dbRecord, flags uint16, value func([]byte, uint16, func() ([]byte, error)) error) error {
 	if db.flags != flags {
-		return fmt.Errorf("%s is of kind %#x, not %#x", name, db.flags, flags)
+		return fmt.Errorf("%s has the flags %#x, not %#x", name, db.flags, flags)
 	}
 	if (db.root == noPage) != (db.depth == 0) || db.depth > maxDepth {
-		return fmt.Errorf("%s is %d pages deep", name, db.depth)
+		return fmt.Errorf("%s has an invalid tree depth of %d", name, db.depth)
 	}
 	if db.root == noPage {
 		return nil
@@ -215,7 +215,7 @@ func (p *pages) checkNamed(key []byte, flags uint16, read func() ([]byte, error)
 		return err
 	}
 	if flags != isDatabase || len(b) != dbSize {
-		return fmt.Errorf("%q is no database: this is the file of another program", key)
+		return fmt.Errorf("%q is not a database: this is the file of another program", key)
 	}
 	// Use new buffers: the caller still needs the pages in the present ones.
 	below := *p
@@ -230,16 +230,16 @@ func valuesOf(name string) func(key []byte, flags uint16, read func() ([]byte, e
 		mayBeIndex := len(key) == 8
 		switch {
 		case flags == isDatabase:
-			return fmt.Errorf("a value is of kind %#x", flags)
+			return fmt.Errorf("a value has the unexpected flags %#x", flags)
 		case name == databaseNames[0] && !mayBeIndex:
-			return fmt.Errorf("%q is no index", key)
+			return fmt.Errorf("the key %q is not an 8-byte index", key)
 		case name == databaseNames[1] && mayBeIndex:
 			b, err := read()
 			if err != nil {
 				return err
 			}
 			if _, err := entryAt(binary.BigEndian.Uint64(key), b); err == nil {
-				return errors.New("it has entries of the log")
+				return errors.New("log entries are stored among the stable values")
 			}
 		}
 		return nil
@@ -254,7 +254,7 @@ func (p *pages) checkFree(key []byte, _ uint16, read func() ([]byte, error)) err
 		return err
 	}
 	if len(b) < 8 || order.Uint64(b) > uint64(len(b)/8-1) || order.Uint64(key) > p.txid {
-		return errors.New("a list of free pages is none")
+		return errors.New("a list of free pages is malformed")
 	}
 	above := noPage
 	for count := order.Uint64(b); count > 0; count-- {
@@ -331,8 +331,8 @@ func (b page) node(i int, leaf bool) (node, error) {
 }
 
 var (
-	errMisplacedNode = errors.New("a node is not in its place")
-	errMisplacedKey  = errors.New("a key is not in its place")
+	errMisplacedNode = errors.New("a node has an invalid offset or size")
+	errMisplacedKey  = errors.New("a key is out of order or has an invalid size")
 )
 
 // checkTree checks a page and its descendants, whose keys must be in [low, high). A nil bound is no bound.
@@ -356,7 +356,7 @@ func (p *pages) checkTree(t *tree, id uint64, depth int, low, high []byte) error
 	}
 	begin, end := int(order.Uint16(b[12:])), int(order.Uint16(b[14:]))
 	if order.Uint64(b) != id || order.Uint16(b[10:]) != kind || begin > end || end > len(b) || begin < pageHead+2*least || begin%2 != 0 {
-		return fmt.Errorf("page %d is not what was written there", id)
+		return fmt.Errorf("page %d has an invalid header", id)
 	}
 	if err := p.checkNodes(t, b, leaf, depth, low, high); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
@@ -432,7 +432,7 @@ func (p *pages) checkValue(t *tree, n node) error {
 			return b, err
 		}
 	case n.flags != 0 && (n.flags != isDatabase || t.value == nil):
-		return fmt.Errorf("a value is of kind %#x", n.flags)
+		return fmt.Errorf("a value has the unexpected flags %#x", n.flags)
 	}
 	if t.value == nil {
 		return nil
@@ -452,7 +452,7 @@ func (p *pages) checkOverflow(id uint64, size int64) error {
 	}
 	count := int64(order.Uint32(head[12:]))
 	if order.Uint64(head) != id || order.Uint16(head[10:]) != overflowPage || pageHead+size > count*p.size {
-		return fmt.Errorf("page %d is not what was written there", id)
+		return fmt.Errorf("page %d has an invalid header", id)
 	}
 	if _, err := p.f.ReadAt(head[:1], int64(id)*p.size+pageHead+size-1); err != nil {
 		return fmt.Errorf("the value on page %d is cut off: %w", id, err)

@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-// This file is the FSM's side. docs/formats.md describes the records.
+// This file has the functions that the FSM calls. docs/formats.md describes the records.
 //
 // A used ticket either has its record, or an index of at most head.horizon, so it is never applied again. That holds for
 // any ticket that a client makes up. A ticket is applied only by an entry above its index, so no client can raise the
@@ -17,7 +17,8 @@ import (
 // because servers with different limits would diverge.
 const DefaultLimit = 100_000
 
-// The refusals of a ticket. Neither matches [raft.ErrNoEffect], since another copy of the command may take effect.
+// These errors are the reasons for refusing a ticket. Neither matches [raft.ErrNoEffect], since another copy of the
+// command may take effect.
 var (
 	// ErrForgotten means that a ticket is too old to tell whether it was used. The outcome of its command is unknown.
 	ErrForgotten = errors.New("raftonce: the ticket is too old to tell whether its command was applied: check the state before using a new one")

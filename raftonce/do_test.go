@@ -36,7 +36,8 @@ func same(t *testing.T, got, want any) {
 	}
 }
 
-// ticketAt makes up a ticket.
+// ticketAt builds a ticket with the given log index, without asking a node. number tells tickets of the same index
+// apart.
 func ticketAt(index, number uint64) (t raftonce.Ticket) {
 	binary.BigEndian.PutUint64(t[:], index)
 	binary.BigEndian.PutUint64(t[16:], number)
@@ -98,7 +99,7 @@ func TestKeptTicketIsAnsweredAtAnyAge(t *testing.T) {
 	same(t, do(t, s, ticketAt(2, 0), 12, ""), repeated("old"))
 	same(t, do(t, s, ticketAt(2, 0), 1, ""), repeated("old"))
 	do(t, s, ticketAt(12, 0), 13, "")
-	same(t, do(t, s, ticketAt(9, 0), 14, ""), forgotten) // although an older ticket was dropped after it
+	same(t, do(t, s, ticketAt(9, 0), 14, ""), forgotten) // still refused, although an older ticket was dropped later
 }
 
 func TestLimit(t *testing.T) {
@@ -117,7 +118,7 @@ func TestLimit(t *testing.T) {
 	same(t, len(*s), 1+2*3)
 }
 
-// Tickets of any index are used in any order, while the limit changes.
+// No ticket is applied twice, even if tickets with random indexes are used in random order while the limit changes.
 func TestNoTicketIsAppliedTwice(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	s, first := new(raftonce.Map), map[raftonce.Ticket]string{}
@@ -135,7 +136,7 @@ func TestNoTicketIsAppliedTwice(t *testing.T) {
 			same(t, result, applied(value))
 			first[ticket] = value
 		}
-		if index%10 == 0 { // made-up tickets never spoil a new one
+		if index%10 == 0 { // a new ticket is still accepted after all the invented ones
 			same(t, do(t, s, ticketAt(index, 2), index+1, "new"), applied("new"))
 			index++
 		}
@@ -155,7 +156,8 @@ func TestFailedCommandRecordsNoTicket(t *testing.T) {
 	same(t, do(t, s, ticketAt(2, 0), 3, "b"), applied("b"))
 }
 
-// strictStore fails at one call. Like a database, it keeps the slices of Put, and reuses the memory of Get's result.
+// strictStore is a Store whose call with the number fail returns an error. Like a database, it keeps the slices of Put,
+// and reuses the memory of Get's result.
 type strictStore struct {
 	values      map[string][]byte
 	lent        []byte
@@ -286,7 +288,7 @@ func openFast(dir string) (*boltCounter, error) {
 	return c, err
 }
 
-// CheckFSM also takes snapshots while Apply goes on.
+// Both example FSMs pass rafttest.CheckFSM, which also takes snapshots while commands are being applied.
 func TestExamplesAreSoundFSMs(t *testing.T) {
 	random := func(rng *rand.Rand) []byte {
 		cmd := command{Ticket: ticketAt(1+rng.Uint64N(100), rng.Uint64N(2)), Add: rng.IntN(100)}

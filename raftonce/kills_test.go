@@ -23,13 +23,14 @@ import (
 
 var kills = flag.Int("kills", 10, "how many leaders each case of TestLeaderKills kills at least")
 
-// Clients on all servers count up while leaders are killed. A client whose own server dies takes its ticket to another.
+// Every increment takes effect exactly once while leaders are killed repeatedly. A client whose own server dies retries
+// with the same ticket on another server.
 func TestLeaderKills(t *testing.T) {
 	for name, c := range map[string]struct {
 		onBolt bool
 		limit  uint64
 	}{
-		"memory":             {false, 300}, // more than are used during a call, and few enough to keep snapshots small
+		"memory":             {false, 300}, // enough tickets to outlast a call, few enough for small snapshots
 		"bbolt":              {true, 300},
 		"memory, 10 tickets": {false, 10},
 		"bbolt, 10 tickets":  {true, 10},
@@ -54,7 +55,7 @@ type world struct {
 	dirs      map[raft.ServerID]string // the databases; empty for counters in memory
 	starting  []raft.ServerID          // the servers whose FSMs are made next
 
-	killed                    sync.Map // has each *raft.Raft that was killed
+	killed                    sync.Map // the set of killed *raft.Raft
 	calls, unknown, snapshots atomic.Int64
 
 	mu                 sync.Mutex
@@ -166,7 +167,8 @@ func (w *world) isExercised() bool {
 	return w.unknown.Load() > 0 && w.snapshots.Load() > 0 && w.repeats > 0 && (w.forgotten > 0 || !w.mayForget)
 }
 
-// killLeader lets a follower miss the leader's last answers, kills the leader, and restarts it behind the others.
+// killLeader cuts a follower off from the leader's last answers, kills the leader, and restarts it once the others have
+// moved on.
 func (w *world) killLeader() {
 	leader := w.LeaderNode()
 	if deaf := w.Nodes()[rand.IntN(3)]; deaf != leader {
@@ -220,7 +222,7 @@ func (w *world) onSurvivor(f func(raftonce.Node) error) error {
 	}
 }
 
-// call adds 1, and checks the answer.
+// call increments the replicated counter once, retrying on other servers, and checks the result.
 func (w *world) call() {
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
 	defer cancel()
@@ -255,7 +257,7 @@ func (w *world) call() {
 	}
 }
 
-// judge checks the total on each server.
+// judge checks that every server's counter equals the number of increments that took effect.
 func (w *world) judge() {
 	var totals []string
 	for _, n := range w.Nodes() {

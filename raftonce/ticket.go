@@ -18,7 +18,7 @@ func NewTicket(ctx context.Context, node Node) (Ticket, error) {
 	var t Ticket
 	index, err := node.ReadIndex(ctx)
 	if err != nil {
-		return t, fmt.Errorf("raftonce: no index for a ticket: %w", err)
+		return t, fmt.Errorf("raftonce: failed to get the log index for a new ticket: %w", err)
 	}
 	binary.BigEndian.PutUint64(t[:], index)
 	rand.Read(t[8:])

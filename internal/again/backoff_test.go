@@ -21,9 +21,9 @@ func TestBackoff(t *testing.T) {
 		c.Fail()
 	}
 	if got := c.Delay(time.Second, time.Hour); got != time.Hour {
-		t.Errorf("after many times in vain: %v", got)
+		t.Errorf("after 100 failures the delay is %v, want the maximum", got)
 	}
 	if got := c.Delay(20, 10); got != 20 {
-		t.Errorf("%d, which is less than at first", got)
+		t.Errorf("the delay is %d, want the minimum of 20 although the maximum is lower", got)
 	}
 }

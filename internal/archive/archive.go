@@ -79,9 +79,9 @@ func newFile(name string, size int64, content io.Reader) file {
 // tarLength returns the length of a tar file before compression.
 func tarLength(files []file) int64 {
 	const record = 512
-	length := int64(2 * record) // the end
+	length := int64(2 * record) // two empty records end a tar file
 	for _, f := range files {
-		var head bytes.Buffer                           // takes several records from 8 GiB on
+		var head bytes.Buffer                           // the header of a file of 8 GiB or more takes several records
 		_ = tar.NewWriter(&head).WriteHeader(&f.Header) // Write reports the error
 		length += int64(head.Len()) + parts(f.Size, record)*record
 	}

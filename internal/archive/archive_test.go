@@ -48,7 +48,7 @@ func read(archive io.Reader) (string, error) {
 	return string(state), err
 }
 
-// noise returns a state that does not shrink.
+// noise returns random data of the given size, which cannot be compressed.
 func noise(size int) string {
 	b := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(b)
@@ -78,7 +78,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// The members form one gzip file for any reader. Losing or swapping whole members is noticed, although each is intact.
+// An archive's gzip members form one valid gzip file for any reader. The Reader detects missing or swapped members,
+// although each member is intact.
 func TestMembers(t *testing.T) {
 	state := noise(3*blockSize + 5)
 	good := written(t, state)
@@ -149,14 +150,16 @@ func packed(entries ...entry) []byte {
 	return zipped(b.Bytes())
 }
 
-// entriesOf returns the files of an archive. format has the checksums of the metadata and of the state.
+// entriesOf returns the files of an archive. format is the format string for SHA256SUMS, with one verb for the
+// metadata's checksum and one for the state's.
 func entriesOf(meta, state, format string) (_, _, sums entry) {
 	return entry{metaName, meta}, entry{stateName, state}, entry{sumsName, fmt.Sprintf(format, sha256.Sum256([]byte(meta)), sha256.Sum256([]byte(state)))}
 }
 
 const usualSums = "%x  meta.json\n%x  state.bin\n"
 
-// The checks of the files do not rely on gzip's checksum: an archive may have been unpacked and packed again.
+// The Reader verifies the archive's files by SHA256SUMS, not by gzip's checksum, so it also judges correctly an archive
+// that was unpacked and packed again.
 func TestFiles(t *testing.T) {
 	meta, state, sums := entriesOf(metaOf("st"), "st", usualSums)
 	withSums := func(format string) []byte { return packed(entriesOf(meta.content, "st", format)) }
@@ -201,7 +204,8 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// tempDisk gives spools a directory of their own, in which free tells the free space.
+// tempDisk points the temporary directory at a new one, whose free space the function free reports. The test fails if a
+// file is left there.
 func tempDisk(t *testing.T, free func() int64) (dir string) {
 	dir = t.TempDir()
 	for _, name := range []string{"TMPDIR", "TMP"} {
@@ -249,7 +253,8 @@ type announcer struct {
 
 func (a *announcer) Announce(length int64) { a.announced, a.before = int(length), a.Len() }
 
-// The announced length is right wherever the compression has to end.
+// The length given to an Announcer equals the archive's real length, even if compression stops early because of a full
+// disk or a timeout.
 func TestAnnouncer(t *testing.T) {
 	filler := strings.Repeat("-", 4*blockSize)
 	large := noise(spoolMemory) + filler
@@ -293,7 +298,7 @@ func TestAnnouncer(t *testing.T) {
 	}
 }
 
-// From 8 GiB on a file needs a longer header.
+// tarLength accounts for the longer tar header that a file of 8 GiB or more needs.
 func TestTarLengthOfHugeState(t *testing.T) {
 	if got := tarLength([]file{newFile(stateName, 8<<30, nil)}) - 8<<30; got != 5*512 {
 		t.Errorf("the headers and the end take %d bytes", got)

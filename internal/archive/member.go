@@ -14,11 +14,11 @@ import (
 )
 
 // A gzip file may be a series of members, each with a header and a checksum (RFC 1952). This package writes one member
-// for each block of the tar file, and notes the member's length in an extra field of its header. Several cores can so
-// compress an archive, and several can expand it.
+// for each block of the tar file, and notes the member's length in an extra field of its header. That lets several
+// cores compress or expand one archive in parallel.
 
 const (
-	maxStored = 1<<16 - 1 // the most bytes that deflate takes uncompressed behind one header
+	maxStored = 1<<16 - 1 // the maximum size of one uncompressed deflate block
 	blockSize = 4 * maxStored
 
 	memberHeader  = len(memberMark) + 8 + 2 // the mark, the extra field's content, and a checksum of both
@@ -26,15 +26,17 @@ const (
 	storedHeader  = 5
 	maxMember     = 2 * blockSize
 
-	// memberMark begins a member: deflate, a header with a checksum, no time, and the extra field "RL". That holds the length
-	// of the member, and a checksum of all behind the header: gzip's own misses a change that expands to the same bytes.
+	// memberMark is the start of every gzip member that this package writes. It announces deflate, a header checksum,
+	// no time, and the extra field "RL". The extra field holds the member's length and a checksum of everything after
+	// the header, because gzip's own checksum misses a change that expands to the same bytes.
 	memberMark = "\x1f\x8b\x08\x06\x00\x00\x00\x00\x00\xff" + "\x0c\x00" + "RL\x08\x00"
 )
 
-// blocksAtOnce is the number of blocks that one archive has in work.
+// blocksAtOnce returns how many blocks of one archive are compressed or expanded in parallel.
 func blocksAtOnce() int { return min(runtime.GOMAXPROCS(0)+1, 8) }
 
-// block is a part of the tar file and its member. A goroutine makes one from the other.
+// block holds a part of the tar file in both forms: plain, and compressed as a gzip member. A goroutine computes one
+// form from the other.
 type block struct {
 	plain  []byte
 	member bytes.Buffer
@@ -58,7 +60,8 @@ func newBlock() *block {
 	return b
 }
 
-// pack makes the member. Writes to its buffer can't fail.
+// pack encodes the block's plain bytes as a gzip member, without compression if isStored is set. Writes to its buffer
+// can't fail.
 func (b *block) pack(isStored bool) {
 	b.member.Write(make([]byte, memberHeader))
 	if isStored {
@@ -74,7 +77,8 @@ func (b *block) pack(isStored bool) {
 	copy(b.member.Bytes(), headerOf(b.member.Bytes()))
 }
 
-// store appends the plain bytes in deflate's uncompressed form. Package flate does not say how long its own would be.
+// store appends the plain bytes in deflate's uncompressed form. Package flate is not used, because the length of its
+// output cannot be predicted.
 func (b *block) store() {
 	left := len(b.plain)
 	for part := range slices.Chunk(b.plain, maxStored) {
@@ -112,7 +116,7 @@ func lengthIn(header []byte) int {
 	return int(length)
 }
 
-// unpack makes the plain bytes, or sets b.err.
+// unpack decompresses the block's gzip member into its plain bytes, or sets b.err.
 func (b *block) unpack() {
 	d := inflaters.Get().(*inflate.Decoder)
 	defer inflaters.Put(d)

@@ -43,7 +43,7 @@ type Reader struct {
 	err   error     // the result of verifying the archive, once its end is reached
 }
 
-var errIncomplete = errors.New("the archive is no backup: it needs meta.json, state.bin and SHA256SUMS, once each")
+var errIncomplete = errors.New("the archive is not a backup: it needs meta.json, state.bin and SHA256SUMS, once each")
 
 func newReader(archive io.Reader) *Reader {
 	unzipped := newUnzipper(archive)
@@ -106,7 +106,7 @@ func (r *Reader) Close() {
 	}
 }
 
-// readState reads the state from the tar file. As for raft-snapshot, further files of that name continue it.
+// readState reads the state from the tar file. As in raft-snapshot, further files named state.bin continue the state.
 func (r *Reader) readState(p []byte) (n int, err error) {
 	for n == 0 && r.err == nil && len(p) > 0 {
 		n, err = r.files.Read(p)
@@ -184,7 +184,7 @@ func (r *Reader) verify() error {
 	switch err := r.unzipped.finishMember(); {
 	case err != nil:
 		return unreadable(err)
-	case r.unzipped.err == io.EOF && (r.Meta == nil || r.sums == nil): // the file ends where the tar file goes on
+	case r.unzipped.err == io.EOF && (r.Meta == nil || r.sums == nil): // the gzip file ends in the middle of the tar file
 		return unreadable(io.ErrUnexpectedEOF)
 	case r.Meta == nil || r.sums == nil || !r.hasState && r.Size != 0:
 		return errIncomplete
@@ -232,7 +232,7 @@ func unreadable(err error) error {
 	case errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF):
 		return fmt.Errorf("the archive is cut off: %w", io.ErrUnexpectedEOF)
 	case err == gzip.ErrHeader || err == gzip.ErrChecksum || err == tar.ErrHeader || err == inflate.ErrCorrupt || errors.As(err, &corrupt):
-		return fmt.Errorf("this is no archive of a backup, or it is damaged: %w", err)
+		return fmt.Errorf("the file is not a backup archive, or it is damaged: %w", err)
 	default:
 		return fmt.Errorf("reading the archive: %w", err)
 	}

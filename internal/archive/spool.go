@@ -14,20 +14,22 @@ const (
 	spareSpace  = 256 << 20 // the bytes that a spool leaves free for the log
 )
 
-// spaceOf is replaced by tests.
+// spaceOf measures the free disk space. It is a variable so that tests can replace it.
 var spaceOf = vfs.SpaceOf
 
-// spool holds data back: the beginning in memory, and the rest in a temporary file that only its owner can read. That file
-// may be on the disk of the log, so it always leaves spareSpace free, and room for the two snapshots of a restore.
+// spool buffers data for later reading: the beginning in memory, and the rest in a temporary file that only its owner
+// can read. That file may be on the disk of the log, so it always leaves spareSpace free, and room for the two
+// snapshots of a restore.
 type spool struct {
 	stateSize int64
 	size      int64 // the number of bytes written
 	memory    bytes.Buffer
 	file      *os.File
-	hasName   bool // the system removes no open file
+	hasName   bool // the file must be removed after closing: this system cannot remove an open file
 }
 
-// reserve returns nil if so many more bytes may be written.
+// reserve returns an error unless there is room for the given number of further bytes. It creates the temporary file if
+// they need one.
 func (s *spool) reserve(more int64) (err error) {
 	if s.file == nil && more <= spoolMemory-s.size {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"io"
 )
 
-// unzipper reads a gzip file. It reads on the goroutine of its caller, and unpacks members that state their length on others.
+// unzipper reads a gzip file. The caller's goroutine does the reading; members that state their length are decompressed
+// on other goroutines.
 type unzipper struct {
 	in      *bufio.Reader
 	current io.Reader // the rest of the member that is being read; nil between two members
@@ -30,7 +31,7 @@ func (u *unzipper) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// nextMember sets current. It returns io.EOF at the end of the file.
+// nextMember advances u.current to the next gzip member. It returns io.EOF at the end of the file.
 func (u *unzipper) nextMember() error {
 	if u.block != nil {
 		blocks.Put(u.block)

@@ -17,7 +17,7 @@ type Announcer interface {
 // maxDelay limits how long an Announcer waits for the length. Proxies commonly give up after a minute of silence.
 const maxDelay = 20 * time.Second
 
-// zipper writes a gzip file. It packs blocks on other goroutines, and writes them on that of its caller.
+// zipper writes a gzip file. Other goroutines compress the blocks, and the caller's goroutine writes them.
 type zipper struct {
 	w        io.Writer
 	left     int64    // the number of plain bytes that no block in packing has taken yet

@@ -24,7 +24,7 @@ type Certificate struct {
 	config    *tls.Config
 	files     Files
 	presented []*x509.Certificate // the server's own comes first
-	chain     []*x509.Certificate // from the server's own to the authority's, as far as they are known
+	chain     []*x509.Certificate // the chain from the server's certificate to the authority's, as far as it is known
 	issuerErr error               // why the configuration's authority does not vouch for it, apart from dates
 }
 
@@ -43,7 +43,7 @@ func Examine(config *tls.Config, files Files) (*Certificate, error) {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		c.chain = []*x509.Certificate{presented[0], invalid.Cert}
 	default:
-		c.issuerErr = fmt.Errorf("%s does not come from the authority that the server verifies the others by: %w", c.name(presented[0]), err)
+		c.issuerErr = fmt.Errorf("%s does not come from the authority that this server trusts for its peers: %w", c.name(presented[0]), err)
 	}
 	return c, nil
 }
@@ -60,10 +60,11 @@ func presentedBy(config *tls.Config) ([]*x509.Certificate, error) {
 	return presented, err
 }
 
-// presentedInHandshake shakes hands in memory, because only package tls can make a valid argument for GetCertificate.
+// presentedInHandshake finds a server's certificates by a TLS handshake in memory, because only package tls can make a
+// valid argument for GetCertificate.
 func presentedInHandshake(config *tls.Config) ([]*x509.Certificate, error) {
 	near, far := net.Pipe()
-	client := tls.Client(near, &tls.Config{ServerName: config.ServerName, InsecureSkipVerify: true}) // Examine verifies
+	client := tls.Client(near, &tls.Config{ServerName: config.ServerName, InsecureSkipVerify: true}) // Examine verifies the certificate
 	server := tls.Server(far, &tls.Config{GetCertificate: config.GetCertificate, SessionTicketsDisabled: true})
 	served := make(chan error)
 	go func() {
@@ -131,7 +132,7 @@ func (c *Certificate) checkBothEnds() error {
 	return nil
 }
 
-// name returns the words for a certificate of the chain.
+// name returns how messages refer to a certificate of the chain, such as "the certificate in n1.pem".
 func (c *Certificate) name(cert *x509.Certificate) string {
 	name, file := "the certificate", c.files.Certificate
 	switch i := slices.IndexFunc(c.presented, cert.Equal); {

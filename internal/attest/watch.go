@@ -19,7 +19,7 @@ const (
 	// Patience is how long an answer to an operator waits for the certificate to be read again.
 	Patience = 250 * time.Millisecond
 
-	// maxAge is the age of a reading at which a caller that does not wait causes the next one.
+	// maxAge is how old the last reading of the certificate may be before State starts a new one in the background.
 	maxAge = time.Second
 )
 
@@ -55,9 +55,9 @@ type Watch struct {
 type reading struct {
 	at          time.Time
 	loadErr     error        // why the configuration could not be read
-	certificate *Certificate // the last one that could; nil if none has
+	certificate *Certificate // the last certificate that could be read; nil if there is none
 	servers     []string
-	logged      hclog.Level // of the last log line about the certificate; NoLevel while all is well
+	logged      hclog.Level // the level of the last log line about the certificate; NoLevel while all is well
 
 	// distrust is the result of checkBothEnds. It counts only if an earlier certificate has passed that check, because
 	// a server need not trust its own issuer, and a server without peers need not dial.
@@ -96,7 +96,8 @@ func (w *Watch) examine(r *reading, config *tls.Config) error {
 	return nil
 }
 
-// report emits the gauge, and logs a change for the worse or the better.
+// report emits the gauge of the certificate's remaining time, and logs when the certificate nears expiry, becomes
+// unusable or is renewed.
 func (w *Watch) report(r *reading) {
 	s, before := r.state(""), r.logged
 	metrics.SetGauge([]string{"raft", "certificate", "secondsLeft"}, float32(s.Expires.Sub(r.certificate.now()).Seconds()))
@@ -163,8 +164,8 @@ func (w *Watch) State(id string, patience time.Duration) *State {
 	return w.last.Load().state(id)
 }
 
-// awaitReading waits for a reading that begins after the call. One in progress may have missed a change, so it waits
-// for two then.
+// awaitReading waits for a reading that begins after the call. A read that is already in progress may have missed a
+// change, so awaitReading then also waits for the next one.
 func (w *Watch) awaitReading(patience time.Duration) {
 	timeout := time.NewTimer(patience)
 	defer timeout.Stop()

@@ -18,7 +18,7 @@ import (
 
 const day = 24 * time.Hour
 
-// server is a watch on a configuration that a test replaces. It runs in virtual time, which begins on 2000-01-01.
+// server is a Watch whose TLS configuration the test can replace. It runs in virtual time, which begins on 2000-01-01.
 type server struct {
 	*Watch
 	t         *testing.T
@@ -126,7 +126,8 @@ func TestBadRenewals(t *testing.T) {
 	})
 }
 
-// Servers may trust only each other's self-signed certificates.
+// A certificate that the server's own authority did not sign is no error, because servers may trust only each other's
+// self-signed certificates.
 func TestServerNeedNotTrustItself(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		s := newServer(t)

@@ -45,7 +45,7 @@ const (
 // Caller sends a request to a server, and returns the piece in its answer.
 type Caller func(context.Context, Request) ([]byte, error)
 
-// Download has a server make a backup, and writes the archive to w.
+// Download asks a server to make a backup, and writes the archive to w.
 func Download(ctx context.Context, call Caller, w io.Writer) (err error) {
 	transfer := rand.Uint64()
 	defer cancelAfter(ctx, call, transfer, &err)
@@ -60,7 +60,7 @@ func Download(ctx context.Context, call Caller, w io.Writer) (err error) {
 	return err
 }
 
-// Upload has a leader restore the archive in r, and waits for the result.
+// Upload asks a leader to restore the archive in r, and waits for the result.
 func Upload(ctx context.Context, call Caller, r io.Reader) (err error) {
 	transfer := rand.Uint64()
 	defer cancelAfter(ctx, call, transfer, &err)

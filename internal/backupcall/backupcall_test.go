@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// node has state as its archive, and restores as many bytes as that has. Both then end with err.
+// node is a fake Node. Backup writes state as the archive, and RestoreBackup reads len(state) bytes into it. Both then
+// return err.
 type node struct {
 	state []byte
 	err   error
@@ -74,7 +75,8 @@ func TestTransfers(t *testing.T) {
 	}
 }
 
-// Transfers that their clients have left end by themselves or with the node, and free their places.
+// A transfer that its client has abandoned ends after maxSilence or when the node stops, and then no longer counts
+// toward maxTransfers.
 func TestAbandonedTransfers(t *testing.T) {
 	serve(t, 3*pieceSize, func(t *testing.T, n *node, call Caller, stop func()) {
 		begin := func(number uint64) error {

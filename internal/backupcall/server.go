@@ -13,11 +13,11 @@ const (
 	// maxTransfers limits the transfers of one node. Each holds a snapshot and some megabytes of memory.
 	maxTransfers = 4
 
-	// maxSilence is how long a server waits for a client's next request. It includes the time for one piece on the line.
+	// maxSilence is how long a server waits for a client's next request. It includes the time to transmit one piece.
 	maxSilence = time.Minute
 )
 
-// Node is a *raft.Raft.
+// Node is the part of *raft.Raft that makes and restores backups.
 type Node interface {
 	Backup(context.Context, io.Writer) error
 	RestoreBackup(context.Context, io.Reader) error
@@ -38,7 +38,7 @@ type transfer struct {
 	silent *time.Timer // runs while no request is being served
 
 	done chan struct{} // closed when the call has returned
-	err  error         // its result
+	err  error         // the result of the call
 }
 
 var (

@@ -9,7 +9,7 @@ type stable interface {
 	GetUint64()
 }
 
-// store is one that others embed.
+// store is a stable store with SetAll, which the wrapper types below embed.
 type store struct{ calls int }
 
 func (s *store) Set()       { s.calls++ }
@@ -58,7 +58,7 @@ type (
 		*store
 		_ T
 	}
-	// The SetAll of one part, and Set of another, which is less deep.
+	// twoParts inherits SetAll from one embedded type, but Set from another that is embedded less deeply.
 	twoParts struct {
 		deepStore
 		plain
@@ -118,7 +118,7 @@ func TestUsable(t *testing.T) {
 		{&saysItself{s}, true},
 		{&saysNo{s}, false},
 		{&embedsNo{&saysNo{s}}, false},
-		{embedsItself{&saysItself{s}}, false}, // it declares Set
+		{embedsItself{&saysItself{s}}, false}, // the embedded type overrides Set
 		{incomparable{saysItself: &saysItself{s}}, false},
 	} {
 		if got := Usable(tt.store); got != tt.want {

@@ -19,7 +19,7 @@ func TestHoldersThatAreStuckLeaveRoom(t *testing.T) {
 			s.Hold(held)
 		}
 		if held == 0 {
-			t.Fatal("a holder of nothing must wait")
+			t.Fatal("a share that holds nothing is reported as full")
 		}
 	}
 	if pool.Used() > size+holders*item {

@@ -13,19 +13,19 @@ type Host struct {
 	Proposals Pool // entries that are queued, or appended and not applied
 	Cache     Pool // other entries in memory, which can be read from the disk again
 	Applying  Pool // entries that the state machines are applying
-	SendRate  Rate // of snapshots to all destinations
+	SendRate  Rate // limits the combined rate of snapshots to all destinations
 
 	mu           sync.Mutex
 	size         int
 	destinations map[string]*Destination
 }
 
-// Destination has the lanes to one other host. A slow host therefore holds up no other, and groups that catch up do not
-// hold up those that are current.
+// Destination holds the separate limits on data in flight to one other host. A slow host therefore holds up no other,
+// and groups that catch up do not hold up those that are current.
 type Destination struct {
 	Current   *Lane // bytes of entries that were sent from memory
 	CatchUp   *Lane // bytes of entries that were read from the disk
-	Snapshots *Lane // transfers
+	Snapshots *Lane // the number of snapshot transfers
 }
 
 // NewHost returns a budget of DefaultBytes.
@@ -45,7 +45,7 @@ func (h *Host) Resize(bytes int) {
 	h.Applying.Resize(bytes / 8)
 }
 
-// To returns the lanes to the host with an ID.
+// To returns the limits on data in flight to the host with the given ID.
 func (h *Host) To(id string) *Destination {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -1,4 +1,4 @@
-// Package budget divides the memory of one process, and its lines to other hosts, among many Raft groups.
+// Package budget divides the memory of one process, and its traffic to other hosts, among many Raft groups.
 package budget
 
 import (

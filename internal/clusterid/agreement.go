@@ -1,6 +1,7 @@
 package clusterid
 
-// Agreement is one leader's progress towards an ID that binds its cluster: asking, offering, bound.
+// Agreement tracks a leader's progress towards a binding cluster ID. The leader first asks the members for their IDs,
+// then offers one ID, and finally makes it binding.
 type Agreement struct {
 	// Tag is the tag of the leader's messages. It is None while the leader asks.
 	Tag Tag
@@ -8,8 +9,8 @@ type Agreement struct {
 	held [2]ID // the first two IDs that members have reported, while the leader asks
 }
 
-// Begin returns the agreement with which a server that has the tag own begins to lead. isFirst says that its log has
-// only the bootstrap entry: nothing is committed then, so no ID binds anybody. draw returns a new ID.
+// Begin returns the initial Agreement of a new leader whose own tag is own. isFirst says that its log has only the
+// bootstrap entry: nothing is committed then, so no ID binds anybody. draw returns a new ID.
 func Begin(own Tag, isFirst bool, draw func() ID) Agreement {
 	switch {
 	case own == Absent || own.Bound() != 0:
@@ -99,7 +100,8 @@ func (c *Census) Count(leader Tag, m Member, isVoter bool) {
 	}
 }
 
-// Advance offers an ID, lets it bind, or takes that back, as the census allows. draw returns a new ID.
+// Advance takes the leader's next step, if the census of the members allows: it offers a cluster ID, makes the offered
+// ID binding, or turns a binding ID back into an offer. draw returns a new ID.
 func (a *Agreement) Advance(c Census, draw func() ID) {
 	quorum := c.voters/2 + 1
 	switch {

@@ -35,7 +35,8 @@ func TestNewIsNeverTakenForNoID(t *testing.T) {
 	}
 }
 
-// Each case is the leader of five voters. The others have acknowledged an entry with the given tags, or are silent.
+// Advance chooses the right tag for the leader of five voters. In each case the other voters have acknowledged an entry
+// with the given tags, or have not answered.
 func TestAdvance(t *testing.T) {
 	asking := func(own ID) Agreement { return Begin(own.Offer(), false, draw) }
 	for _, tt := range []struct {

@@ -9,13 +9,14 @@ import (
 
 // This file takes the rules of this package through every history of three voters. A log is reduced to the term of its
 // last entry. Requests are lost, repeated and delayed without limit, and a server may crash between storing its tag and
-// its entries. Servers change their version and get new disks. The model has no membership changes; fuzzy has those.
+// its entries. Servers change their version and get new disks. The model has no membership changes; the fuzzy tests
+// cover those.
 
 var elections = flag.Int("model.elections", 2, "the number of elections in each history of TestModel, at most 3")
 
 const (
 	voters       = 3
-	maxElections = 4 // with the one that ends each history
+	maxElections = 4 // includes the election that ends each history
 )
 
 type server struct {
@@ -86,7 +87,7 @@ func (c cluster) elect(i, voter int) cluster {
 	return c
 }
 
-// How far a server gets with a request.
+// These constants say how far a server gets in handling a request before it crashes or answers.
 const (
 	storesTag = iota
 	storesEntries
@@ -124,7 +125,7 @@ func (c cluster) deliver(term uint8, sent Tag, i, reach int) (next cluster, ok b
 	return c, true
 }
 
-// advance lets a leader decide at once, without patience for silent members.
+// advance lets the leader of a term take its next step at once, without waiting for members that have not answered.
 func (c cluster) advance(term uint8) cluster {
 	l := &c.leaders[term]
 	var census Census
@@ -271,7 +272,7 @@ func explore(c cluster, seen map[string]bool) (history []string, err error) {
 func TestModel(t *testing.T) {
 	for _, tt := range []struct {
 		name            string
-		tag             Tag // of all servers at the start
+		tag             Tag // the tag of all servers at the start
 		old             int // the number of servers that start with an older version
 		restarts, disks uint8
 	}{

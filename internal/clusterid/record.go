@@ -2,7 +2,7 @@ package clusterid
 
 import "encoding/binary"
 
-// Record is what a server's StableStore keeps of its cluster's ID.
+// Record is the form in which a server keeps its cluster ID in the StableStore.
 type Record struct {
 	Tag Tag
 
@@ -45,7 +45,7 @@ func (r Record) AtStart(term, lastTerm uint64) Record {
 	switch {
 	case lastTerm < r.Recovery.Term: // the recovery was interrupted before its entry
 		return Record{Tag: r.Recovery.Former.Offer()}
-	case r.Tag.Bound() != 0 && r.Term < term: // the other holders may have been replaced meanwhile
+	case r.Tag.Bound() != 0 && r.Term < term: // an older version has run, and the ID's other holders may be gone
 		r.Tag = r.Tag.ID().Offer()
 	}
 	return r

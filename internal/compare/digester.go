@@ -50,8 +50,8 @@ type job struct {
 	answer Answer
 }
 
-// Begin captures the state and starts to compute its digest, after it has cancelled the previous one. If that one still
-// waits for its own predecessor, which ignores its context, nothing is captured.
+// Begin captures the state and starts to compute its digest, after it has cancelled the previous one. Begin captures
+// nothing if two earlier computations are still running, which happens when one ignores its context.
 func (d *Digester) Begin(tag []byte) {
 	d.Discard()
 	if d.running.Load() > 1 {
@@ -77,7 +77,8 @@ func (d *Digester) Begin(tag []byte) {
 	})
 }
 
-// compute calls sum in the host's turn. A cancelled job calls it at once, so that sum can release the captured state.
+// compute calls sum once no other group of the host is computing a digest. A cancelled job calls it at once, so that
+// sum can release the captured state.
 func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Answer {
 	if sum == nil {
 		return Answer{Missing: "Digest has returned no function"}
@@ -91,7 +92,7 @@ func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Ans
 	}
 	digest, err := sum(ctx)
 	if err == nil {
-		err = ctx.Err() // a sum that was cut short may have returned a part
+		err = ctx.Err() // a canceled sum may have returned an incomplete digest
 	}
 	if err != nil {
 		return Answer{Missing: fmt.Sprintf("the digest has failed: %v", err)}
@@ -111,7 +112,8 @@ func (d *Digester) Discard() {
 	d.isUnjudged.Store(true)
 }
 
-// Interrupt is Discard, and waits until no sum runs. It does nothing on a nil Digester.
+// Interrupt cancels and forgets the latest digest, and waits until its computation has ended. It does nothing on a nil
+// Digester.
 func (d *Digester) Interrupt() {
 	if d == nil {
 		return

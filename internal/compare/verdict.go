@@ -18,7 +18,7 @@ type Answer struct {
 	Wait    Wait   `json:"wait,omitempty"`
 }
 
-// Wait says for what a server waits that may have a digest later.
+// Wait is the reason why a server has no digest yet, although it may have one later.
 type Wait string
 
 const (
@@ -81,7 +81,8 @@ type Verdict[ID cmp.Ordered] struct {
 	HasMajority bool
 }
 
-// Judge sorts members by their answers. Only digests of one scheme can be compared: that of most voters.
+// Judge sorts members by their answers. Only digests of the same scheme can be compared, so Judge uses the scheme that
+// most voters have.
 func Judge[ID cmp.Ordered](answers map[ID]Answer, voters []ID) (v Verdict[ID]) {
 	votes := func(set []ID) (n int) {
 		for _, id := range set {

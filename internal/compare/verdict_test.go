@@ -11,7 +11,7 @@ import (
 func TestJudge(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
-		answers string // of the members a, b, c, …: a scheme and a digest, or a dash for none
+		answers string // one word for each member a, b, c, …: a scheme and a digest, or a dash for none
 		voters  string
 		want    string // the equal sets, the missing members, the diverged members
 	}{

@@ -12,7 +12,7 @@ func ExplainListen(err error, address string) error {
 	if !errors.Is(err, notLocal) && !errors.As(err, new(*net.DNSError)) {
 		return err
 	}
-	host, port, _ := net.SplitHostPort(address) // listening has failed only after this step
+	host, port, _ := net.SplitHostPort(address) // cannot fail: net.Listen has parsed the address already
 	return fmt.Errorf("%w: this machine does not have the address %q. If others reach it there through NAT, a proxy or a container's port, "+
 		"keep that address in Advertise, and set Listen to one of this machine, such as %q", err, host, ":"+port)
 }

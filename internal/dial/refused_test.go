@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// What the operating system says of an address where nobody listens, and what transports make of it.
+// IsRefused and SaysRefused recognize the error of dialing an address where nothing listens, also when a transport has
+// wrapped it.
 func TestIsRefused(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -41,6 +42,6 @@ func TestIsRefused(t *testing.T) {
 		}
 	}
 	if text := closed.Error(); !SaysRefused(text) || SaysRefused(io.EOF.Error()) {
-		t.Errorf("the text %q is not known, or %q is", text, io.EOF)
+		t.Errorf("SaysRefused must be true for %q and false for %q", text, io.EOF)
 	}
 }

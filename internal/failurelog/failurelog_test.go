@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// A failure is logged when it begins, once a minute while it lasts, and when it is over;
-// what comes and goes has no more lines than that.
+// A failure is logged when it begins, once a minute while it lasts, and when it ends. A failure that comes and goes is
+// not logged more often than that.
 func TestFailureLog(t *testing.T) {
 	const interval = 100 * time.Millisecond
 	for _, tt := range []struct {
 		name   string
-		failed func(at time.Duration) bool // at each interval of four minutes
+		failed func(at time.Duration) bool // whether the operation fails at a time; asked every 100 ms for four minutes
 		want   string
 	}{
 		{"never", func(time.Duration) bool { return false }, ""},

@@ -64,9 +64,9 @@ func (g *segment) read(dir string) (entries [][]byte, err error) {
 	case end == 0:
 		return nil, nil
 	case b[versionAt] != 0:
-		return nil, fmt.Errorf("%s is of version %d: %w", name, b[versionAt], ErrUndecided)
+		return nil, fmt.Errorf("%s has the unknown format version %d: %w", name, b[versionAt], ErrUndecided)
 	case !bytes.HasPrefix(b, g.header()):
-		return nil, fmt.Errorf("%s is not the file that was written under this name", name)
+		return nil, fmt.Errorf("%s has a header that does not match the list of segments", name)
 	}
 	return entries, nil
 }

@@ -10,7 +10,7 @@ import (
 
 // Files that hashicorp/raft-wal has written are read in testing/suites/compat, which may import it.
 
-// No content of a segment ends the process, and no entry is returned from beyond the intact batches.
+// Reading a segment with arbitrary content never panics, and never returns an entry from beyond the intact batches.
 func FuzzSegment(f *testing.F) {
 	b := append(new(segment).header(), entryFrame, 0, 0, 0, 7, 0, 0, 0, 1, 1, 0, 1, 'x', 0, 1, 0)
 	f.Add(binary.LittleEndian.AppendUint32(append(b, commitFrame, 0, 0, 0), crc32.Checksum(b, table)))

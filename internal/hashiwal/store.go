@@ -132,7 +132,7 @@ func (s *Store) GetLog(index uint64, e *raft.Log) error {
 	case index-g.BaseIndex >= uint64(len(s.entries)):
 		return fmt.Errorf("%s is damaged or cut off before entry %d", g.path(s.dir), g.BaseIndex+uint64(len(s.entries)))
 	case !decodeEntry(s.entries[index-g.BaseIndex], e) || e.Index != index:
-		return fmt.Errorf("%s has something else in the place of entry %d", g.path(s.dir), index)
+		return fmt.Errorf("%s has invalid data where entry %d should be", g.path(s.dir), index)
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(value) != 8 {
-		return 0, fmt.Errorf("the value of %s is no number", key)
+		return 0, fmt.Errorf("the value of %s is not an 8-byte number", key)
 	}
 	return binary.LittleEndian.Uint64(value), nil
 }

@@ -54,8 +54,8 @@ type Caller func(context.Context, raft.ServerAddress, Request) (Page, error)
 // CallerOf returns the Caller of a *raftgroups.Host. Package raftgroups sets it, for package raftadmin.
 var CallerOf func(host any) Caller
 
-// ErrTooOld is the error of a request to a server that takes none.
-var ErrTooOld = errors.New("it is too old for requests to a whole host, or is a single server")
+// ErrTooOld is returned for a server that does not support requests to a whole host.
+var ErrTooOld = errors.New("the server is too old for requests to a whole host, or is a single server")
 
 // Over returns a Caller that uses the transport of [Group]. self is the caller's server ID, if it has one.
 func Over(trans *raft.GroupTransport, self raft.ServerID) Caller {
@@ -80,7 +80,7 @@ func Over(trans *raft.GroupTransport, self raft.ServerID) Caller {
 // isAbsent reports whether err says that a server runs, and does not have the group that was called.
 func isAbsent(err error) bool { return errors.Is(err, transport.ErrGroupAbsent) }
 
-// Serve has answer handle the requests that arrive on the transport of [Group].
+// Serve passes each request that arrives on the transport of [Group] to the function answer.
 func Serve(trans *raft.GroupTransport, self raft.ServerID, answer func(Request) (Page, error)) {
 	trans.SetForwardHandler(func(rpc raft.RPC) {
 		status, err := answerEncoded(rpc.Command.(*raft.ForwardRequest).Commands, answer)

@@ -11,11 +11,11 @@ import (
 // Heartbeats is the name of the group on which the hosts of all releases take batched heartbeats.
 const Heartbeats = ""
 
-// badBatch is how a raft.Coordinator refuses any other request.
+// badBatch is the error text with which a raft.Coordinator refuses any request other than batched heartbeats.
 const badBatch = "the request is no batch of heartbeats"
 
 // AreHosts reports whether the first of the servers that answers is a host, of any release. trans is the transport of
-// [Heartbeats]. A request for no group can't tell: a host leaves it unanswered.
+// [Heartbeats]. An ordinary request without a group would not work, because a host never answers it.
 func AreHosts(ctx context.Context, trans *raft.GroupTransport, servers []raft.ServerAddress) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

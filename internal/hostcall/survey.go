@@ -10,15 +10,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Answer is what a survey has learned at one address.
+// Answer is the description that the host at one address gave of itself, or the error of asking it.
 type Answer struct {
 	Asked raft.ServerAddress
 	Page  // the first page, with the replicas of all pages
 	Err   error
 }
 
-// Survey has the hosts at the given addresses describe themselves, and then all hosts that their groups list. It asks
-// each address once, waits for silent ones until ctx is done, and returns the answers sorted by address.
+// Survey asks the hosts at the given addresses to describe themselves, and then all other hosts that their groups list.
+// It asks each address once, waits for silent ones until ctx is done, and returns the answers sorted by address.
 func Survey(ctx context.Context, call Caller, addresses []raft.ServerAddress) (all []Answer) {
 	asked, answers := map[raft.ServerAddress]bool{}, make(chan Answer)
 	ask := func(address raft.ServerAddress) {
@@ -45,12 +45,12 @@ func Survey(ctx context.Context, call Caller, addresses []raft.ServerAddress) (a
 	return all
 }
 
-// Ask has one host describe itself and all its groups.
+// Ask asks one host to describe itself and all its groups.
 func Ask(ctx context.Context, call Caller, address raft.ServerAddress) Answer {
 	first, err := call(ctx, address, Request{Kind: Describe})
 	for page := first; err == nil && page.HasMore; {
 		if len(page.Replicas) == 0 {
-			return Answer{Asked: address, Err: errors.New("its list of groups does not end")}
+			return Answer{Asked: address, Err: errors.New("the host announced more groups, but sent an empty page")}
 		}
 		page, err = call(ctx, address, Request{Kind: Describe, After: page.Replicas[len(page.Replicas)-1].Group})
 		first.Replicas = append(first.Replicas, page.Replicas...)

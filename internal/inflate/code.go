@@ -38,20 +38,21 @@ func alphabets() (literals [288]symbol, distances [32]symbol) {
 }
 
 const (
-	maxLength  = 15 // of a code word, in bits
+	maxLength  = 15 // the maximum length of a code word, in bits
 	maxShort   = 11
 	shortCodes = 1 << maxShort
 )
 
 // code is a canonical Huffman code (section 3.2.2).
 type code struct {
-	short  [shortCodes]symbol // by the next bits of the input; 0 where those begin a longer word
+	short  [shortCodes]symbol // indexed by the next bits of the input; 0 if those begin a longer word
 	counts [maxLength + 1]int // the number of words of each length
-	sorted [288]symbol        // in the order of the words
+	sorted [288]symbol        // the symbols in the order of their code words
 }
 
-// set makes the code in which the symbols have words of these lengths, or none for 0. Like package flate, it refuses a code
-// that leaves words unused, unless it is empty or has a single word of one bit.
+// set builds the Huffman code from the length of each symbol's code word; a length of 0 means that the symbol is
+// unused. Like package flate, it refuses a code that leaves words unused, unless it is empty or has a single word of
+// one bit.
 func (c *code) set(lengths []uint8, symbols []symbol) bool {
 	*c = code{}
 	for _, length := range lengths {
@@ -87,7 +88,8 @@ func (c *code) find(input uint64) symbol {
 	return c.findLong(input)
 }
 
-// findLong is like find, and reads bit by bit.
+// findLong returns the symbol with which the input begins, by reading bit by bit. It handles the code words that are
+// too long for the table.
 func (c *code) findLong(input uint64) symbol {
 	rank, shorter := 0, 0 // the word's rank among those of its length, and the number of shorter words
 	for _, count := range c.counts[1:] {

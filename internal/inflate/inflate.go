@@ -69,7 +69,7 @@ func load(src []byte, next int, bits uint64, count uint) (int, uint64, uint) {
 	return next + int(63-count)>>3, bits | word<<(count&63), count | 56
 }
 
-// peek returns at least 56 bits.
+// peek returns at least the next 56 bits of the input, without consuming them.
 func (in *input) peek() uint64 {
 	in.next, in.bits, in.count = load(in.src, in.next, in.bits, in.count)
 	return in.bits
@@ -113,7 +113,7 @@ func (d *Decoder) readCodes() bool {
 	for _, symbol := range []int{16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15}[:listed] {
 		ofLengths[symbol] = uint8(d.in.take(3))
 	}
-	c := &d.distances // is free until the lengths are read
+	c := &d.distances // borrowed: the distance code is not set until the lengths are read
 	if literals > 286 || distances > 30 || !c.set(ofLengths[:], literalSymbols[:]) {
 		return false
 	}

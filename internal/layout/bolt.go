@@ -50,7 +50,7 @@ func MayBeBoltLog(path string) bool {
 		return slices.Contains(names, "logs") || slices.Contains(names, "conf")
 	}
 	start := make([]byte, maxPageSize+metaEnd)
-	_, _ = f.ReadAt(start, 0) // the rest counts as zeros
+	_, _ = f.ReadAt(start, 0) // bytes that cannot be read count as zeros
 	isFirstPage := order.Uint64(start) == 0
 	return isFirstPage || bytes.Contains(start, order.AppendUint32(nil, boltMagic))
 }
@@ -60,7 +60,7 @@ func MayBeBoltLog(path string) bool {
 func buckets(f io.ReaderAt) (names []string, ok bool) {
 	read := func(at, size uint64) []byte {
 		b := make([]byte, size)
-		_, _ = f.ReadAt(b, int64(at)) // the rest counts as zeros
+		_, _ = f.ReadAt(b, int64(at)) // bytes that cannot be read count as zeros
 		return b
 	}
 	meta := read(0, metaEnd)

@@ -32,7 +32,7 @@ const (
 	HashiWALName  = "wal-meta.db" // in a directory of hashicorp/raft-wal
 	LMDBName      = "data.mdb"    // in a directory of LMDB
 	OwnName       = "log"         // the directory in which raftnode keeps its log
-	OwnMarkName   = "log.default" // an empty file beside it, which remains if that directory is lost
+	OwnMarkName   = "log.default" // an empty file beside that directory, which remains if the directory is lost
 	ReserveSuffix = ".reserve"    // this library keeps such a file beside a Bolt file, and beside its snapshots
 
 	lmdbDirName = "mdb"

@@ -9,8 +9,8 @@ import (
 	hashicorp "github.com/hashicorp/go-metrics"
 )
 
-// captureArmon makes an in-memory sink the global one of the older library, and returns a function that names what has
-// arrived there. captureHashicorp does so with the newer one.
+// captureArmon installs an in-memory sink in armon/go-metrics, and returns a function that lists the metrics received.
+// captureHashicorp does the same for hashicorp/go-metrics.
 func captureArmon(t *testing.T) func() []string {
 	sink := armon.NewInmemSink(time.Hour, time.Hour)
 	conf := armon.DefaultConfig("")
@@ -48,11 +48,11 @@ func namesOf[V any](names []string, kind string, values map[string]V) []string {
 	return names
 }
 
-// Everything arrives wherever the service has installed a sink: in the global instance of one library, of the other, or
-// of both.
+// Every metric reaches each library in which the service has installed a global sink, whether that is one library or
+// both.
 func TestEmitsIntoGlobalSinks(t *testing.T) {
 	if Installed() || first.unset == nil || second.unset == nil {
-		t.Error("a library's first instance, which drops everything, is taken for one of the service's")
+		t.Error("a library's default instance, which discards all metrics, is mistaken for an installed sink")
 	}
 	newer := captureHashicorp(t)
 	checkEmits(t, "newer", newer)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Each report of a thread's saturation is about the time since the one before.
+// Each sample of a goroutine's saturation covers only the time since the previous sample.
 func TestSaturationBeginsAnew(t *testing.T) {
 	emitted := captureArmon(t)
 	s := Saturation{Thread: "test"}

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// reference encodes v as every version of the format did.
+// reference encodes v with go-msgpack, as hashicorp/raft does.
 func reference(t testing.TB, v any, newTime bool) []byte {
 	t.Helper()
 	h := codec.MsgpackHandle{}
@@ -37,7 +37,7 @@ func prefix(b []byte) string {
 	return hex.EncodeToString(b)
 }
 
-// edges are the numbers at which an encoding changes its form, with neighbours.
+// edges returns the integers at which the encoding changes its width, and their neighbours.
 func edges() (vs []int64) {
 	for shift := range 64 {
 		v := int64(1) << shift
@@ -80,7 +80,7 @@ func TestAppendLengths(t *testing.T) {
 	checkBytes(t, "nil", AppendBytes(nil, nil), []byte{0xc0})
 }
 
-// times are one of each form of either format.
+// times returns sample times that cover every encoded form of both time formats.
 func times() []time.Time {
 	in := func(offset int) *time.Location { return time.FixedZone("", offset) }
 	at := time.Date(2024, 5, 17, 12, 34, 56, 789012345, time.UTC)
@@ -101,8 +101,8 @@ func TestAppendTime(t *testing.T) {
 	}
 }
 
-// The older format uses an offset of -1 minute as the mark of UTC, and has two
-// bytes for it. The instant is what counts, so such a zone becomes UTC.
+// AppendTime writes a time as UTC if the older format cannot express its zone. That format has two bytes for the offset
+// in minutes, and reserves -1 for UTC.
 func TestAppendTimeOfUnsupportedZone(t *testing.T) {
 	for _, offset := range []int{-60, 40000 * 60} {
 		at := time.Unix(1715949296, 5).In(time.FixedZone("", offset))

@@ -19,7 +19,7 @@ const (
 	memoryAhead = 128 << 10
 )
 
-var ErrInflated = errors.New("it takes far more memory than its bytes account for")
+var ErrInflated = errors.New("the message would need far more memory than its encoded size justifies")
 
 // Allocate counts an allocation, and fails if the input so far does not account for it.
 func (a *Budget) Allocate(bytes int) error {

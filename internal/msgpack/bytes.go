@@ -218,7 +218,7 @@ func (d *Bytes) readTimeExt() (time.Time, error) {
 		return time.Time{}, err
 	}
 	if tag != timestampTag {
-		return time.Time{}, fmt.Errorf("msgpack: extension %d is no time", int8(tag))
+		return time.Time{}, fmt.Errorf("msgpack: extension type %d is not a timestamp", int8(tag))
 	}
 	return parseTimestamp(p)
 }

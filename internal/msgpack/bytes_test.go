@@ -177,7 +177,7 @@ func TestSkip(t *testing.T) {
 		if err := d.Skip(); err != nil {
 			t.Errorf("%s: %v", in, err)
 		} else if v, _ := d.ReadUint(); v != 42 || d.Len() != 0 {
-			t.Errorf("%s: %d bytes are left behind %d, want none behind 42", in, d.Len(), v)
+			t.Errorf("%s: after Skip, %d bytes remain after the value %d; want 0 after 42", in, d.Len(), v)
 		}
 	}
 }
@@ -194,8 +194,8 @@ func TestSkipDepth(t *testing.T) {
 	}
 }
 
-// A time is an instant that can be compared, whatever number of nanoseconds it comes
-// with, and is the same when it is written and read again.
+// A time that arrives with too many nanoseconds is normalized: it compares correctly, and is unchanged when it is
+// encoded and decoded again.
 func TestReadTimeOfTooManyNanoseconds(t *testing.T) {
 	for _, nsec := range []string{"3b9aca00", "3fffffff", "7fffffff", "80000000", "ffffffff"} {
 		in, err := hex.DecodeString("af01" + "0000000eddd945f0" + nsec + "ffff")
@@ -215,7 +215,7 @@ func TestReadTimeOfTooManyNanoseconds(t *testing.T) {
 	}
 }
 
-// A claimed length must not be believed before the bytes are there (R17).
+// The decoder allocates no memory for a length that the input claims but does not contain (R17).
 func TestReadAllocatesNoMoreThanItReceived(t *testing.T) {
 	for _, in := range []string{"dbffffffff", "c6ffffffff", "ddffffffff01", "dfffffffff0101"} {
 		b, _ := hex.DecodeString(in)
@@ -231,8 +231,8 @@ func TestReadAllocatesNoMoreThanItReceived(t *testing.T) {
 	}
 }
 
-// FuzzRead holds the decoder against go-msgpack: what that accepts for a field of
-// a given type, this must accept too, with the same result.
+// FuzzRead compares the decoder with go-msgpack. Any input that go-msgpack accepts for a type must be accepted here
+// too, with the same result.
 func FuzzRead(f *testing.F) {
 	for _, v := range edges() {
 		f.Add(AppendInt(nil, v))

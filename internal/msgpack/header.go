@@ -53,7 +53,7 @@ func kindOf(c byte) Kind {
 
 func errKind(want Kind, c byte) error {
 	if want == KindInvalid {
-		return fmt.Errorf("msgpack: %#x starts no value", c)
+		return fmt.Errorf("msgpack: %#x is not a valid first byte of a value", c)
 	}
 	return fmt.Errorf("msgpack: want %v, have a value that starts with %#x", want, c)
 }

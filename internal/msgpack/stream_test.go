@@ -21,7 +21,7 @@ func newTestStreamFrom(src io.Reader) (*Stream, *bufio.Reader) {
 	return NewStream(r), r
 }
 
-// The operations of Stream and what they are called in the tables below.
+// streamReads maps the names that the tables below use to the read methods of Stream.
 var streamReads = map[string]func(d *Stream) any{
 	"uint":   func(d *Stream) any { return d.Uint() },
 	"uint8":  func(d *Stream) any { return d.Uint8() },
@@ -108,7 +108,7 @@ func TestStreamValues(t *testing.T) {
 				t.Errorf("%v, %v; want %v", got, d.Err(), tt.want)
 			}
 			if c, err := r.ReadByte(); err != nil || c != 0x55 {
-				t.Errorf("%#x follows (%v), want 0x55: not as much was read as the value has", c, err)
+				t.Errorf("%#x follows (%v), want 0x55: the decoder did not consume exactly the value", c, err)
 			}
 			for n := range b {
 				d, _ := newTestStream(b[:n])
@@ -158,7 +158,7 @@ func TestStreamStruct(t *testing.T) {
 			if d.Err() != nil {
 				got = []string{"error"}
 			} else if c, _ := r.ReadByte(); c != 0x55 {
-				t.Errorf("%s: not as much was read as the struct has", tt.name)
+				t.Errorf("%s: the decoder did not consume exactly the struct", tt.name)
 			}
 			if got := strings.Join(got, " "); got != tt.want {
 				t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
@@ -167,7 +167,7 @@ func TestStreamStruct(t *testing.T) {
 	}
 }
 
-// The first error stays, and nothing is read after it.
+// A Stream keeps its first error, and afterwards reads every value as zero.
 func TestStreamErrorSticks(t *testing.T) {
 	broken := errors.New("broken")
 	src := io.MultiReader(strings.NewReader("\x01\xa5ab"), iotest.ErrReader(broken))
@@ -184,7 +184,7 @@ func TestStreamErrorSticks(t *testing.T) {
 	}
 }
 
-// A long string arrives whole, in a slice of just its size.
+// A long byte string is decoded completely, into a slice with no spare capacity.
 func TestStreamLongBytes(t *testing.T) {
 	for _, n := range []int{firstStep - 1, firstStep, firstStep + 1, 5 * firstStep} {
 		want := bytes.Repeat([]byte("0123456"), n/7+1)[:n]
@@ -195,7 +195,7 @@ func TestStreamLongBytes(t *testing.T) {
 	}
 }
 
-// However deep the nesting, skipping costs no stack.
+// Skip handles ten million nested arrays without overflowing the stack.
 func TestStreamSkipsDeepNesting(t *testing.T) {
 	b := append(bytes.Repeat([]byte{0x91}, 10_000_000), 0xc0)
 	d := NewStream(bufio.NewReader(bytes.NewReader(b)))
@@ -204,7 +204,7 @@ func TestStreamSkipsDeepNesting(t *testing.T) {
 	}
 }
 
-// Both decoders read the same out of the same bytes.
+// The two decoders, Stream and Bytes, return the same values and fail on the same inputs.
 func FuzzStreamAgreesWithBytes(f *testing.F) {
 	for _, s := range []string{"\x7f", "\xcd\x01\x00", "\xd1\x80\x00", "\xa3abc", "\xc4\x01a", "\x92\x01\x02", "\xd6\xff\x65\x53\xf1\x00", "\x81\xa1a\x90", "\xc0", "\xc3"} {
 		f.Add([]byte(s))

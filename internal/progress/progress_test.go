@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// do applies an event in words to a progress. Answers belong to the present epoch
-// unless they are called late.
+// do applies an event, written as text such as "sent 2", to p. A response belongs to the current epoch unless the text
+// begins with "late".
 func (p *Progress) do(t *testing.T, event string) {
 	t.Helper()
 	late, epoch := "", p.Epoch
@@ -20,16 +20,16 @@ func (p *Progress) do(t *testing.T, event string) {
 	var a, b uint64
 	n, _ := fmt.Sscan(args, &a, &b)
 	switch fmt.Sprint(word, n) {
-	case "sent1": // so many entries of 10 bytes each
+	case "sent1": // the argument is the number of entries, of 10 bytes each
 		p.Sent(int(a), 10*int(a), 0)
 	case "reading0": // a request whose entries a replicator has to read
 		p.Fetching = true
 		p.Sent(0, 0, 0)
 	case "read1":
 		p.Fetched(int(a), 10*int(a), 0)
-	case "acked2": // match, entries of the request
+	case "acked2": // the arguments are the match index and the request's number of entries
 		p.Acked(a, 10*int(b), epoch)
-	case "rejected2": // prev, hint; the leader's log reaches from 2 to 1,000,000
+	case "rejected2": // the arguments are prev and hint; the leader's log is 2 to 1,000,000
 		if p.Rejected(a, b, 0, epoch, 2, 1_000_000) {
 			p.Install()
 		}
@@ -44,8 +44,8 @@ func (p *Progress) do(t *testing.T, event string) {
 	}
 }
 
-// The leader's log ends with 20, its floor is at 2. Each step is an event, what is
-// known afterwards and whether a request should be sent.
+// Progress moves through the expected states for sequences of events. The leader's log ends at index 20, and its floor
+// is 2. Each step gives an event, the state afterwards, and whether a request should be sent.
 func TestProgress(t *testing.T) {
 	type step struct {
 		event string
@@ -85,7 +85,7 @@ func TestProgress(t *testing.T) {
 			{"sent 0", "probing match=0 next=14 inflight=1", false},
 			{"rejected 13 99", "probing match=0 next=6 inflight=0", true},
 			{"sent 0", "probing match=0 next=6 inflight=1", false},
-			{"rejected 5 99", "probing match=0 next=3 inflight=0", true}, // the floor
+			{"rejected 5 99", "probing match=0 next=3 inflight=0", true}, // the search has reached the floor
 			{"sent 0", "probing match=0 next=3 inflight=1", false},
 			{"rejected 2 99", "installing match=0 next=3 inflight=0", false},
 		}},
@@ -119,7 +119,7 @@ func TestProgress(t *testing.T) {
 			{"sent 2", "streaming match=9 next=12 inflight=1", true},
 			{"sent 2", "streaming match=9 next=14 inflight=2", false},
 			{"rejected 11 10", "probing match=9 next=11 inflight=1", false},
-			{"late rejected 13 10", "probing match=9 next=11 inflight=0", true}, // says nothing new
+			{"late rejected 13 10", "probing match=9 next=11 inflight=0", true}, // a stale rejection changes nothing
 		}},
 		{"a late answer does not end a search", []step{
 			{"restart 9", "probing match=0 next=10 inflight=0", true},
@@ -186,8 +186,8 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// A streaming follower is told of the commit index when asked to, a request in
-// flight or not; the bytes in flight are bounded however many requests they are.
+// Wants asks for a request when there are entries or a commit index to send, but only within the limits on requests and
+// bytes in flight.
 func TestProgressWants(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
@@ -210,8 +210,8 @@ func TestProgressWants(t *testing.T) {
 	}
 }
 
-// A probe carries no entries while it is not known where they belong, unless there
-// is no place lower.
+// While the leader searches for the last common entry, its probes carry no entries, except for a probe at the very
+// start of the log.
 func TestProgressProbesEmpty(t *testing.T) {
 	p := New(20, 4)
 	if p.ProbesEmpty() {
@@ -233,13 +233,13 @@ func TestProgressProbesEmpty(t *testing.T) {
 	}
 }
 
-// What a request told of the commit index is remembered, and never goes back.
+// SentCommit is the highest commit index sent so far, and never decreases.
 func TestProgressSentCommit(t *testing.T) {
 	p := New(20, 4)
 	for _, tt := range []struct{ commit, want uint64 }{{7, 7}, {5, 7}, {9, 9}} {
 		p.Sent(0, 0, tt.commit)
 		if p.SentCommit != tt.want {
-			t.Errorf("told of %d: %d, want %d", tt.commit, p.SentCommit, tt.want)
+			t.Errorf("after sending commit index %d, SentCommit is %d, want %d", tt.commit, p.SentCommit, tt.want)
 		}
 	}
 }
@@ -250,7 +250,7 @@ type walkRequest struct {
 	entries, epoch int
 }
 
-// No sequence of events, and no hint, breaks the invariants.
+// Random sequences of events, with arbitrary hints from the follower, never break the invariants of Progress.
 func TestProgressInvariant(t *testing.T) {
 	const last, floor = 40, 5
 	for seed := range uint64(3000) {
@@ -348,8 +348,8 @@ func search(t *testing.T, last, floor, common uint64, hint func() uint64) (trips
 	return trips, prev
 }
 
-// A follower whose log has diverged is brought back in a logarithmic number of
-// round trips, without a snapshot, and without sending much twice.
+// The leader finds the last common entry with a diverged follower in a logarithmic number of round trips, needs no
+// snapshot, and resends few entries.
 func TestProgressSearch(t *testing.T) {
 	for seed := range uint64(3000) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -371,7 +371,8 @@ func TestProgressSearch(t *testing.T) {
 	}
 }
 
-// A follower that merely lags is found at once: its hint is the answer.
+// If a follower only lags behind, the leader finds its position in two round trips, from the last index in the
+// rejection.
 func TestProgressSearchBehind(t *testing.T) {
 	for _, follower := range []uint64{0, 1, 500, 999_999} {
 		trips, prev := search(t, 1_000_000, 0, follower, func() uint64 { return follower })
@@ -381,7 +382,8 @@ func TestProgressSearchBehind(t *testing.T) {
 	}
 }
 
-// A hint that lies costs round trips or entries sent twice, but the search ends.
+// The search for the last common entry ends in a logarithmic number of round trips even if the follower reports wrong
+// last indexes.
 func TestProgressSearchHostileHints(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -397,7 +399,7 @@ func TestProgressSearchHostileHints(t *testing.T) {
 	}
 }
 
-// The search for one divergence takes no longer because of an earlier one.
+// A new search for the last common entry starts with a step of one, however far an earlier search had stepped back.
 func TestProgressSearchAgain(t *testing.T) {
 	p := New(100_000, 4)
 	for _, hint := range []uint64{99_999, 99_998, 99_996, 99_992} {

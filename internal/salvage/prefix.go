@@ -63,7 +63,7 @@ func (p *Prefix) GetUint64(key []byte) (uint64, error) {
 // ReadOnly refuses all writes of a Store.
 type ReadOnly struct{}
 
-var errReadOnly = errors.New("this log is only read")
+var errReadOnly = errors.New("the log is open for reading only")
 
 func (ReadOnly) StoreLog(*raft.Log) error       { return errReadOnly }
 func (ReadOnly) StoreLogs([]*raft.Log) error    { return errReadOnly }

@@ -190,7 +190,7 @@ func (w *WAL) FirstIndex() (uint64, error) { return w.first, nil }
 // LastIndex returns the index of the newest entry of which a trace is left.
 func (w *WAL) LastIndex() (uint64, error) { return max(w.next, 1) - 1, nil }
 
-var errDamaged = errors.New("damaged or missing in the files")
+var errDamaged = errors.New("the entry is damaged or missing in the files")
 
 // GetLog reads an intact entry.
 func (w *WAL) GetLog(index uint64, e *raft.Log) error {
@@ -226,7 +226,7 @@ func (w *WAL) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(value) != 8 {
-		return 0, fmt.Errorf("the value of %s is no number", key)
+		return 0, fmt.Errorf("the value of %s is not an 8-byte number", key)
 	}
 	return binary.BigEndian.Uint64(value), nil
 }

@@ -60,7 +60,8 @@ func salvaged(t *testing.T, dir string, snapshot raft.SnapshotMeta) string {
 	return describe(t, IntactPrefix(w, snapshot))
 }
 
-// Whichever bytes are lost, the prefix is the beginning of a log that the server has had, and never a mixture of two.
+// Whichever bytes are lost, the salvaged entries are a prefix of a log that the server once had. They never mix entries
+// from before and after a truncation.
 func TestPrefixIsOfOneHistory(t *testing.T) {
 	for _, segmentSize := range []int64{512, 1 << 20} {
 		dir, logs := write(t, segmentSize, "1.1 2.1 3.1 4.1 -3 3.2 4.2 5.2 6.2 -6 6.3 7.3")
@@ -91,7 +92,7 @@ func TestPrefixIsTheLongest(t *testing.T) {
 	for _, tt := range []struct {
 		about    string
 		near     string // a bit is flipped at this text
-		offset   int    // or so many bytes after it
+		offset   int    // the bit's distance in bytes from that text
 		snapshot raft.SnapshotMeta
 		want     string
 	}{

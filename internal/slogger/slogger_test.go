@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// slogLines returns a logger of a level, and what it has written since the last call, a line each: its
-// attributes as JSON, without the time.
+// slogLines returns a logger with the given level, and a function that returns the lines logged since its last call:
+// JSON without quotes and without the time.
 func slogLines(level slog.Leveler) (hclog.Logger, func() string) {
 	var out bytes.Buffer
 	handler := slog.NewJSONHandler(&out, &slog.HandlerOptions{Level: level, ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
@@ -76,7 +76,7 @@ func TestSlogLogger(t *testing.T) {
 	}
 }
 
-// The handler's level counts, also when it changes.
+// The logger uses the slog handler's level, and follows when that level changes.
 func TestSlogLoggerLevel(t *testing.T) {
 	var level slog.LevelVar
 	logger, lines := slogLines(&level)
@@ -104,7 +104,7 @@ func TestSlogLoggerLevel(t *testing.T) {
 	}
 }
 
-// Lines are those of whoever logs.
+// The source location of a log line is the code that called the logger, not this adapter.
 func TestSlogLoggerSource(t *testing.T) {
 	var out bytes.Buffer
 	logger := New(slog.New(slog.NewJSONHandler(&out, &slog.HandlerOptions{AddSource: true})))

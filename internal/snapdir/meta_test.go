@@ -11,7 +11,7 @@ var someMeta = metaFile{Meta{Version: 1, ID: "2-41-1700000000000", Index: 41, Te
 	Configuration: Configuration{Servers: []Server{{0, "a", "addr-a"}, {1, "b", "addr-b"}}}, ConfigurationIndex: 3, Size: 9},
 	[]byte("checksum"), nil}
 
-// No flipped bit in the metadata of a snapshot changes what is read of it.
+// A flipped bit anywhere in a snapshot's metadata is either detected or has no effect on the decoded values.
 func TestSnapshotMetadataWithAFlippedBit(t *testing.T) {
 	whole, err := encodeMeta(&someMeta, Members{})
 	must(t, err)
@@ -27,8 +27,8 @@ func TestSnapshotMetadataWithAFlippedBit(t *testing.T) {
 	}
 }
 
-// Metadata that hashicorp/raft has written has no checksum: a field with a damaged name is missed all the
-// same, and so is a term or an index that the directory's name denies.
+// Metadata written by hashicorp/raft has no checksum. decodeMeta still detects a damaged field name, and a term or
+// index that contradicts the directory's name.
 func TestSnapshotMetadataWithoutChecksum(t *testing.T) {
 	whole, err := encodeMeta(&someMeta, Members{})
 	must(t, err)

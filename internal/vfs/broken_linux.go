@@ -6,12 +6,12 @@ import "syscall"
 // a damaged file system. Devices can also cause ENOSPC, EAGAIN and ENOMEM, but these usually mean something
 // else.
 var deviceErrors = []syscall.Errno{
-	syscall.EBADE,     // reserved by another host
+	syscall.EBADE,     // the device is reserved by another host
 	syscall.EILSEQ,    // a checksum of the device is wrong
 	syscall.ENODATA,   // a bad block
-	syscall.ENODEV,    // offline
+	syscall.ENODEV,    // the device is offline
 	syscall.ENOLINK,   // the transport has failed
-	syscall.ENXIO,     // removed
+	syscall.ENXIO,     // the device was removed
 	syscall.EREMOTEIO, // the device refused
 	syscall.ETIME,     // the command exceeded its duration limit
 	syscall.ETIMEDOUT, // the device does not answer

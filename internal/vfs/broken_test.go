@@ -35,7 +35,8 @@ func TestIsBroken(t *testing.T) {
 	}
 }
 
-// A write that finds no room can be tried again later, a flush that finds none can't.
+// IsFull is true for a write that found no space, which can be retried. It is false for an fsync that found none, which
+// has lost data.
 func TestIsFull(t *testing.T) {
 	full := fullErrors[0]
 	for _, tt := range []struct {

@@ -13,7 +13,7 @@ import (
 // Broken.
 func IsFull(err error) bool {
 	if err == nil {
-		return false // every write asks, and errors.As allocates
+		return false // a shortcut: every write calls IsFull, and errors.As allocates
 	}
 	var number syscall.Errno
 	return errors.As(err, &number) && slices.Contains(fullErrors, number) && !IsBroken(err)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A file system that can't sync directories is no error. On Linux /proc is one.
+// SyncDir succeeds on a file system that does not support syncing directories, such as /proc on Linux.
 func TestSyncDirUnsupported(t *testing.T) {
 	const dir = "/proc"
 	d, err := os.Open(dir)

@@ -10,7 +10,7 @@ import (
 type ReadOnly struct{}
 
 // ErrReadOnly is returned by [ReadOnly] for a modification. Stores that get it skip their optional writes.
-var ErrReadOnly = errors.New("opened to be read only")
+var ErrReadOnly = errors.New("the files are open for reading only")
 
 // Mkdir creates nothing and always returns fs.ErrExist. If the directory is missing, reading it fails later.
 func (ReadOnly) Mkdir(string) error { return fs.ErrExist }

@@ -156,7 +156,7 @@ func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) err
 		if !anyCached(from, to, isCached) {
 			continue
 		}
-		if err := p.write(p.read[from*pageSize:to*pageSize], at+from*pageSize); err != nil && !IsFull(err) { // full: the pages cover a hole
+		if err := p.write(p.read[from*pageSize:to*pageSize], at+from*pageSize); err != nil && !IsFull(err) { // a full disk means that the pages cover a hole
 			return err
 		}
 	}
@@ -185,7 +185,7 @@ func (p *piece) write(b []byte, at int64) error {
 	}
 	// The failed write has dropped the only copy of the pages from the cache, so put them back.
 	_, putBack := p.f.WriteAt(b[:size], at)
-	return fmt.Errorf("parts of %s are in memory alone since its disk failed, and it still does not take them; a reboot would lose them: %w",
+	return fmt.Errorf("parts of %s exist only in memory since its disk failed, and the disk still refuses them; a reboot would lose them: %w",
 		p.f.Name(), errors.Join(err, putBack))
 }
 

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openBoth opens two files: one stands for what is read of a file, the other for what its disk has.
+// openBoth creates two files that stand for one: f has the content of the page cache, and disk the content of the disk.
 func openBoth(t *testing.T, read, stored []byte, flags int) (f *os.File, disk directFile) {
 	t.Helper()
 	dir := t.TempDir()
@@ -44,14 +44,15 @@ func content(size int64, seed uint64) []byte {
 	return b
 }
 
-// What the disk lacks is stored, wherever it is, and nothing else is written.
+// storeCached writes the cached pages that differ from the disk, wherever they are in the file, and skips parts of the
+// file that are not cached.
 func TestReloadStores(t *testing.T) {
 	piece := pieceSize * pageSize
 	whole := content(2*piece+3*pageSize, 1)
 	for _, tt := range []struct {
 		name     string
 		from, to int64
-		cached   int64 // the only page that the cache has, -1 if nobody knows
+		cached   int64 // the only page in the cache; -1 if the cached pages are unknown
 		want     bool
 	}{
 		{"nothing is missing", 0, 0, -1, false},
@@ -80,25 +81,25 @@ func TestReloadStores(t *testing.T) {
 				want = whole
 			}
 			if err != nil || !bytes.Equal(got, want) {
-				t.Errorf("the disk has %d bytes of %d, %v; or others", len(got), len(want), err)
+				t.Errorf("the disk's content is wrong: %d bytes, want %d; error %v", len(got), len(want), err)
 			}
 		})
 	}
 }
 
-// A disk that still fails takes nothing away.
+// If the disk still refuses writes, storeCached returns an error and the cached content stays readable.
 func TestReloadFails(t *testing.T) {
 	whole := content(3*pageSize+5, 1)
 	f, disk := openBoth(t, whole, make([]byte, len(whole)), os.O_RDONLY)
 	if err := storeCached(f, disk, nil); err == nil {
-		t.Error("no error")
+		t.Error("storeCached succeeded although the disk refuses writes")
 	}
 	if got, err := os.ReadFile(f.Name()); err != nil || !bytes.Equal(got, whole) {
-		t.Errorf("%d bytes are read, %v; or others", len(got), err)
+		t.Errorf("the cached content has changed: %d bytes, error %v", len(got), err)
 	}
 }
 
-// Reload changes nothing of a sound file: whatever its size, and though somebody has it mapped.
+// Reload leaves an intact file of any size unchanged, even while the file is memory-mapped.
 func TestReloadKeeps(t *testing.T) {
 	for _, size := range []int64{0, 1, pageSize, 5*pageSize + 7} {
 		name := filepath.Join(t.TempDir(), "log")
@@ -124,7 +125,7 @@ func TestReloadKeeps(t *testing.T) {
 		after, err3 := os.Stat(name)
 		got, err4 := os.ReadFile(name)
 		if err := errors.Join(err1, err2, err3, err4); err != nil || !bytes.Equal(got, want) || !os.SameFile(before, after) {
-			t.Errorf("%d bytes: %d are read, %v; or another file", size, len(got), err)
+			t.Errorf("a file of %d bytes was changed or replaced: %d bytes are read, error %v", size, len(got), err)
 		}
 	}
 }
@@ -143,7 +144,8 @@ func create(t *testing.T, content []byte) *os.File {
 	return f
 }
 
-// Zeros that the disk has, and holes, are no reason to write. The descriptor for the disk refuses any write.
+// storeCached writes nothing for zeros that are already on the disk, or for holes. The disk is opened read-only here,
+// so any write would fail.
 func TestReloadLeavesZeros(t *testing.T) {
 	zeros := make([]byte, 64*pageSize)
 	f, disk := openBoth(t, zeros, zeros[:len(zeros)/2], os.O_RDONLY)
@@ -186,7 +188,7 @@ func TestReloadRepairsExtents(t *testing.T) {
 	}
 }
 
-// ReadAhead fetches more than the window of any device.
+// ReadAhead prefetches most of a 64 MiB file, which is more than any device's readahead window.
 func TestReadAhead(t *testing.T) {
 	f := create(t, make([]byte, 64<<20))
 	count := func() (cached, all int) {

@@ -47,7 +47,7 @@ const (
 
 var (
 	errNumber   = errors.New("invalid field number")
-	errInflated = errors.New("it takes far more memory than its bytes account for")
+	errInflated = errors.New("the message would need far more memory than its encoded size justifies")
 )
 
 // coders pools coders, because each message needs several.

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// example is a message, and what protoc's type has in its place.
+// example pairs a message of this package with the equivalent message of the type that protoc generated.
 type example struct {
 	message   proto.Message
 	empty     func() proto.Message
@@ -28,7 +28,7 @@ func newExample[T any](kind *Kind[T], body *T, generated proto.Message) example 
 	return example{kind.Message(body), func() proto.Message { return kind.Message(new(T)) }, generated}
 }
 
-// examples has one of each kind, with all fields.
+// examples returns one example of each kind of message, with its fields filled in.
 func examples() []example {
 	id, addr := []byte("n1"), []byte("host:1")
 	h := raft.RPCHeader{ProtocolVersion: 3, ID: id, Addr: addr}
@@ -92,7 +92,7 @@ func examples() []example {
 	}
 }
 
-// Every field has the place and the bytes that it has in the generated type.
+// Each message encodes to exactly the same bytes as the generated type, and decodes from them.
 func TestFields(t *testing.T) {
 	for _, s := range examples() {
 		name := string(s.generated.ProtoReflect().Descriptor().Name())
@@ -131,7 +131,7 @@ func TestEveryField(t *testing.T) {
 	}
 }
 
-// A request goes to several servers at the same time.
+// Several goroutines may encode the same message at once, as they do when a request goes to several servers.
 func TestEncodeTogether(t *testing.T) {
 	for _, s := range examples() {
 		var all sync.WaitGroup
@@ -152,7 +152,7 @@ func marshal(t testing.TB, m proto.Message) []byte {
 	return b
 }
 
-// Interceptors that log or check messages see what protoc's types show.
+// Through protobuf reflection, as interceptors use it, a message looks the same as the generated type.
 func TestReflection(t *testing.T) {
 	for _, s := range examples() {
 		got, err := protojson.Marshal(s.message)
@@ -175,12 +175,12 @@ func TestReflection(t *testing.T) {
 	}
 }
 
-// FuzzMessages reads anything as each kind of message. What is accepted means the same as for the generated type, and
-// does not take more memory than its bytes account for (R17).
+// FuzzMessages decodes arbitrary bytes as each kind of message. An accepted message must equal what the generated type
+// decodes, and memory must stay proportional to the input (R17).
 func FuzzMessages(f *testing.F) {
 	for i, s := range examples() {
 		f.Add(byte(i), marshal(f, s.message), 1)
-		f.Add(byte(i), []byte("\x18\x01\x1a\x01\x01"), 1) // a list of numbers, in a field for each and in one for all
+		f.Add(byte(i), []byte("\x18\x01\x1a\x01\x01"), 1) // a list of numbers in both forms, unpacked and packed
 	}
 	for _, hostile := range []string{"\x32\x00", "\x32\x02\x22\x00", "\x32\x03\x22\x01a", "\x32\x02\x32\x00", "\x0a\x02\x12\x00", "\x0a\x00"} {
 		f.Add(byte(0), []byte(hostile), 1<<16)
@@ -199,7 +199,7 @@ func FuzzMessages(f *testing.F) {
 			t.Errorf("%d bytes took %d bytes of memory", len(b), took)
 		}
 		if _, isPiece := got.(*Message[Data]); isPiece || err != nil {
-			return // a piece has one of the fields
+			return // a piece keeps only some fields, so it cannot be compared
 		}
 		if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, want); err != nil {
 			t.Fatalf("accepted, but: %v", err)
@@ -219,8 +219,8 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// normalize gives a message what is always sent, a header and the times of entries, and takes from it what comes in
-// others.
+// normalize makes a generated message comparable with this package's encoding. It adds the header and the entries'
+// times, which are always sent, and removes snapshot data, which travels in separate messages.
 func normalize(m protoreflect.Message) {
 	m.Mutable(m.Descriptor().Fields().ByName("rpc_header"))
 	if r, ok := m.Interface().(*pb.InstallSnapshotRequest); ok {
