@@ -90,8 +90,8 @@ func TestValues(t *testing.T) {
 		{"number", 1 << 40, ""},
 		{"long", 7, ""},
 		{"missing", 0, "not found"},
-		{"short", 0, `raftboltdb: the value of key "short" has 7 bytes and is no number`},
-		{"empty", 0, `raftboltdb: the value of key "empty" has 0 bytes and is no number`},
+		{"short", 0, `raftboltdb: the value of key "short" is not a uint64: it has 7 bytes instead of 8`},
+		{"empty", 0, `raftboltdb: the value of key "empty" is not a uint64: it has 0 bytes instead of 8`},
 	} {
 		got, err := s.GetUint64([]byte(tt.key))
 		if got != tt.want || err == nil && tt.wantErr != "" || err != nil && err.Error() != tt.wantErr {

@@ -99,7 +99,7 @@ func TestCorruptEntry(t *testing.T) {
 		{"empty", []byte{}, "raftboltdb: entry 5 is corrupt: "},
 		{"cut off", good[:len(good)-1], "raftboltdb: entry 5 is corrupt: "},
 		{"no map", []byte("garbage"), "raftboltdb: entry 5 is corrupt: "},
-		{"another's", appendEntry(nil, &raft.Log{Index: 6}, false), "raftboltdb: entry 5 is corrupt: it names itself 6"},
+		{"another's", appendEntry(nil, &raft.Log{Index: 6}, false), "raftboltdb: entry 5 is corrupt: the stored entry has index 6"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := openNew(t)

@@ -97,7 +97,7 @@ func TestSeal(t *testing.T) {
 	if s, err := open(s.base(), 0, false); err == nil {
 		s.Close()
 		t.Error("a vote for another is not noticed")
-	} else if !strings.Contains(err.Error(), "term, vote or log are not what they were") || !strings.Contains(err.Error(), remedy) {
+	} else if !strings.Contains(err.Error(), "has changed since the file was closed") || !strings.Contains(err.Error(), remedy) {
 		t.Error(err)
 	}
 
@@ -132,7 +132,7 @@ func TestOtherFiles(t *testing.T) {
 		want string
 	}{
 		"empty":           {nil, "EOF"},
-		"text":            {bytes.Repeat([]byte("text"), 1<<12), "no file of LMDB"},
+		"text":            {bytes.Repeat([]byte("text"), 1<<12), "not an LMDB file"},
 		"one page":        {other(t, func(txn) error { return nil })[:pageSize], "EOF"},
 		"another program": {other(t, func(tx txn) error { return tx.put(1, []byte("k"), []byte("v")) }), "another program"},
 		"another program's databases": {other(t, func(tx txn) error {
@@ -151,11 +151,11 @@ func TestOtherFiles(t *testing.T) {
 		"a page of the log where term and vote were": {other(t, func(tx txn) error {
 			conf, err := tx.open("conf", true)
 			return errors.Join(err, tx.put(conf, uint64Bytes(1), stored(&raft.Log{Index: 1})))
-		}), "entries of the log"},
+		}), "log entries are stored among"},
 		"term and vote where the log was": {other(t, func(tx txn) error {
 			logs, err := tx.open("logs", true)
 			return errors.Join(err, tx.put(logs, []byte("CurrentTerm"), uint64Bytes(1)))
-		}), "is no index"},
+		}), "is not an 8-byte index"},
 		"an older page": {func() []byte {
 			b := other(t, func(tx txn) error {
 				_, err := tx.open("logs", true)
@@ -164,7 +164,7 @@ func TestOtherFiles(t *testing.T) {
 			b[pageSize+pageHead+24+dbSize+32]++ // how many entries the newest first page says that there are
 			return b
 		}(), "has 1 entries, not 2"},
-		"first pages of an empty file": {append(other(t, func(txn) error { return nil }), make([]byte, 20*pageSize)...), "those of an empty file"},
+		"first pages of an empty file": {append(other(t, func(txn) error { return nil }), make([]byte, 20*pageSize)...), "describe an empty file"},
 		"a later format": {func() []byte {
 			b := other(t, func(txn) error { return nil })
 			binary.NativeEndian.PutUint32(b[pageHead+4:], 2)

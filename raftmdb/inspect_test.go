@@ -163,10 +163,10 @@ func TestInspectDamaged(t *testing.T) {
 		want string
 	}{
 		"a byte of an entry":       {replace(data, "entry 80", "entry 81"), "entry 80 is corrupt"},
-		"a byte of a stable value": {replace(data, "ServerIDn1", "ServerIDn2"), "not what they were"},
+		"a byte of a stable value": {replace(data, "ServerIDn1", "ServerIDn2"), "has changed since the file was closed"},
 		"half of the file":         {inFile(data, func(b []byte) []byte { return b[:len(b)/2] }), remedy},
 		"nothing in the file":      {inFile(data, func([]byte) []byte { return nil }), remedy},
-		"no beginning":             {inFile(data, func(b []byte) []byte { clear(b[:pageSize]); return b }), "lost its beginning"},
+		"no beginning":             {inFile(data, func(b []byte) []byte { clear(b[:pageSize]); return b }), "first pages are damaged"},
 		"zeroed pages":             {inFile(data, func(b []byte) []byte { clear(b[len(b)/2:]); return b }), remedy},
 		"no file":                  {remove(data), "no log"},
 		"no snapshot":              {remove("snapshots"), "no usable snapshot"},

@@ -45,7 +45,7 @@ func TestCorruptEntry(t *testing.T) {
 		{"empty", []byte{}, "raftmdb: entry 5 is corrupt: "},
 		{"cut off", good[:len(good)-1], "raftmdb: entry 5 is corrupt: "},
 		{"no map", []byte("garbage"), "raftmdb: entry 5 is corrupt: "},
-		{"another's", stored(&raft.Log{Index: 6}), "raftmdb: entry 5 is corrupt: it names itself 6"},
+		{"another's", stored(&raft.Log{Index: 6}), "raftmdb: entry 5 is corrupt: the stored entry has index 6"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := openNew(t)

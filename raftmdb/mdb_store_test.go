@@ -68,7 +68,7 @@ func TestValues(t *testing.T) {
 	if n, err := s.GetUint64([]byte("number")); n != 1<<40 || err != nil {
 		t.Errorf("got %d, %v", n, err)
 	}
-	if _, err := s.GetUint64([]byte("short")); err == nil || !strings.Contains(err.Error(), "7 bytes and is no number") {
+	if _, err := s.GetUint64([]byte("short")); err == nil || !strings.Contains(err.Error(), "7 bytes instead of 8") {
 		t.Error(err)
 	}
 	for _, size := range []int{0, 512} {
