@@ -426,7 +426,7 @@ func TestPlanRecovery(t *testing.T) {
 			got = err.Error()
 		}
 		if !strings.HasPrefix(got, tt.plan) {
-			t.Errorf("%s: %s, want %s", tt.name, got, tt.plan)
+			t.Errorf("%s: the plan is %s, want %s", tt.name, got, tt.plan)
 		}
 		if after := d.whole(t); after != before {
 			t.Errorf("%s: changed\n%s to\n%s", tt.name, before, after)
@@ -453,7 +453,7 @@ func TestGetConfiguration(t *testing.T) {
 			want, _, _ = strings.Cut(after, ")")
 		}
 		if !strings.HasPrefix(got, want) {
-			t.Errorf("%s: %s, want %s", tt.name, got, want)
+			t.Errorf("%s: the configuration is %s, want %s", tt.name, got, want)
 		}
 		if *conf != confBefore {
 			t.Errorf("%s: Config changed to %+v", tt.name, conf)
@@ -498,7 +498,7 @@ func TestRecoverCluster(t *testing.T) {
 		if planErr != nil {
 			want := strings.Replace(tt.plan, "failed to load", "failed to restore any of the available snapshots: failed to load", 1)
 			if err == nil || !strings.HasPrefix(err.Error(), want) {
-				t.Errorf("%s: %v, want %s", tt.name, err, want)
+				t.Errorf("%s: got error %v, want %s", tt.name, err, want)
 			}
 			if after := d.whole(t); after != before {
 				t.Errorf("%s: changed\n%s to\n%s", tt.name, before, after)
@@ -506,7 +506,7 @@ func TestRecoverCluster(t *testing.T) {
 			continue
 		}
 		if err != nil {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: the recovery failed: %v", tt.name, err)
 			continue
 		}
 		if fsm.released != 1 {
@@ -705,7 +705,7 @@ func TestRecoverClusterWithoutFSM(t *testing.T) {
 			d.restart(d.files)
 			if finished = ops <= limit; finished && planErr != nil {
 				if err == nil || !strings.HasPrefix(err.Error(), tt.plan) {
-					t.Errorf("%s: %v, want %s", tt.name, err, tt.plan)
+					t.Errorf("%s: got error %v, want %s", tt.name, err, tt.plan)
 				}
 				continue
 			}
@@ -713,7 +713,7 @@ func TestRecoverClusterWithoutFSM(t *testing.T) {
 				continue
 			}
 			if finished && err != nil {
-				t.Fatalf("%s: %v", tt.name, err)
+				t.Fatalf("%s: the recovery failed: %v", tt.name, err)
 			}
 			if !finished { // The interrupted recovery must have kept the history, and must be repeatable.
 				d.checkHistory(t, tt.name, tt.lines)

@@ -43,7 +43,7 @@ func TestConfigGolden(t *testing.T) {
 			got = err.Error()
 		}
 		if got != tt.Error {
-			t.Errorf("%s: %q, want %q", tt.Change, got, tt.Error)
+			t.Errorf("%s: got error %q, want %q", tt.Change, got, tt.Error)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func exploreRestore(t *testing.T, h restoreHistory, counts map[string]int) {
 	play := func(h restoreHistory) restoreOutcome {
 		out, err := h.play(t)
 		if counts["history"]++; err != nil {
-			t.Fatalf("%+v: %v", h, err)
+			t.Fatalf("the history %+v failed: %v", h, err)
 		}
 		return out
 	}

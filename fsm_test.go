@@ -345,7 +345,7 @@ func TestDurableFSMAtStart(t *testing.T) {
 		p, err := findStart(fsm, disk, entryFrom(t, tt.snap))
 		must(t, err)
 		if got := p.resumption().String(); got != tt.decision {
-			t.Errorf("%s: %s, want %s", tt.name, got, tt.decision)
+			t.Errorf("%s: the decision is %s, want %s", tt.name, got, tt.decision)
 		}
 		conf := DefaultConfig()
 		conf.LocalID, conf.Logger = "a", nullLogger
@@ -365,7 +365,7 @@ func TestDurableFSMAtStart(t *testing.T) {
 			}
 		}
 		if got != tt.start && (err == nil || !strings.Contains(got, tt.start)) {
-			t.Errorf("%s: %s, want %s", tt.name, got, tt.start)
+			t.Errorf("%s: the start gave %s, want %s", tt.name, got, tt.start)
 		}
 		if err != nil && (fsm.last != entryFrom(t, tt.fsm) || len(fsm.restored) > 0) {
 			t.Errorf("%s: the start was refused, and the FSM has lost its state", tt.name)
@@ -653,7 +653,7 @@ func TestRecoverClusterWithDurableFSM(t *testing.T) {
 			got = fmt.Sprint(entryID{newest.Index, newest.Term}, " ", fsm.cmds)
 		}
 		if got != tt.want && (err == nil || !strings.Contains(got, tt.want)) {
-			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
+			t.Errorf("%s: the recovery gave %s, want %s", tt.name, got, tt.want)
 			continue
 		}
 		if err == nil {

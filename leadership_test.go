@@ -175,7 +175,7 @@ func TestBestSuccessor(t *testing.T) {
 			got = p.server.ID
 		}
 		if got != tt.want {
-			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
+			t.Errorf("%s: the successor is %q, want %q", tt.name, got, tt.want)
 		}
 	}
 }

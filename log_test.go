@@ -296,7 +296,7 @@ func cached(c *LogCache) string {
 func TestNewLogCacheCapacity(t *testing.T) {
 	for _, capacity := range []int{0, -1} {
 		if _, err := NewLogCache(capacity, NewInmemStore()); err == nil || err.Error() != "capacity must be positive" {
-			t.Errorf("capacity %d: %v", capacity, err)
+			t.Errorf("capacity %d gave error %v, want a refusal", capacity, err)
 		}
 	}
 }
@@ -437,7 +437,7 @@ func TestLogCacheIsMonotonic(t *testing.T) {
 		{newTestCache(t, 1, &fickleStore{monotonic: true}), true},
 	} {
 		if got := newTestCache(t, 1, tt.store).IsMonotonic(); got != tt.want {
-			t.Errorf("%T: %v, want %v", tt.store, got, tt.want)
+			t.Errorf("above a %T, IsMonotonic is %v, want %v", tt.store, got, tt.want)
 		}
 	}
 }
@@ -458,7 +458,7 @@ func TestCommitTracker(t *testing.T) {
 		{"two caches", newTestCache(t, 4, cache), true},
 	} {
 		if _, ok := commitTracker(tt.store); ok != tt.want {
-			t.Errorf("%s: %v, want %v", tt.name, ok, tt.want)
+			t.Errorf("%s: found a commit tracker: %v, want %v", tt.name, ok, tt.want)
 		}
 	}
 

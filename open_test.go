@@ -67,7 +67,7 @@ func TestSnapshotAtStart(t *testing.T) {
 			got = fmt.Sprintf("%d from %v", r.log.snap.index, fsm.from)
 		}
 		if got != tt.want {
-			t.Errorf("%s: %s, want %s (%v)", tt.name, got, tt.want, err)
+			t.Errorf("%s: the start gave %s, want %s (%v)", tt.name, got, tt.want, err)
 		}
 		if tt.keeps && tt.unrestored == 0 && snaps.opened > 0 {
 			t.Errorf("%s: a snapshot was opened although the FSM keeps its own state", tt.name)
@@ -227,10 +227,10 @@ func TestLosses(t *testing.T) {
 			said.WriteString(err.Error())
 		}
 		if got := said.String(); !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
-			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
+			t.Errorf("%s: the start reported %q, want %q", tt.name, got, tt.want)
 		}
 		if refuses := tt.want == nowhere; refuses != (err != nil) {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: the start had the unexpected result %v", tt.name, err)
 		}
 		if err == nil && (r.log.snap.index != tt.base || r.hard.term < r.log.last.term) {
 			t.Errorf("%s: in term %d with log %v on %v", tt.name, r.hard.term, r.log.last, r.log.snap)

@@ -88,7 +88,7 @@ func TestProposalQueueEnough(t *testing.T) {
 		t.Error("the queue woke the main loop or handed out proposals at the threshold never")
 	}
 	if got := proposalNames(q.take(10, 2*maxBatchBytes)); got != "a b large" {
-		t.Errorf("took %q", got)
+		t.Errorf("take returned %q, want all three proposals", got)
 	}
 }
 
@@ -145,7 +145,7 @@ func TestProposalQueueWaitsForRoom(t *testing.T) {
 			t.Fatalf("%d proposals in a full queue", len(q.items))
 		}
 		if got := proposalNames(q.take(1, 1)); got != "a" {
-			t.Fatalf("took %q", got)
+			t.Fatalf("take returned %q, want a", got)
 		}
 		wg.Wait()
 		if got := proposalNames(q.take(1, 10_000)); got != "b late late" {
@@ -256,7 +256,7 @@ func TestProposalQueueClose(t *testing.T) {
 		q.put(late, 0)
 		for _, f := range []*logFuture{queued, waiting, late} {
 			if err := f.Error(); !errors.Is(err, ErrRaftShutdown) {
-				t.Errorf("%s: %v", f.log.Extensions, err)
+				t.Errorf("the %s proposal ended with %v, want ErrRaftShutdown", f.log.Extensions, err)
 			}
 		}
 		if got := q.take(1, 2*queueBytes); got != nil {

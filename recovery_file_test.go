@@ -41,10 +41,10 @@ func TestPeersJSONGolden(t *testing.T) {
 			// The texts of encoding/json vary with its version, and this library prefixes each error with the file and
 			// the line.
 			if text != wantErr && !(wantErr != "" && (strings.HasSuffix(text, wantErr) || strings.HasPrefix(wantErr, "json:") && err != nil)) {
-				t.Errorf("%s: %s: %q, want %q", tt.Name, what, text, wantErr)
+				t.Errorf("%s: %s returned error %q, want %q", tt.Name, what, text, wantErr)
 			}
 			if !reflect.DeepEqual(got, want) {
-				t.Errorf("%s: %s: %v, want %v", tt.Name, what, got, want)
+				t.Errorf("%s: %s returned %v, want %v", tt.Name, what, got, want)
 			}
 		}
 		check("ReadConfigJSON", ReadConfigJSON, tt.ReadConfigJSON, tt.ConfigError)
@@ -85,13 +85,13 @@ func FuzzPeersJSON(f *testing.F) {
 			if err == nil {
 				err = checkConfiguration(c)
 			} else if len(c.Servers) > 0 || err.Error() == "" {
-				t.Errorf("%s of %q: %v, %q", name, b, c, err)
+				t.Errorf("%s of %q returned %v with error %q, want no servers and an error text", name, b, c, err)
 				continue
 			} else {
 				continue
 			}
 			if err != nil {
-				t.Errorf("%s of %q: %v", name, b, err)
+				t.Errorf("%s of %q returned an invalid configuration: %v", name, b, err)
 			}
 		}
 	})
@@ -113,7 +113,7 @@ func TestPeersJSONOfWindows(t *testing.T) {
 		must(t, os.WriteFile(path, content, 0o600))
 		c, err := ReadConfigJSON(path)
 		if err != nil || len(c.Servers) != 1 || c.Servers[0].ID != "n\u00f61" {
-			t.Errorf("%s: %v, %v", name, c, err)
+			t.Errorf("the file in %s was read as %v, error %v", name, c, err)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func TestPeersJSONMistakes(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "peers.json")
 		must(t, os.WriteFile(path, []byte(tt.content), 0o600))
 		if _, err := ReadConfigJSON(path); err == nil || !strings.Contains(err.Error(), tt.want) || !strings.HasPrefix(err.Error(), path) {
-			t.Errorf("%s\n%v, want %s", tt.content, err, tt.want)
+			t.Errorf("the file\n%s\ngave error %v, want %s", tt.content, err, tt.want)
 		}
 	}
 }

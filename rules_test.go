@@ -87,7 +87,7 @@ func permutations(s []uint64) (all [][]uint64) {
 func TestQuorumSize(t *testing.T) {
 	for n := 1; n < 20; n++ {
 		if q := quorumSize(n); 2*q <= n || 2*(q-1) > n {
-			t.Errorf("quorumSize(%d) = %d", n, q)
+			t.Errorf("quorumSize(%d) = %d, which is not the smallest majority", n, q)
 		}
 	}
 }
@@ -379,7 +379,7 @@ func TestPlanAppendProperty(t *testing.T) {
 			t.Fatalf("%s: dropped what did not differ, log is %v", name, after)
 		}
 		if plan.commit != min(req.LeaderCommitIndex, plan.match) {
-			t.Fatalf("%s: commit %d", name, plan.commit)
+			t.Fatalf("%s: the plan has the wrong commit index %d", name, plan.commit)
 		}
 	}
 }
@@ -578,7 +578,7 @@ func TestIsAnswerOf(t *testing.T) {
 		{"another member for one known by its address", Server{Voter, "C", "C"}, "a", false},
 	} {
 		if got := isAnswerOf(tt.asked, tt.from, members); got != tt.want {
-			t.Errorf("%s: %t, want %t", tt.name, got, tt.want)
+			t.Errorf("%s: isAnswerOf = %t, want %t", tt.name, got, tt.want)
 		}
 	}
 }
@@ -640,7 +640,7 @@ func TestCheckVouched(t *testing.T) {
 		{"new", 0, 0, true},
 	} {
 		if err := checkVouched(tt.had, tt.last, 10, 20); (err == nil) != tt.ok {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: checkVouched had the unexpected result %v", tt.name, err)
 		}
 	}
 }

@@ -251,6 +251,6 @@ func TestDurableStateIsNewAfterRestart(t *testing.T) {
 	f := s.n1.snapshot()
 	s.play("run")
 	if done, err := f.completed(); !done || err != nil {
-		t.Errorf("Snapshot: %t, %v", done, err)
+		t.Errorf("Snapshot is done: %t, error %v; want success", done, err)
 	}
 }

@@ -102,7 +102,7 @@ func TestSaveHardStateAtOnce(t *testing.T) {
 	voteTerm, err2 := s.GetUint64([]byte("LastVoteTerm"))
 	term, err3 := s.GetUint64([]byte("CurrentTerm"))
 	if err := errors.Join(err1, err2, err3); err != nil || string(addr) != "A" || voteTerm != 7 || term != 7 {
-		t.Errorf("stored: %q, %d, %d, %v", addr, voteTerm, term, err)
+		t.Errorf("the store has the candidate %q, vote term %d and term %d (error %v), want A, 7 and 7", addr, voteTerm, term, err)
 	}
 }
 
@@ -227,7 +227,7 @@ func hashicorpVote(t *testing.T, s StableStore, term uint64, addr string) {
 func TestLoadHardStateOfHashicorp(t *testing.T) {
 	s := NewInmemStore()
 	if got, want := mustLoad(t, s), "term 0"; got != want {
-		t.Errorf("empty: %s", got)
+		t.Errorf("an empty store loaded as %s", got)
 	}
 	hashicorpVote(t, s, 3, "A")
 	if got, want := mustLoad(t, s), "term 3 vote  at A"; got != want {
@@ -266,7 +266,7 @@ func TestLoadHardStateDamagedID(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, want := mustLoad(t, s), "term 5 vote  at A"; got != want {
-			t.Errorf("%x: %s, want %s", rec, got, want)
+			t.Errorf("with the record %x the store loaded as %s, want %s", rec, got, want)
 		}
 	}
 }
@@ -296,7 +296,7 @@ func TestLoadPromise(t *testing.T) {
 	} {
 		got, err := loadPromise(tt.store)
 		if got != tt.want || (err != nil) != (tt.err != "") || err != nil && !strings.Contains(err.Error(), tt.err) {
-			t.Errorf("%s: %v, %v", tt.name, got, err)
+			t.Errorf("%s: loadPromise returned %v, %v", tt.name, got, err)
 		}
 	}
 }
@@ -335,7 +335,7 @@ func TestLoadHardStateErrors(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := loadHardState(failingStable{s, key, errInjected}); err == nil || err.Error() != text || !errors.Is(err, errInjected) {
-			t.Errorf("%s: %v, want %q", key, err, text)
+			t.Errorf("unreadable key %s: got error %v, want %q", key, err, text)
 		}
 		for _, absent := range []error{nil, errors.New("not found"), fmt.Errorf("store: %w", ErrLogNotFound)} {
 			h, err := loadHardState(failingStable{s, key, absent})
@@ -402,13 +402,13 @@ func FuzzHardState(f *testing.F) {
 		var err error
 		checkAllocation(t, len(term)+len(voteTerm)+len(addr)+len(rec), func() { h, err = loadHardState(s) })
 		if (err != nil) != (len(term) < 8 || len(voteTerm) < 8) {
-			t.Fatalf("%x %x %x %x: %v", term, voteTerm, addr, rec, err)
+			t.Fatalf("loading the values %x %x %x %x had the unexpected result %v", term, voteTerm, addr, rec, err)
 		}
 		if err != nil {
 			return
 		}
 		if voted := bytes.Equal(term[:8], voteTerm[:8]) && h.term > 0 && len(addr) > 0; voted != (h.vote != serverRef{}) {
-			t.Errorf("%x %x %x %x is %s", term, voteTerm, addr, rec, stateText(h))
+			t.Errorf("the values %x %x %x %x were wrongly loaded as %s", term, voteTerm, addr, rec, stateText(h))
 		}
 		if h.vote.id != "" && !bytes.Equal(rec, encodeVoteID(h)) && !nonMinimalUvarint(rec[8:]) {
 			t.Errorf("%x is taken for the record of %s", rec, stateText(h))
@@ -477,7 +477,7 @@ func TestFailureIsNoRefusalOfKeys(t *testing.T) {
 		}
 		own, refusal, _ := checkKeys(s)
 		if _, hides := own.(threeKeyStore); hides != tt.refuses || (refusal != nil) != tt.refuses {
-			t.Errorf("%s: got a %T, %v", tt.name, own, refusal)
+			t.Errorf("%s: checkKeys returned a %T and the refusal %v", tt.name, own, refusal)
 		}
 		if rec, _ := store.Get(tt.has); tt.has != nil && string(rec) != "kept" {
 			t.Errorf("%s: the probe has left %q", tt.name, rec)

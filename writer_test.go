@@ -1007,7 +1007,7 @@ func TestWriterVoteDoesNotWaitForAllEntries(t *testing.T) {
 	r.do(t, "vote 2 a")
 	r.w.whenHardSynced(func(err error) { r.said = append(r.said, "vote") })
 	if got, want := r.do(t, "write"), "term 2 vote addr-a; store [1@1 2@1 3@1 4@1], said vote, durable 4"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("the write gave %s, want %s", got, want)
 	}
 }
 
