@@ -1,12 +1,11 @@
-// Package raftbench has benchmarks for implementations of [raft.LogStore] and
-// [raft.StableStore], with the names that hashicorp/raft's package has. A store's
-// own benchmark calls one:
+// Package raftbench has benchmarks for implementations of [raft.LogStore] and [raft.StableStore], under the same names
+// as in hashicorp/raft. A store's own benchmark calls them like this:
 //
 //	func BenchmarkStoreLogs(b *testing.B) {
 //		raftbench.StoreLogs(b, openEmptyStore(b))
 //	}
 //
-// Each takes an empty store and leaves entries and values behind in it.
+// Each benchmark needs an empty store, and leaves its entries and values in the store.
 package raftbench
 
 import (
@@ -17,8 +16,8 @@ import (
 )
 
 const (
-	prefilled = 10_000 // entries that are there before reading is timed
-	batch     = 16     // entries that StoreLogs and DeleteRange handle at a time
+	prefilled = 10_000 // The benchmarks that read store this many entries first.
+	batch     = 16     // StoreLogs and DeleteRange handle this many entries in one call.
 )
 
 // FirstIndex measures LogStore.FirstIndex.
@@ -45,11 +44,11 @@ func GetLog(b *testing.B, store raft.LogStore) {
 	index := uint64(1)
 	for b.Loop() {
 		check(b, store.GetLog(index, new(raft.Log)))
-		index = (index+7919)%prefilled + 1 // a prime, so that all indexes come
+		index = (index+7919)%prefilled + 1 // The step is a prime, so the loop visits every index.
 	}
 }
 
-// StoreLog measures LogStore.StoreLog, an entry an operation.
+// StoreLog measures LogStore.StoreLog. Each operation stores one entry.
 func StoreLog(b *testing.B, store raft.LogStore) {
 	next := uint64(1)
 	for b.Loop() {
@@ -58,7 +57,7 @@ func StoreLog(b *testing.B, store raft.LogStore) {
 	}
 }
 
-// StoreLogs measures LogStore.StoreLogs, 16 entries an operation.
+// StoreLogs measures LogStore.StoreLogs. Each operation stores 16 entries.
 func StoreLogs(b *testing.B, store raft.LogStore) {
 	next := uint64(1)
 	for b.Loop() {
@@ -67,8 +66,8 @@ func StoreLogs(b *testing.B, store raft.LogStore) {
 	}
 }
 
-// DeleteRange measures LogStore.DeleteRange of the 16 oldest entries. They are
-// stored outside of the time measured.
+// DeleteRange measures LogStore.DeleteRange. Each operation deletes the 16 oldest entries. The time for storing them is
+// not counted.
 func DeleteRange(b *testing.B, store raft.LogStore) {
 	next := uint64(1)
 	for b.Loop() {

@@ -17,7 +17,7 @@ var (
 	}
 )
 
-// each calls f with every benchmark, on the store that needs no disk.
+// each calls f with every benchmark, bound to a new InmemStore.
 func each(f func(name string, bench func(b *testing.B))) {
 	for name, bench := range logBenchmarks {
 		f(name, func(b *testing.B) { bench(b, raft.NewInmemStore()) })

@@ -6,213 +6,165 @@ import (
 	"strings"
 )
 
-// A testCase is a load and who is put under it, side by side.
+// A testCase is one workload together with the entrants that run it.
 type testCase struct {
-	group    string // cases of a group are rows of one table
-	row      string // name within the group, "" for a group of one case
+	table    string // Cases with the same table are printed together.
+	column   string // The column names the case within its table, and is empty if the table has one case.
 	load     workload
-	entrants []entrant // the first is what the others are compared with
+	entrants []entrant
 }
 
-func (c testCase) name() string {
-	if c.row == "" {
-		return c.group
-	}
-	return c.group + "/" + c.row
-}
+func (c testCase) name() string { return strings.TrimSuffix(c.table+"/"+c.column, "/") }
 
-func (c testCase) measurement(e entrant) measurement {
-	return measurement{peer: e.peer, args: e.args(c.load)}
-}
-
-// An entrant is a peer with one of its stores, and with one of its ways to read.
-type entrant struct {
-	peer, store, method string
-	transport           string // tcp if empty
-}
-
-func (e entrant) String() string {
-	name := e.peer + "+" + e.store
-	if e.transport != "" {
-		name += "+" + e.transport
-	}
-	return strings.TrimSpace(name + " " + e.method)
-}
-
-// A workload is what a peer is asked for, but for the store and the time. Fields that
-// are 0 are left to the peer.
+// A workload holds the flags that all entrants of a case get. A zero field leaves the peer's default.
 type workload struct {
 	name                                                      string
 	nodes, processes, groups, clients, writers, size, entries int
 }
 
-// args returns the command line for an entrant.
-func (e entrant) args(w workload) string {
-	args := fmt.Sprintf("-workload %s -store %s", w.name, e.store)
-	if e.method != "" {
-		args += " -method " + e.method
-	}
-	if e.transport != "" {
-		args += " -transport " + e.transport
-	}
+// An entrant is a peer with a choice of store, transport and method of reading. An empty field leaves the
+// peer's default.
+type entrant struct{ peer, store, transport, method string }
+
+// String returns the entrant's name in tables and flags, such as "ours+wal+tls".
+func (e entrant) String() string {
+	parts := []string{e.peer, e.store, e.transport, e.method}
+	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), "+")
+}
+
+// measurement returns the peer and the command line with which an entrant runs the case.
+func (c testCase) measurement(e entrant) measurement {
+	w := c.load
+	args := "-workload " + w.name
 	for _, f := range []struct {
 		name  string
-		value int
+		value any
 	}{
+		{"store", e.store}, {"transport", e.transport}, {"method", e.method},
 		{"nodes", w.nodes}, {"processes", w.processes}, {"groups", w.groups}, {"clients", w.clients},
 		{"writers", w.writers}, {"size", w.size}, {"entries", w.entries},
 	} {
-		if f.value != 0 {
-			args += fmt.Sprintf(" -%s %d", f.name, f.value)
+		if f.value != "" && f.value != 0 {
+			args += fmt.Sprintf(" -%s %v", f.name, f.value)
 		}
 	}
-	return args
+	return measurement{e.peer, args}
 }
+
+// peerNames lists the directories in peers/.
+var peerNames = []string{"limit", "upstream", "dragonboat", "etcd", "ours"}
 
 var (
-	baseline   = entrant{peer: "upstream", store: "bolt"}
-	etcd       = entrant{peer: "etcd", store: "wal"}
-	dragonboat = entrant{peer: "dragonboat", store: "tan"}
+	limit        = entrant{peer: "limit"}
+	upstreamBolt = entrant{peer: "upstream", store: "bolt"}
+	upstreamWAL  = entrant{peer: "upstream", store: "raft-wal"}
+	pebble       = entrant{peer: "dragonboat", store: "pebble"}
+	tan          = entrant{peer: "dragonboat", store: "tan"}
+	etcd         = entrant{peer: "etcd", store: "wal"}
+	oursWAL      = entrant{peer: "ours", store: "wal"}
+	oursTLS      = entrant{peer: "ours", store: "wal", transport: "tls"}
+	oursGRPC     = entrant{peer: "ours", store: "wal", transport: "grpc"}
+	oursBolt     = entrant{peer: "ours", store: "bolt"}
+	oursLMDB     = entrant{peer: "ours", store: "lmdb"}
+	oursShared   = entrant{peer: "ours", store: "shared"}
 )
-
-// entrants are who is compared in a group, by the store that this library has there.
-// What others would be used with instead of BoltDB is in the comparison of the store
-// with one flush per batch.
-var entrants = map[string][]entrant{
-	"bolt":     {baseline, {peer: "ours", store: "bolt"}, etcd},
-	"wal":      {baseline, {peer: "ours", store: "wal"}, {peer: "upstream", store: "raft-wal"}, etcd, dragonboat},
-	"raft-wal": {baseline, {peer: "ours", store: "raft-wal"}, {peer: "upstream", store: "raft-wal"}},
-	"lmdb":     {baseline, {peer: "ours", store: "bolt"}, {peer: "ours", store: "lmdb"}},
-	"mem":      {{peer: "upstream", store: "mem"}, {peer: "ours", store: "mem"}},
-}
 
 const (
 	kib = 1 << 10
 	mib = 1 << 20
 )
 
-// allCases returns all cases, in the order in which a round runs them: first what
-// matters most, and side by side what is compared.
+// allCases returns all cases in the order in which a round runs them. The limit is the first entrant wherever it
+// takes part, because a table gives each result as a ratio to the first entrant's.
 func allCases() []testCase {
+	return slices.Concat(writeCases(), readCases(), taskCases(), groupCases())
+}
+
+// writeCases returns the cases in which clients write to a single cluster.
+func writeCases() []testCase {
 	var all []testCase
-	stores := func(names ...string) func(group, row string, w workload) {
-		return func(group, row string, w workload) {
-			for _, s := range names {
-				all = append(all, testCase{group + "/" + s, row, w, entrants[s]})
-			}
+	add := func(table string, w workload, entrants []entrant, clients ...int) {
+		for _, n := range clients {
+			w.name, w.clients = "write", n
+			all = append(all, testCase{table, fmt.Sprintf("c%d", n), w, entrants})
 		}
 	}
-	durable := stores("bolt", "wal")
-	write := workload{name: "write", nodes: 3, processes: 1, size: 256}
-
+	libraries := []entrant{limit, upstreamBolt, upstreamWAL, tan, etcd, oursWAL}
 	for _, clients := range []int{1, 16, 64, 256, 1024} {
-		w := write
-		w.clients = clients
-		stores("bolt", "wal", "raft-wal", "lmdb", "mem")("write", fmt.Sprintf("c%d", clients), w)
-		if clients == 64 { // the next, so that it has the same weather as the empty log
-			big := w
-			big.entries = 1_000_000
-			durable("biglog", "c64", big)
+		if clients == 16 || clients == 256 {
+			add("write/wal", workload{}, libraries, clients)
+			continue
 		}
+		add("write/wal", workload{}, slices.Concat(libraries, []entrant{oursTLS, oursGRPC}), clients)
+		add("write/bolt", workload{}, []entrant{limit, upstreamBolt, oursBolt, oursLMDB}, clients)
 	}
-	for _, size := range []struct{ kib, most int }{{4, 256}, {64, 64}} {
-		for _, clients := range []int{1, 64, 256} {
-			if clients <= size.most {
-				w := write
-				w.size, w.clients = size.kib*kib, clients
-				durable(fmt.Sprintf("write-%dKiB", size.kib), fmt.Sprintf("c%d", clients), w)
-			}
-		}
+	add("processes/wal", workload{processes: 3}, libraries, 1, 64, 1024)
+	add("write-4KiB/wal", workload{size: 4 * kib}, libraries, 1, 64)
+	add("write-64KiB/wal", workload{size: 64 * kib}, libraries, 1, 64)
+	add("processes-64KiB/wal", workload{processes: 3, size: 64 * kib}, libraries, 64)
+	add("biglog/wal", workload{entries: 1_000_000}, []entrant{upstreamBolt, upstreamWAL, oursWAL}, 64)
+	for _, nodes := range []int{1, 3, 5, 7} { // The limit exists only for three nodes.
+		all = append(all, testCase{"nodes/wal", fmt.Sprintf("n%d", nodes), workload{name: "write", nodes: nodes, clients: 64}, libraries[1:]})
 	}
-	for _, nodes := range []int{1, 3, 5, 7} {
-		for _, clients := range []int{64, 256} {
-			w := write
-			w.nodes, w.clients = nodes, clients
-			durable("nodes", fmt.Sprintf("n%d/c%d", nodes, clients), w)
-		}
-	}
-	for _, transport := range []string{"tls", "grpc"} {
-		for _, clients := range []int{1, 64, 1024} {
-			w := write
-			w.clients = clients
-			all = append(all, testCase{transport, fmt.Sprintf("c%d", clients), w,
-				[]entrant{baseline, {peer: "ours", store: "wal"}, {peer: "ours", store: "wal", transport: transport}}})
-		}
-	}
-	for _, clients := range []int{1, 64, 1024} {
-		w := write
-		w.processes, w.clients = 3, clients
-		durable("processes", fmt.Sprintf("c%d", clients), w)
-	}
-	return slices.Concat(all, readCases(), taskCases(), groupCases())
+	return all
 }
 
-// readCases are reads of the leader's state that are linearizable, without and with
-// writers beside them.
+// readCases returns the cases in which clients make linearizable reads on the leader.
 func readCases() []testCase {
+	entrants := []entrant{
+		limit, {peer: "upstream", method: "verify"},
+		{peer: "ours", method: "verify"}, {peer: "ours", method: "readindex"}, {peer: "ours", method: "lease"},
+	}
 	var all []testCase
-	for _, writers := range []int{0, 16} {
-		for _, clients := range []int{1, 64, 256} {
-			group := "read/quiet"
-			if writers > 0 {
-				group = "read/writers"
-			}
-			all = append(all, testCase{group, fmt.Sprintf("c%d", clients),
-				workload{name: "read", nodes: 3, processes: 1, clients: clients, writers: writers, size: 256},
-				[]entrant{
-					{peer: "upstream", store: "bolt", method: "verify"},
-					{peer: "ours", store: "bolt", method: "verify"},
-					{peer: "ours", store: "bolt", method: "readindex"},
-					{peer: "ours", store: "bolt", method: "lease"},
-				}})
+	add := func(table string, w workload, entrants []entrant) {
+		for _, clients := range []int{1, 64} {
+			w.name, w.clients = "read", clients
+			all = append(all, testCase{table, fmt.Sprintf("c%d", clients), w, entrants})
 		}
 	}
+	add("read/quiet", workload{}, entrants)
+	add("read/processes", workload{processes: 3}, entrants)
+	add("read/writers", workload{writers: 16}, entrants[1:]) // The limit does not mix reads with writes.
 	return all
 }
 
-// taskCases are what a cluster does once in a while, or while it does nothing.
+// taskCases returns the cases without clients: recoveries from failures, and an idle cluster.
 func taskCases() []testCase {
-	ours, oursWAL := entrant{peer: "ours", store: "bolt"}, entrant{peer: "ours", store: "wal"}
-	two, three := []entrant{baseline, ours}, []entrant{baseline, ours, oursWAL}
+	entrants := []entrant{upstreamBolt, oursBolt, oursWAL}
 	return []testCase{
-		{"catchup", "", workload{name: "catchup", nodes: 3, size: 256, entries: 200_000}, three},
-		{"snapshot", "", workload{name: "snapshot", nodes: 3, size: 256 * mib}, two},
-		{"restart", "", workload{name: "restart", nodes: 1, size: 256, entries: 500_000}, three},
-		{"failover", "", workload{name: "failover", nodes: 3, size: 256}, three},
-		{"kill", "", workload{name: "kill", nodes: 3, processes: 3, size: 256}, three},
-		{"idle", "", workload{name: "idle", nodes: 3}, three},
+		{"catchup", "", workload{name: "catchup", entries: 200_000}, entrants},
+		{"snapshot", "", workload{name: "snapshot", size: 256 * mib}, []entrant{upstreamBolt, oursBolt}},
+		{"restart", "", workload{name: "restart", nodes: 1, entries: 500_000}, entrants},
+		{"kill", "", workload{name: "kill", processes: 3}, entrants},
+		{"idle", "", workload{name: "idle"}, entrants},
 	}
 }
 
-// groupCases have many Raft groups in each of three processes. hashicorp/raft takes no part, so the baseline is
-// dragonboat with its default store.
+// groupCases returns the cases with many Raft groups in each of three processes.
 func groupCases() []testCase {
-	pebble, shared := entrant{peer: "dragonboat", store: "pebble"}, entrant{peer: "ours", store: "shared"}
 	var all []testCase
-	for _, w := range []workload{{name: "idle"}, {name: "write", clients: 1000, size: 256}, {name: "kill"}} {
+	for _, w := range []workload{{name: "idle"}, {name: "write", clients: 1000}, {name: "kill"}} {
 		for _, groups := range []int{1, 100, 1000} {
-			w.nodes, w.processes, w.groups = 3, 3, groups
-			who := []entrant{pebble, dragonboat, shared}
-			if groups > 100 { // tan reserves some 64 MiB for each replica, which would fill most disks
-				who = []entrant{pebble, shared}
+			w.processes, w.groups = 3, groups
+			entrants := []entrant{pebble, tan, oursShared}
+			if groups > 100 { // The store tan reserves about 64 MiB for each replica, which would fill most disks.
+				entrants = []entrant{pebble, oursShared}
 			}
-			all = append(all, testCase{"groups/" + w.name, fmt.Sprintf("g%d", groups), w, who})
+			if w.name == "write" {
+				entrants = slices.Insert(entrants, 0, limit)
+			}
+			all = append(all, testCase{"groups/" + w.name, fmt.Sprintf("g%d", groups), w, entrants})
 		}
 	}
 	return all
 }
 
-// shortened returns cases with less to write before a measurement, and less to transfer
-// in it, for a run that shows that everything works and nothing else.
-func shortened(cases []testCase) []testCase {
-	short := make([]testCase, 0, len(cases))
-	for _, c := range cases {
-		c.load.entries /= 100
-		c.load.groups = min(c.load.groups, 10)
-		if c.load.name == "snapshot" {
-			c.load.size /= 64
-		}
-		short = append(short, c)
+// shortened returns the workload with less data and fewer groups, for a run that only checks that it works.
+func (w workload) shortened() workload {
+	w.entries /= 100
+	w.groups = min(w.groups, 10)
+	if w.name == "snapshot" {
+		w.size /= 64
 	}
-	return short
+	return w
 }

@@ -2,7 +2,7 @@ package main
 
 import (
 	"fmt"
-	"slices"
+	"strings"
 	"testing"
 )
 
@@ -10,30 +10,49 @@ func TestCasesAreDistinct(t *testing.T) {
 	seen := map[string]bool{}
 	for _, c := range allCases() {
 		if seen[c.name()] {
-			t.Errorf("%s is there twice", c.name())
+			t.Errorf("two cases have the name %s", c.name())
 		}
 		seen[c.name()] = true
 	}
 }
 
-// Every figure has something to be compared with, and the table of a group compares
-// with the same in every row.
-func TestFirstEntrantIsTheBaseline(t *testing.T) {
+// The limit takes part in all writes of three nodes to an empty log and in all quiet reads. It comes first, so that
+// the tables show shares of it.
+func TestLimitIsTheReference(t *testing.T) {
 	for _, c := range allCases() {
-		first := c.entrants[0]
-		want := baseline
-		switch {
-		case c.group == "write/mem":
-			want.store = "mem"
-		case c.load.groups > 0:
-			want = entrant{peer: "dragonboat", store: "pebble"}
-		}
-		if first.peer != want.peer || first.store != want.store {
-			t.Errorf("%s is compared with %v", c.name(), first)
+		w := c.load
+		want := (w.name == "write" || w.name == "read") && w.nodes == 0 && w.entries == 0 && w.writers == 0
+		if got := c.entrants[0] == limit; got != want {
+			t.Errorf("%s has the entrants %v; the limit should be the first: %t", c.name(), c.entrants, want)
 		}
 	}
 }
 
+// The flags -run, -peers, -skip and -checkout select cases and entrants, and a wrong value gives an error.
+func TestSelection(t *testing.T) {
+	for _, tt := range []struct {
+		selection
+		want string
+	}{
+		{selection{run: "^processes/wal/c1$", peers: "etcd,ours,limit"}, "processes/wal/c1 [limit etcd+wal ours+wal]"},
+		{selection{run: "^write/wal/c1$", peers: "ours+wal,old+wal", checkouts: []string{"old"}}, "write/wal/c1 [ours+wal old+wal]"},
+		{selection{run: "^groups/write/g100", peers: "dragonboat+pebble", skip: "g1000/dragonboat"}, "groups/write/g100 [dragonboat+pebble]"},
+		{selection{run: "^kill$", peers: "etcd"}, "no case"},
+		{selection{peers: "ours,old"}, `"old" is neither a peer nor an entrant`},
+		{selection{skip: "("}, "-skip: "},
+	} {
+		cases, err := tt.cases()
+		got := ""
+		for _, c := range cases {
+			got += fmt.Sprint(c.name(), " ", c.entrants)
+		}
+		if err == nil && got != tt.want || err != nil && !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%+v selects %q with the error %v, want %q", tt.selection, got, err, tt.want)
+		}
+	}
+}
+
+// A round runs each measurement once and keeps those of one workload together. Their order rotates between rounds.
 func TestPlan(t *testing.T) {
 	a, b := entrant{peer: "a", store: "bolt"}, entrant{peer: "b", store: "bolt"}
 	c := entrant{peer: "c", store: "bolt"}
@@ -42,7 +61,7 @@ func TestPlan(t *testing.T) {
 		{"x", "1", one, []entrant{a, b}},
 		{"y", "1", one, []entrant{a, c}},
 		{"x", "2", two, []entrant{a, b}},
-		{"z", "", one, []entrant{b}}, // has been measured
+		{"z", "", one, []entrant{b}}, // An earlier case already has this measurement.
 	}
 	for round, want := range map[int]string{
 		1: "[a1 b1 c1 a2 b2]", 2: "[b1 c1 a1 b2 a2]", 3: "[c1 a1 b1 a2 b2]", 4: "[a1 b1 c1 b2 a2]",
@@ -53,20 +72,20 @@ func TestPlan(t *testing.T) {
 			got = append(got, m.peer+load)
 		}
 		if fmt.Sprint(got) != want {
-			t.Errorf("round %d: %v, want %s", round, got, want)
+			t.Errorf("round %d has the order %v, want %s", round, got, want)
 		}
 	}
 }
 
+// With -short no case needs much data or many groups.
 func TestShortened(t *testing.T) {
-	all := allCases()
-	short := shortened(all)
-	if slices.EqualFunc(all, short, func(a, b testCase) bool { return a.load == b.load }) {
-		t.Error("nothing is shorter")
+	cases, err := selection{short: true}.cases()
+	if err != nil {
+		t.Fatal(err)
 	}
-	for i, c := range short {
-		if c.name() != all[i].name() || c.load.entries > 10_000 || c.load.size > 4*mib {
-			t.Errorf("%s is %+v", c.name(), c.load)
+	for _, c := range cases {
+		if c.load.entries > 10_000 || c.load.size > 4*mib || c.load.groups > 10 {
+			t.Errorf("%s still has the large workload %+v", c.name(), c.load)
 		}
 	}
 }

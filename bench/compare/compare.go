@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft/bench/compare/load"
@@ -14,61 +13,62 @@ import (
 // A comparison runs cases round by round.
 type comparison struct {
 	cases   []testCase
-	limits  []limit
 	peers   map[string]peer
 	rounds  int
-	time    time.Duration // measured in each run
-	dir     string        // for the files of clusters
+	time    time.Duration // Each run measures for this long.
+	dir     string        // The clusters keep their files below this directory.
 	results *results
-	log     io.Writer // how far it is
+	of      string    // The table of ratios compares this peer or entrant with the others.
+	log     io.Writer // The log gets a line after each run.
 }
 
-// A step is one run: of a peer, or of a limit.
-type step struct {
-	runID
-	build   string
-	measure func() (load.Metrics, error)
-}
-
-// run runs what has no result yet. What fails is recorded and does not keep the rest
-// from running.
-func (c *comparison) run(ctx context.Context) error {
-	steps := c.steps(ctx)
-	start := time.Now()
-	for i, s := range steps {
-		if err := c.take(ctx, s); err != nil {
+// report runs the comparison and prints the tables, even if the comparison is interrupted.
+func (c *comparison) report(ctx context.Context, stdout io.Writer) error {
+	for name, p := range c.peers {
+		if err := c.results.checkBuild(name, p.build); err != nil {
 			return err
 		}
-		left := time.Since(start) / time.Duration(i+1) * time.Duration(len(steps)-i-1)
-		fmt.Fprintf(c.log, "round %d/%d, %d/%d, %v left  %s\n",
-			s.round, c.rounds, i+1, len(steps), left.Round(time.Second), c.results.records[s.runID])
+	}
+	err := errors.Join(c.run(ctx), writeTables(stdout, c.cases, c.results, c.of))
+	if n := len(c.pending()); n > 0 && err == nil {
+		err = fmt.Errorf("%d runs failed; the lines marked FAILED give the reasons", n)
+	}
+	return err
+}
+
+// run makes all pending runs. A failed run is recorded and does not stop the others.
+func (c *comparison) run(ctx context.Context) error {
+	pending := c.pending()
+	start := time.Now()
+	for i, id := range pending {
+		if err := c.runOne(ctx, id); err != nil {
+			return err
+		}
+		left := time.Since(start) / time.Duration(i+1) * time.Duration(len(pending)-i-1)
+		fmt.Fprintf(c.log, "round %d/%d, run %d/%d, %v left: %s\n",
+			id.round, c.rounds, i+1, len(pending), left.Round(time.Second), c.results.records[id])
 	}
 	return nil
 }
 
-// steps returns what is still to be run. Each round begins with the limits.
-func (c *comparison) steps(ctx context.Context) []step {
-	var all []step
+// pending returns the runs that have no result yet or have failed, in the order in which they are to be made.
+func (c *comparison) pending() []runID {
+	var all []runID
 	for round := 1; round <= c.rounds; round++ {
-		for _, l := range c.limits {
-			all = append(all, step{runID{l.measurement(), round}, "", func() (load.Metrics, error) {
-				return l.measure(c.dir, c.time/5)
-			}})
-		}
 		for _, m := range plan(c.cases, round) {
-			p := c.peers[m.peer]
-			all = append(all, step{runID{m, round}, p.build, func() (load.Metrics, error) {
-				return p.run(ctx, c.dir, m.args, c.time)
-			}})
+			if id := (runID{m, round}); !c.results.done(id) {
+				all = append(all, id)
+			}
 		}
 	}
-	return slices.DeleteFunc(all, func(s step) bool { return c.results.done(s.runID) })
+	return all
 }
 
-// take takes a step, unless ctx is over, and records it.
-func (c *comparison) take(ctx context.Context, s step) error {
-	rec := record{Round: s.round, Peer: s.peer, Args: s.args, Build: s.build, At: time.Now().UTC()}
-	m, err := s.measure()
+// runOne runs a peer once and records the outcome, unless ctx is canceled meanwhile.
+func (c *comparison) runOne(ctx context.Context, id runID) error {
+	p := c.peers[id.peer]
+	rec := record{Round: id.round, Peer: id.peer, Args: id.args, Build: p.build, At: time.Now().UTC()}
+	m, err := p.run(ctx, c.dir, id.args, c.time)
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -82,19 +82,19 @@ func (c *comparison) take(ctx context.Context, s step) error {
 	return c.results.add(rec)
 }
 
-// String is one line for whoever watches.
+// String summarizes the record for the progress log.
 func (r record) String() string {
-	what := r.Peer + " " + r.Args
+	command := r.Peer + " " + r.Args
 	switch {
 	case r.Unsupported:
-		return what + ": not supported"
+		return command + ": not supported"
 	case r.Failure != "":
-		return what + ": FAILED: " + r.Failure
+		return command + ": FAILED: " + r.Failure
 	}
-	for _, name := range primary {
-		if value, ok := r.Metrics[name]; ok {
-			return fmt.Sprintf("%s: %s %s", what, figure(value), heading(name))
+	for _, m := range mainMetrics {
+		if value, ok := r.Metrics[m.key]; ok {
+			return fmt.Sprintf("%s: %s %s", command, figure(value, 3), m.heading)
 		}
 	}
-	return what
+	return command
 }

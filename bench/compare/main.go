@@ -1,25 +1,19 @@
-// Command compare measures this library beside others: the same work, on the same
-// machine, in the same minutes. From its directory:
-//
-//	go run . -short                      every case once, in minutes: does all work?
-//	go run . -run '^write/(bolt|wal)' -out results.jsonl
-//	go run . -out results.jsonl          everything; may be interrupted and resumed
-//	go run . -tables results.jsonl       print the results again
-//	go run . -pictures DIR results.jsonl draw them
-//
-// See README.md for the cases and what is counted.
+// Command compare measures this library, other Raft libraries and the physical limit in alternating rounds, and
+// prints the results as Markdown tables. It must be started in its own directory. README.md describes the flags,
+// the cases and the tables.
 package main
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/signal"
-	"regexp"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -27,15 +21,15 @@ import (
 	"time"
 )
 
-// options are the command line.
+// options holds the parsed command line.
 type options struct {
-	list, tables, short bool
-	pictures            string
-	run                 string
-	runs                int
-	time                time.Duration
-	dir, out            string
-	file                string // of results to show
+	selection
+	list         bool
+	tables, of   string
+	runs         int
+	time         time.Duration
+	dir, out     string
+	checkoutDirs map[string]string // This maps the name of a peer to the absolute directory of its checkout.
 }
 
 func main() {
@@ -51,20 +45,23 @@ func main() {
 	}
 }
 
-// parse parses a command line. It reports errors to stderr itself.
+// parse parses a command line, and prints any error to stderr.
 func parse(args []string, stderr io.Writer) (options, error) {
-	var o options
+	o := options{checkoutDirs: map[string]string{}}
 	set := flag.NewFlagSet("compare", flag.ContinueOnError)
 	set.SetOutput(stderr)
-	set.BoolVar(&o.list, "list", false, "print the names of the cases and end")
-	set.BoolVar(&o.tables, "tables", false, "print tables of the results in the file that follows, and end")
-	set.StringVar(&o.pictures, "pictures", "", "draw the results in the file that follows into `directory`, and end")
-	set.StringVar(&o.run, "run", "", "run the cases whose name matches `regexp`")
-	set.BoolVar(&o.short, "short", false, "one round with less time and less data: the figures mean nothing")
-	set.IntVar(&o.runs, "runs", 5, "rounds")
-	set.DurationVar(&o.time, "time", 5*time.Second, "to measure in each run, after a fifth of it to warm up")
-	set.StringVar(&o.dir, "dir", ".bench", "`directory` for the files of clusters, on the disk to measure")
-	set.StringVar(&o.out, "out", "", "`file` for the results; what it already has is not run again")
+	set.BoolVar(&o.list, "list", false, "print the selected cases with their entrants, and run nothing")
+	set.StringVar(&o.tables, "tables", "", "print the results that -out wrote to `file`, and run nothing")
+	set.StringVar(&o.run, "run", "", "select the cases whose names match `regexp`")
+	set.StringVar(&o.peers, "peers", "", "select the peers or entrants in this comma-separated `list`, such as ours+wal,etcd,limit")
+	set.StringVar(&o.skip, "skip", "", "leave an entrant out of a case if CASE/ENTRANT matches `regexp`")
+	set.Func("checkout", "add the checkout of this library in `directory` as a peer, named after the directory; may be repeated", o.addCheckout)
+	set.StringVar(&o.of, "of", "", "compare this `peer` or entrant with each other entrant in the table of ratios (default ours)")
+	set.BoolVar(&o.short, "short", false, "only check that the cases work: run one round of 200ms with little data")
+	set.IntVar(&o.runs, "runs", 5, "number of rounds")
+	set.DurationVar(&o.time, "time", 5*time.Second, "measured time of each run; the warm-up takes another fifth of it")
+	set.StringVar(&o.dir, "dir", ".bench", "`directory` for the files of the clusters, on the disk that is to be measured")
+	set.StringVar(&o.out, "out", "", "append the results to `file`, and skip the runs that are already in it")
 	err := set.Parse(args)
 	if err != nil {
 		return o, err
@@ -75,105 +72,69 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	return o, err
 }
 
-// complete takes the arguments that are not flags, and what -short changes unless it
-// is given.
+// addCheckout handles one -checkout flag.
+func (o *options) addCheckout(dir string) error {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Stat(filepath.Join(dir, "go.mod")); err != nil {
+		return fmt.Errorf("the directory is not a checkout of this library: %w", err)
+	}
+	name := filepath.Base(dir)
+	if slices.Contains(peerNames, name) || slices.Contains(o.checkouts, name) {
+		return fmt.Errorf("another peer is already called %q; rename the directory", name)
+	}
+	o.checkouts, o.checkoutDirs[name] = append(o.checkouts, name), dir
+	return nil
+}
+
+// complete validates the parsed flags and applies the defaults of -short.
 func (o *options) complete(set *flag.FlagSet) error {
-	wanted := 0
-	if o.tables || o.pictures != "" {
-		wanted = 1
+	if set.NArg() > 0 {
+		return fmt.Errorf("unexpected argument %q: the command takes only flags", set.Arg(0))
 	}
-	if set.NArg() != wanted {
-		return fmt.Errorf("%d arguments, want %d", set.NArg(), wanted)
-	}
-	o.file = set.Arg(0)
 	if o.runs < 1 || o.time <= 0 {
-		return fmt.Errorf("nothing to measure in %d rounds of %v", o.runs, o.time)
-	}
-	if !o.short {
-		return nil
+		return fmt.Errorf("-runs is %d and -time is %v, but both must be positive", o.runs, o.time)
 	}
 	given := map[string]bool{}
 	set.Visit(func(f *flag.Flag) { given[f.Name] = true })
-	if !given["runs"] {
+	if o.short && !given["runs"] {
 		o.runs = 1
 	}
-	if !given["time"] {
+	if o.short && !given["time"] {
 		o.time = 200 * time.Millisecond
 	}
 	return nil
 }
 
 func (o options) do(ctx context.Context, stdout, stderr io.Writer) error {
-	switch {
-	case o.list:
-		return o.doList(stdout)
-	case o.tables || o.pictures != "":
-		return o.doShow(stdout)
-	}
-	return o.doRun(ctx, stdout, stderr)
-}
-
-// cases returns the cases that are selected, in a short run or not.
-func (o options) cases(short bool) ([]testCase, error) {
-	selected, err := regexp.Compile(o.run)
-	if err != nil {
-		return nil, fmt.Errorf("-run: %w", err)
-	}
-	cases := slices.DeleteFunc(allCases(), func(c testCase) bool { return !selected.MatchString(c.name()) })
-	if len(cases) == 0 {
-		return nil, fmt.Errorf("-run %s: no such case", o.run)
-	}
-	if short {
-		cases = shortened(cases)
-	}
-	return cases, nil
-}
-
-func (o options) doList(stdout io.Writer) error {
-	cases, err := o.cases(false)
-	if err != nil {
-		return err
-	}
-	t := table{{"case", "libraries"}}
-	for _, c := range cases {
-		names := make([]string, 0, len(c.entrants))
-		for _, e := range c.entrants {
-			names = append(names, e.String())
+	var saved *results
+	if o.tables != "" {
+		var err error
+		if saved, err = loadResults(o.tables); err != nil {
+			return err
 		}
-		t = append(t, []string{c.name(), strings.Join(names, ", ")})
+		o.short, o.checkouts = saved.setting.Short, saved.checkouts()
 	}
-	_, err = io.WriteString(stdout, t.String())
-	return err
+	cases, err := o.cases()
+	if err == nil && o.of != "" {
+		err = checkNames("-of", []string{o.of}, cases)
+	}
+	o.of = cmp.Or(o.of, "ours")
+	switch {
+	case err != nil:
+		return err
+	case o.list:
+		return writeList(stdout, cases)
+	case saved != nil:
+		return writeTables(stdout, cases, saved, o.of)
+	}
+	return o.measure(ctx, cases, stdout, stderr)
 }
 
-func (o options) doShow(stdout io.Writer) error {
-	file, err := os.Open(o.file)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	res, err := readResults(file)
-	if err != nil {
-		return fmt.Errorf("%s: %w", o.file, err)
-	}
-	cases, err := o.cases(res.setting.Short)
-	if err != nil {
-		return err
-	}
-	if o.tables {
-		err = writeTables(stdout, cases, res)
-	}
-	if o.pictures != "" {
-		err = errors.Join(err, writePictures(o.pictures, cases, res))
-	}
-	return err
-}
-
-func (o options) doRun(ctx context.Context, stdout, stderr io.Writer) (err error) {
-	cases, err := o.cases(o.short)
-	if err != nil {
-		return err
-	}
+// measure builds the peers, runs the cases and prints the tables.
+func (o options) measure(ctx context.Context, cases []testCase, stdout, stderr io.Writer) (err error) {
 	res, err := openResults(o.out, o.setting())
 	if err != nil {
 		return err
@@ -187,38 +148,18 @@ func (o options) doRun(ctx context.Context, stdout, stderr io.Writer) (err error
 		return err
 	}
 	defer os.RemoveAll(dir)
-	peers, err := buildPeers(ctx, dir, peerNames(cases))
-	if err != nil {
-		return err
+	peers := map[string]peer{}
+	for _, e := range entrantsOf(cases) {
+		peers[e.peer] = peer{}
 	}
-	c := comparison{cases, allLimits(), peers, o.runs, o.time, dir, res, stderr}
-	return c.report(ctx, stdout)
-}
-
-// report runs the comparison and prints what came out, also if it was interrupted.
-func (c *comparison) report(ctx context.Context, stdout io.Writer) error {
-	for name, p := range c.peers {
-		if err := c.results.otherBuild(name, p.build); err != nil {
+	for _, name := range slices.Sorted(maps.Keys(peers)) {
+		fmt.Fprintln(stderr, "building the peer", name)
+		if peers[name], err = buildPeer(ctx, dir, name, o.checkoutDirs[name]); err != nil {
 			return err
 		}
 	}
-	err := errors.Join(c.run(ctx), writeTables(stdout, c.cases, c.results))
-	if n := c.results.failures(); n > 0 {
-		err = errors.Join(err, fmt.Errorf("%d runs failed", n))
-	}
-	return err
-}
-
-// peerNames returns the names of all peers that take part.
-func peerNames(cases []testCase) []string {
-	var names []string
-	for _, c := range cases {
-		for _, e := range c.entrants {
-			names = append(names, e.peer)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	c := comparison{cases, peers, o.runs, o.time, dir, res, o.of, stderr}
+	return c.report(ctx, stdout)
 }
 
 func (o options) setting() setting {
@@ -228,16 +169,11 @@ func (o options) setting() setting {
 	}
 }
 
-// processor returns what /proc calls the processor, "" where there is no /proc.
+// processor returns the model name of the CPU, or "" on a system without /proc.
 func processor() string {
-	file, err := os.Open("/proc/cpuinfo")
-	if err != nil {
-		return ""
-	}
-	defer file.Close()
-	lines := bufio.NewScanner(file)
-	for lines.Scan() {
-		if key, value, ok := strings.Cut(lines.Text(), ":"); ok && strings.TrimSpace(key) == "model name" {
+	info, _ := os.ReadFile("/proc/cpuinfo")
+	for line := range strings.Lines(string(info)) {
+		if key, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(key) == "model name" {
 			return strings.TrimSpace(value)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// The tests are their own peer: with fakeEnv set this program is one.
+// If the environment variable fakeEnv is set, the test binary acts as a fake peer instead of running tests.
 const fakeEnv = "COMPARE_FAKE_PEER"
 
 func TestMain(m *testing.M) {
@@ -29,8 +29,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// fakePeer notes each of its runs in the file that fakeEnv names. Its rates are its
-// number of clients, twice that with the store wal.
+// fakePeer appends a line for each write run to the file that fakeEnv names. It reports the number of clients as its
+// rate, and twice that with the store wal.
 func fakePeer() {
 	load.Main(map[string]func(load.Flags) (load.Metrics, error){
 		"write": func(f load.Flags) (load.Metrics, error) {
@@ -38,7 +38,7 @@ func fakePeer() {
 				return nil, err
 			}
 			if entries, err := os.ReadDir(f.Dir); err != nil || len(entries) > 0 {
-				return nil, fmt.Errorf("directory with %v: %w", entries, err)
+				return nil, fmt.Errorf("the directory is not empty; it has %v (error: %w)", entries, err)
 			}
 			rate := float64(f.Clients)
 			switch f.Store {
@@ -56,7 +56,7 @@ func fakePeer() {
 	})
 }
 
-// hang notes an address, and accepts connections there for ever.
+// hang listens on a new address, notes the address, and accepts connections forever.
 func hang() error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -72,7 +72,7 @@ func hang() error {
 	}
 }
 
-// orphan starts a process that hangs, and forgets it.
+// orphan starts a process that hangs, and returns without stopping it.
 func orphan(f load.Flags) (load.Metrics, error) {
 	child := exec.Command(os.Args[0], "-workload", "hang", "-dir", f.Dir)
 	child.Stderr = os.Stderr
@@ -88,8 +88,8 @@ func note(text string) error {
 	return errors.Join(err, file.Close())
 }
 
-// fakes returns peers that are this program, and a function that returns what they have
-// noted since it was called last.
+// fakes returns fake peers with the given names, and a function that returns the lines that the peers have noted since
+// its last call.
 func fakes(t *testing.T, names ...string) (map[string]peer, func() string) {
 	path, err := os.Executable()
 	if err != nil {
@@ -97,7 +97,7 @@ func fakes(t *testing.T, names ...string) (map[string]peer, func() string) {
 	}
 	notes := filepath.Join(t.TempDir(), "notes")
 	t.Setenv(fakeEnv, notes)
-	t.Setenv("GORACE", "atexit_sleep_ms=0") // not a second for each run of a peer
+	t.Setenv("GORACE", "atexit_sleep_ms=0") // Otherwise the race detector delays each exit by a second.
 	peers := map[string]peer{}
 	for _, name := range names {
 		peers[name] = peer{path, "1"}
@@ -114,10 +114,10 @@ func fakes(t *testing.T, names ...string) (map[string]peer, func() string) {
 	}
 }
 
-// fakeCases are cases of the fake peer, under which two of them share measurements.
+// fakeCases returns cases for the fake peer. Cases with the same number of clients share the measurement of upstream.
 func fakeCases() []testCase {
-	bolt := []entrant{baseline, {peer: "ours", store: "bolt"}}
-	wal := []entrant{baseline, {peer: "ours", store: "wal"}, {peer: "ours", store: "mem"}}
+	bolt := []entrant{upstreamBolt, {peer: "ours", store: "bolt"}}
+	wal := []entrant{upstreamBolt, {peer: "ours", store: "wal"}, {peer: "ours", store: "mem"}}
 	var all []testCase
 	for _, clients := range []int{1, 10} {
 		w, row := workload{name: "write", clients: clients}, fmt.Sprintf("c%d", clients)
@@ -130,9 +130,10 @@ var fakeSetting = setting{Time: "50ms", CPU: "processor", Cores: 2, Go: "go1", O
 
 func newComparison(t *testing.T, peers map[string]peer, res *results) *comparison {
 	return &comparison{cases: fakeCases(), peers: peers, rounds: 2, time: 50 * time.Millisecond,
-		dir: t.TempDir(), results: res, log: io.Discard}
+		dir: t.TempDir(), results: res, of: "ours", log: io.Discard}
 }
 
+// A comparison runs each measurement once a round in rotating order, prints the tables, and leaves no files behind.
 func TestComparison(t *testing.T) {
 	peers, noted := fakes(t, "ours", "upstream")
 	res := newResults(fakeSetting)
@@ -144,17 +145,17 @@ func TestComparison(t *testing.T) {
 	const want = "bolt c1 50ms, bolt c1 50ms, wal c1 50ms, mem c1 50ms, bolt c10 50ms, bolt c10 50ms, wal c10 50ms, mem c10 50ms, " +
 		"bolt c1 50ms, wal c1 50ms, mem c1 50ms, bolt c1 50ms, bolt c10 50ms, wal c10 50ms, mem c10 50ms, bolt c10 50ms"
 	if got := noted(); got != want {
-		t.Errorf("runs\n%s, want\n%s", got, want)
+		t.Errorf("the peers ran in the order\n%s, want\n%s", got, want)
 	}
 	golden(t, "testdata/comparison.md", out.String())
 	if entries, err := os.ReadDir(c.dir); err != nil || len(entries) > 0 {
-		t.Errorf("left behind %v, error %v", entries, err)
+		t.Errorf("the comparison left the files %v behind (error: %v)", entries, err)
 	}
 }
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the files of testdata")
 
-// golden compares text with a file.
+// golden fails the test unless got equals the content of the named file. With -rewrite it first updates the file.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	if *rewrite {
@@ -181,21 +182,21 @@ func TestInterruptedComparisonIsResumed(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	c := newComparison(t, peers, res)
 	c.log = writerFunc(func(p []byte) (int, error) {
-		if strings.HasPrefix(string(p), "round 1/2, 6/16") {
+		if strings.HasPrefix(string(p), "round 1/2, run 6/16") {
 			cancel()
 		}
 		return len(p), nil
 	})
 	if err := c.report(ctx, io.Discard); !errors.Is(err, context.Canceled) {
-		t.Fatalf("error %v, want that it was interrupted", err)
+		t.Fatalf("got the error %v, want context.Canceled", err)
 	}
 	if err := res.close(); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := len(strings.Split(noted(), ", ")), 6; got != want {
-		t.Errorf("%d runs before the interruption, want %d", got, want)
+		t.Errorf("there were %d runs before the interruption, want %d", got, want)
 	}
-	appendTo(t, file, `{"round":2,"peer":"ours","args":"-wor`) // killed while it wrote
+	appendTo(t, file, `{"round":2,"peer":"ours","args":"-wor`) // A killed process can leave half a line.
 
 	if res, err = openResults(file, fakeSetting); err != nil {
 		t.Fatal(err)
@@ -208,20 +209,15 @@ func TestInterruptedComparisonIsResumed(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, want := len(strings.Split(noted(), ", ")), 16-6; got != want {
-		t.Errorf("%d runs after it, want %d", got, want)
+		t.Errorf("there were %d runs after the interruption, want %d", got, want)
 	}
 	golden(t, "testdata/comparison.md", out.String())
 
-	data, err := os.Open(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer data.Close()
-	if res, err = readResults(data); err != nil {
+	if res, err = loadResults(file); err != nil {
 		t.Fatal(err)
 	}
 	out.Reset()
-	if err := writeTables(&out, fakeCases(), res); err != nil {
+	if err := writeTables(&out, fakeCases(), res, "ours"); err != nil {
 		t.Fatal(err)
 	}
 	golden(t, "testdata/comparison.md", out.String())
@@ -247,18 +243,18 @@ func TestFailedRunsAreReportedAndRepeated(t *testing.T) {
 	peers, _ := fakes(t, "ours", "upstream")
 	res := newResults(fakeSetting)
 	c := newComparison(t, peers, res)
-	c.cases = append(c.cases, testCase{"fail", "", workload{name: "fail"}, []entrant{baseline}})
+	c.cases = append(c.cases, testCase{"fail", "", workload{name: "fail"}, []entrant{upstreamBolt}})
 	for range 2 {
 		var out strings.Builder
 		err := c.report(context.Background(), &out)
 		if err == nil || !strings.Contains(err.Error(), "2 runs failed") {
-			t.Errorf("error %v", err)
+			t.Errorf("got the error %v, want one that counts 2 failed runs", err)
 		}
 		if !strings.Contains(out.String(), "0, 2 FAILED") {
-			t.Errorf("tables do not say it:\n%s", &out)
+			t.Errorf("the tables do not show the failed runs:\n%s", &out)
 		}
-		if steps := c.steps(context.Background()); len(steps) != 2 {
-			t.Errorf("%d runs left, want the 2 that failed", len(steps))
+		if steps := c.pending(); len(steps) != 2 {
+			t.Errorf("%d runs are pending, want the 2 that failed", len(steps))
 		}
 	}
 }
@@ -299,19 +295,19 @@ func TestPeerRunEndsWithItsContext(t *testing.T) {
 	waitUntilClosed(address)
 }
 
-// A process that a peer leaves behind would take part in all that is measured later.
+// A run fails if the peer leaves a process behind, and that process is killed so that it cannot disturb later runs.
 func TestPeerRunKillsWhatThePeerStarted(t *testing.T) {
 	peers, noted := fakes(t, "ours")
 	_, err := peers["ours"].run(context.Background(), t.TempDir(), "-workload orphan", time.Second)
 	if !errors.Is(err, exec.ErrWaitDelay) {
 		t.Errorf("error %v, want %v", err, exec.ErrWaitDelay)
 	}
-	if address := noted(); address != "" { // it may not have come that far
+	if address := noted(); address != "" { // The process may have been killed before it listened.
 		waitUntilClosed(address)
 	}
 }
 
-// waitUntilClosed waits until nobody listens at address.
+// waitUntilClosed waits until connections to address are refused.
 func waitUntilClosed(address string) {
 	for {
 		conn, err := net.Dial("tcp", address)
@@ -320,37 +316,6 @@ func waitUntilClosed(address string) {
 		}
 		conn.Close()
 		time.Sleep(time.Millisecond)
-	}
-}
-
-func TestLimits(t *testing.T) {
-	for _, l := range allLimits() {
-		w, err := l.open(t.TempDir())
-		if err != nil {
-			t.Errorf("%v: %v", l.measurement(), err)
-			continue
-		}
-		if err := errors.Join(w.op(), w.op(), w.close()); err != nil {
-			t.Errorf("%v: %v", l.measurement(), err)
-		}
-	}
-}
-
-func TestLimitIsMeasured(t *testing.T) {
-	dir := t.TempDir()
-	m, err := limit{roundTrip, 3, func(string) (worker, error) { return openEcho() }}.measure(dir, 200*time.Millisecond)
-	if err != nil || m["rate"] <= 0 {
-		t.Errorf("%v, error %v", m, err)
-	}
-	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
-		t.Errorf("left behind %v, error %v", entries, err)
-	}
-	failure := errors.New("no disk")
-	fail := func(string) (worker, error) {
-		return worker{func() error { return failure }, func() error { return nil }}, nil
-	}
-	if _, err := (limit{"fail", 1, fail}).measure(dir, time.Second); !errors.Is(err, failure) {
-		t.Errorf("error %v, want %v", err, failure)
 	}
 }
 
@@ -368,22 +333,44 @@ func TestParse(t *testing.T) {
 		{"file", false, 0, 0},
 		{"-tables", false, 0, 0},
 		{"-tables file", true, 5, 5 * time.Second},
-		{"-pictures dir file", true, 5, 5 * time.Second},
+		{"-checkout .", true, 5, 5 * time.Second},
+		{"-checkout . -checkout .", false, 0, 0},
+		{"-checkout testdata", false, 0, 0},
+		{"-checkout peers/etcd", false, 0, 0},
 	} {
 		o, err := parse(strings.Fields(tt.args), io.Discard)
 		if (err == nil) != tt.ok || tt.ok && (o.runs != tt.runs || o.time != tt.time) {
-			t.Errorf("%q: %+v, error %v", tt.args, o, err)
+			t.Errorf("%q gave %d rounds of %v and the error %v, want %+v", tt.args, o.runs, o.time, err, tt)
 		}
 	}
 }
 
-func TestList(t *testing.T) {
-	var out bytes.Buffer
-	if err := (options{list: true, run: "^write/(bolt|wal)/c64$"}).do(context.Background(), &out, io.Discard); err != nil {
+// The flag -list prints the selection, and -tables finds the results of another checkout without -checkout.
+func TestListAndTables(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "results.jsonl")
+	const saved = `{}
+{"round":1,"peer":"ours","args":"-workload kill -store wal -processes 3","metrics":{"seconds":1}}
+{"round":1,"peer":"old","args":"-workload kill -store wal -processes 3","metrics":{"seconds":4}}
+`
+	if err := os.WriteFile(file, []byte(saved), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	golden(t, "testdata/list.md", out.String())
-	if err := (options{list: true, run: "^nothing$"}).do(context.Background(), &out, io.Discard); err == nil {
-		t.Error("a pattern that matches no case is no error")
+	for _, tt := range []struct {
+		args []string
+		want string
+	}{
+		{[]string{"-list", "-run", "^kill$", "-peers", "ours"}, "| kill | ours+bolt, ours+wal |"},
+		{[]string{"-tables", file}, "| ours+wal | old+wal | 0.250 |"},
+		{[]string{"-tables", file, "-of", "old"}, "| old+wal | ours+wal | 4.00 |"},
+		{[]string{"-tables", file, "-of", "new"}, `-of: "new" is neither`},
+	} {
+		var out bytes.Buffer
+		o, err := parse(tt.args, io.Discard)
+		if err == nil {
+			err = o.do(t.Context(), &out, io.Discard)
+		}
+		if got := strings.Join(strings.Fields(fmt.Sprint(&out, err)), " "); !strings.Contains(got, tt.want) {
+			t.Errorf("%v gave the error %v and printed\n%s\nwant %q", tt.args, err, &out, tt.want)
+		}
 	}
 }

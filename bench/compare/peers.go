@@ -3,13 +3,11 @@ package main
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -17,58 +15,34 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A peer is a program that measures one library.
+// A peer is a program that measures one library, or the physical limit.
 type peer struct {
 	path  string
-	build string // hash of the program
+	build string // This is a hash of the executable.
 }
 
-// buildPeers builds the programs of that name, whose sources are in peers/, into dir.
-func buildPeers(ctx context.Context, dir string, names []string) (map[string]peer, error) {
-	peers := map[string]peer{}
-	for _, name := range names {
-		path, err := filepath.Abs(filepath.Join(dir, name))
-		if err != nil {
-			return nil, err
-		}
-		// Nothing but the source may change the hash of the program.
-		build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", path, ".")
-		build.Dir = filepath.Join("peers", name)
-		build.Env = append(os.Environ(), "GOWORK=off")
-		if out, err := build.CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("building peer %s: %w\n%s", name, err, out)
-		}
-		program, err := os.ReadFile(path)
-		if err != nil {
-			return nil, err
-		}
-		peers[name] = peer{path, fmt.Sprintf("%.8x", sha256.Sum256(program))}
-	}
-	return peers, nil
-}
-
-// runLimit is how long a run may take, with all that it writes before it measures.
+// runLimit is the timeout of one run, including its set-up.
 const runLimit = 15 * time.Minute
 
-// run runs the peer in a directory of its own below dir. What it cannot do is
-// [load.ErrUnsupported].
+// run runs the peer in a new directory below dir. It returns [load.ErrUnsupported] if the peer does not support the
+// arguments.
 func (p peer) run(ctx context.Context, dir, args string, measured time.Duration) (load.Metrics, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, runLimit, fmt.Errorf("not done after %v", runLimit))
+	ctx, cancel := context.WithTimeoutCause(ctx, runLimit, fmt.Errorf("the run did not finish within %v", runLimit))
 	defer cancel()
 	dir, err := os.MkdirTemp(dir, "run-")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if err := syncFileSystem(dir); err != nil { // so that earlier runs' data is not written during this one
+	if err := syncFileSystem(dir); err != nil { // Otherwise this run would flush the data of earlier runs.
 		return nil, err
 	}
 
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, p.path, append(strings.Fields(args), "-time", measured.String(), "-dir", dir)...)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	// A peer may have started processes. They must end when it does: what still holds its
-	// output a second later is killed, and the run has failed.
+	// The peer's children must end with the peer. If a child still holds the peer's output a second later, the child is
+	// killed and the run fails.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return killGroup(cmd) }
 	cmd.WaitDelay = time.Second
@@ -82,7 +56,7 @@ func (p peer) run(ctx context.Context, dir, args string, measured time.Duration)
 	return outcome(err, stdout.Bytes(), stderr.String())
 }
 
-// killGroup kills all processes of a command that still are.
+// killGroup kills the processes that remain in the command's process group.
 func killGroup(cmd *exec.Cmd) error {
 	err := syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 	if errors.Is(err, syscall.ESRCH) {
@@ -91,7 +65,7 @@ func killGroup(cmd *exec.Cmd) error {
 	return err
 }
 
-// outcome returns what a peer has said by the time it ended.
+// outcome turns the exit status and the output of a peer into metrics or an error.
 func outcome(err error, stdout []byte, stderr string) (load.Metrics, error) {
 	var exit *exec.ExitError
 	if errors.As(err, &exit) && exit.ExitCode() == load.Unsupported {
@@ -102,7 +76,7 @@ func outcome(err error, stdout []byte, stderr string) (load.Metrics, error) {
 	}
 	var m load.Metrics
 	if err := json.Unmarshal(stdout, &m); err != nil {
-		return nil, fmt.Errorf("no JSON object on its standard output but %q: %w", tail(string(stdout), 200), err)
+		return nil, fmt.Errorf("the peer printed %q instead of a JSON object: %w", tail(string(stdout), 200), err)
 	}
 	return m, nil
 }

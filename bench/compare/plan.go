@@ -1,15 +1,13 @@
 package main
 
-// A measurement is what one run of a peer yields: the same one may be a part of several
-// cases.
+// A measurement is a peer with a command line. Several cases can share one measurement.
 type measurement struct {
 	peer string
-	args string // command line, but for -dir and -time
+	args string // The arguments lack -dir and -time.
 }
 
-// plan returns the measurements of a round, from 1: each once, those under the same
-// load next to each other. The one that goes first changes from round to round, for a
-// run may profit or suffer from what ran before it.
+// plan returns the measurements of a round, where the first round is 1. Each measurement appears once, and those of one
+// workload are adjacent. Their order rotates between rounds, because a run can be affected by the run before it.
 func plan(cases []testCase, round int) []measurement {
 	var all []measurement
 	planned := map[measurement]bool{}

@@ -8,27 +8,27 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A record is what came out of one run of a peer, or of one limit. It is a line of the
-// file of results.
+// A record is the outcome of one run of a peer. Each record is one line in the file of results.
 type record struct {
 	Round       int          `json:"round"`
 	Peer        string       `json:"peer"`
 	Args        string       `json:"args"`
-	Build       string       `json:"build,omitempty"` // hash of the peer's executable
+	Build       string       `json:"build,omitempty"` // This is a hash of the peer's executable.
 	At          time.Time    `json:"at"`
 	Metrics     load.Metrics `json:"metrics,omitempty"`
 	Failure     string       `json:"failure,omitempty"`
-	Unsupported bool         `json:"unsupported,omitempty"` // the peer cannot do it
+	Unsupported bool         `json:"unsupported,omitempty"` // The peer does not support the arguments.
 }
 
-// A setting is what all results of a file have in common. It is the file's first line.
+// A setting describes the conditions that all runs in a file share. The setting is the file's first line.
 type setting struct {
-	Time  string `json:"time"` // measured in each run
+	Time  string `json:"time"` // Each run measured for this long.
 	Short bool   `json:"short"`
 	CPU   string `json:"cpu"`
 	Cores int    `json:"cores"`
@@ -36,15 +36,14 @@ type setting struct {
 	OS    string `json:"os"`
 }
 
-// results are all records so far, and the file that they go to.
+// A results value holds all records so far, and appends new ones to a file.
 type results struct {
 	setting setting
 	records map[runID]record
-	file    *os.File // nil for results that are only kept in memory
+	file    *os.File // The file is nil if the results are only kept in memory.
 }
 
-// A runID tells which run a record is of. A later record of the same run replaces an
-// earlier one.
+// A runID identifies a run. A later record with the same runID replaces an earlier one.
 type runID struct {
 	measurement
 	round int
@@ -54,14 +53,28 @@ func (r record) id() runID { return runID{measurement{r.Peer, r.Args}, r.Round} 
 
 func newResults(s setting) *results { return &results{setting: s, records: map[runID]record{}} }
 
-// readResults reads what another run of the program wrote.
+// loadResults reads the named file of results.
+func loadResults(name string) (*results, error) {
+	file, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	res, err := readResults(file)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return res, nil
+}
+
+// readResults parses a file of results.
 func readResults(r io.Reader) (*results, error) {
 	lines := bufio.NewReader(r)
 	res := newResults(setting{})
 	for n := 1; ; n++ {
 		line, err := lines.ReadBytes('\n')
 		if errors.Is(err, io.EOF) {
-			return res, nil // a line without an end was being written when the program was killed
+			return res, nil // An incomplete last line comes from a killed process, and is ignored.
 		}
 		if err != nil {
 			return nil, err
@@ -72,7 +85,7 @@ func readResults(r io.Reader) (*results, error) {
 	}
 }
 
-// read takes in the nth line, from 1.
+// read parses line n of the file, where the first line is 1.
 func (res *results) read(n int, line []byte) error {
 	if n == 1 {
 		return json.Unmarshal(line, &res.setting)
@@ -85,8 +98,8 @@ func (res *results) read(n int, line []byte) error {
 	return nil
 }
 
-// openResults returns the results in the file of that name, to which more can be added;
-// it is created if it does not exist. Results under another setting are refused.
+// openResults opens or creates the named file of results for appending. It fails if the file has another setting. With
+// an empty name the results are only kept in memory.
 func openResults(name string, s setting) (*results, error) {
 	if name == "" {
 		return newResults(s), nil
@@ -101,7 +114,7 @@ func openResults(name string, s setting) (*results, error) {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	if whole > 0 && res.setting != s {
-		return nil, fmt.Errorf("%s has results of another setting, %+v, not %+v: name another file", name, res.setting, s)
+		return nil, fmt.Errorf("%s has results for the setting %+v, but this run has %+v; pass another file to -out", name, res.setting, s)
 	}
 	if res.file, err = os.OpenFile(name, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644); err != nil {
 		return nil, err
@@ -116,8 +129,7 @@ func openResults(name string, s setting) (*results, error) {
 	return res, err
 }
 
-// add adds a record, in the file too: what has been measured is not lost if the program
-// is interrupted.
+// add stores a record and appends it to the file at once, so that an interruption loses no finished run.
 func (res *results) add(rec record) error {
 	res.records[rec.id()] = rec
 	return res.append(rec)
@@ -142,24 +154,24 @@ func (res *results) close() error {
 	return res.file.Close()
 }
 
-// done says whether a run need not be repeated.
+// done reports whether a run has been made and has not failed.
 func (res *results) done(id runID) bool {
 	rec, ok := res.records[id]
 	return ok && rec.Failure == ""
 }
 
-// otherBuild returns an error if there are results of a peer that was another program
-// then: medians over both would be of neither.
-func (res *results) otherBuild(peer, build string) error {
+// checkBuild returns an error if the results include runs of another build of the peer. A median over two builds would
+// describe neither.
+func (res *results) checkBuild(peer, build string) error {
 	for _, rec := range res.records {
 		if rec.Peer == peer && rec.Build != build {
-			return fmt.Errorf("%s has changed since round %d was measured: name another file for the results", peer, rec.Round)
+			return fmt.Errorf("the peer %s has changed since round %d was measured; pass another file to -out", peer, rec.Round)
 		}
 	}
 	return nil
 }
 
-// series returns what a metric of a measurement was in each round.
+// series returns the values that a metric of a measurement had in each round.
 func (res *results) series(m measurement, metric string) series {
 	s := series{}
 	for id, rec := range res.records {
@@ -170,13 +182,28 @@ func (res *results) series(m measurement, metric string) series {
 	return s
 }
 
-// failures returns the number of runs that failed, of all or of one measurement.
-func (res *results) failures(of ...measurement) int {
-	n := 0
+// count returns how many runs of a measurement have succeeded and how many have failed.
+func (res *results) count(m measurement) (succeeded, failed int) {
 	for id, rec := range res.records {
-		if rec.Failure != "" && (len(of) == 0 || of[0] == id.measurement) {
-			n++
+		switch {
+		case id.measurement != m || rec.Unsupported:
+		case rec.Failure != "":
+			failed++
+		default:
+			succeeded++
 		}
 	}
-	return n
+	return succeeded, failed
+}
+
+// checkouts returns the sorted names of the peers in the results that were built from other checkouts.
+func (res *results) checkouts() []string {
+	var names []string
+	for _, rec := range res.records {
+		if !slices.Contains(peerNames, rec.Peer) && !slices.Contains(names, rec.Peer) {
+			names = append(names, rec.Peer)
+		}
+	}
+	slices.Sort(names)
+	return names
 }

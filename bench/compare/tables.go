@@ -3,254 +3,224 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 )
 
-// columns are the metrics of a table, in order.
-var columns = []struct{ metric, heading string }{
-	{"rate", "ops/s"},
-	{"writes", "writes/s beside"},
-	{"seconds", "s"},
-	{"p50", "p50 µs"},
-	{"p99", "p99 µs"},
-	{"p999", "p99.9 µs"},
-	{"max", "max µs"},
-	{"cpu", "CPU µs"},
-	{"allocs", "allocs"},
-	{"bytes", "bytes"},
-	{"rss", "RSS MiB"},
-	{"data", "data MiB"},
-	{"flushes", "flushes"},
-	{"perflush", "entries/flush"},
-	{"goroutines", "goroutines"},
+// A metric pairs a key of [load.Metrics] with its heading in tables.
+type metric struct{ key, heading string }
+
+// mainMetrics lists the metrics by which a case can be judged. The first one that the case reports is used.
+var mainMetrics = []metric{{"rate", "operations a second"}, {"seconds", "seconds"}, {"cpu", "µs of CPU a second"}}
+
+// detailMetrics lists the columns of the table of details.
+var detailMetrics = []metric{
+	{"writes", "Writes a second"},
+	{"p50", "p50, µs"},
+	{"p99", "p99, µs"},
+	{"max", "Longest, µs"},
+	{"cpu", "CPU, µs"},
+	{"allocs", "Allocations"},
+	{"rss", "Peak memory, MiB"},
+	{"data", "Data, MiB"},
+	{"flushes", "Flushes"},
+	{"goroutines", "Goroutines"},
 }
 
-// primary are the metrics that a case is about: the first of them that it has.
-var primary = []string{"rate", "seconds", "cpu"}
-
-func heading(metric string) string {
-	for _, c := range columns {
-		if c.metric == metric {
-			return c.heading
+// writeList prints the names of the cases and their entrants.
+func writeList(w io.Writer, cases []testCase) error {
+	t := table{labels: 2, rows: [][]string{{"Case", "Entrants"}}}
+	for _, c := range cases {
+		var names []string
+		for _, e := range c.entrants {
+			names = append(names, e.String())
 		}
+		t.add(c.name(), strings.Join(names, ", "))
 	}
-	return metric
-}
-
-// writeTables writes a table of each group of which there are results, and what they
-// come to beside the limits and beside each other.
-func writeTables(w io.Writer, cases []testCase, res *results) error {
-	s := res.setting
-	tables := []string{fmt.Sprintf("%s, %d cores, %s, %s; %s measured in each run\n", s.CPU, s.Cores, s.OS, s.Go, s.Time)}
-	for _, group := range groups(cases) {
-		if t := groupTable(group, res); t != nil {
-			tables = append(tables, fmt.Sprintf("### %s\n\n%s", group[0].group, t))
-		}
-	}
-	if t := limitTable(res); t != nil {
-		tables = append(tables, fmt.Sprintf("### limits\n\n%s", t))
-	}
-	if t := relationTable(cases, res); t != nil {
-		tables = append(tables, fmt.Sprintf("### relations\n\n%s", t))
-	}
-	_, err := io.WriteString(w, strings.Join(tables, "\n"))
+	_, err := io.WriteString(w, t.String())
 	return err
 }
 
-// groups returns the cases by group, in order of their first case.
-func groups(cases []testCase) [][]testCase {
+// writeTables prints the results, details and ratios of the cases. The ratios compare the peer or entrant that is
+// named by of with every other entrant.
+func writeTables(w io.Writer, cases []testCase, res *results, of string) error {
+	var b strings.Builder
+	s := res.setting
+	fmt.Fprintf(&b, "%s, %d cores, %s, %s. Each run measured for %s.\n", s.CPU, s.Cores, s.OS, s.Go, s.Time)
+	for _, cases := range byTable(cases) {
+		details := detailTable(cases, res)
+		if details.isEmpty() {
+			continue
+		}
+		fmt.Fprintf(&b, "\n### %s\n", cases[0].table)
+		main, ok := mainMetric(cases, res)
+		if ok {
+			fmt.Fprintf(&b, "\nResults in %s, and in brackets the ratio to the first entry of the column:\n\n%s",
+				main.heading, resultTable(cases, res, main))
+		}
+		fmt.Fprintf(&b, "\nMedians of the rounds:\n\n%s", details)
+		if ratios := ratioTable(cases, res, main, of); !ratios.isEmpty() {
+			fmt.Fprintf(&b, "\nMedians of the ratios within each round:\n\n%s", ratios)
+		}
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// byTable groups the cases by their table, in the order of first appearance.
+func byTable(cases []testCase) [][]testCase {
 	var all [][]testCase
-	place := map[string]int{}
 	for _, c := range cases {
-		i, known := place[c.group]
-		if !known {
-			i = len(all)
-			place[c.group], all = i, append(all, nil)
+		i := slices.IndexFunc(all, func(t []testCase) bool { return t[0].table == c.table })
+		if i < 0 {
+			i, all = len(all), append(all, nil)
 		}
 		all[i] = append(all[i], c)
 	}
 	return all
 }
 
-// A table is rows of cells, the first one the headings.
-type table [][]string
-
-// groupTable returns the table of a group, nil if there are no results of it: the
-// median of every metric, and in brackets that of its ratio to the first entrant's.
-func groupTable(group []testCase, res *results) table {
-	var metrics []string
-	for _, c := range columns {
-		if groupHas(group, res, c.metric) {
-			metrics = append(metrics, c.metric)
+// mainMetric returns the metric by which the cases of a table are judged, or false if no run has succeeded.
+func mainMetric(cases []testCase, res *results) (metric, bool) {
+	for _, m := range mainMetrics {
+		for _, c := range cases {
+			if len(reference(c, res, m)) > 0 {
+				return m, true
+			}
 		}
 	}
-	head := []string{"case", "library", "runs", "ratio", "spread"}
+	return metric{}, false
+}
+
+// reference returns the series of the first entrant that has results in the case. That is the limit if it has run.
+func reference(c testCase, res *results, m metric) series {
+	for _, e := range c.entrants {
+		if s := res.series(c.measurement(e), m.key); len(s) > 0 {
+			return s
+		}
+	}
+	return nil
+}
+
+// resultTable returns a table with a row for each entrant and a column for each case.
+//
+// A cell shows the median of the entrant's per-round ratios to the reference, and that ratio times the reference's
+// median. The entrant's own median is not shown, because it can rank the entrants in another order than the ratios.
+func resultTable(cases []testCase, res *results, m metric) table {
+	head := []string{"Entrant"}
+	for _, c := range cases {
+		head = append(head, c.heading())
+	}
+	t := table{labels: 1, rows: [][]string{head}}
+	for _, e := range entrantsOf(cases) {
+		row := make([]string, len(cases))
+		for i, c := range cases {
+			ref := reference(c, res, m)
+			ratios := res.series(c.measurement(e), m.key).over(ref)
+			if len(ratios) > 0 && slices.Contains(c.entrants, e) {
+				ratio := ratios.median()
+				row[i] = fmt.Sprintf("%s (%s)", figure(ref.median()*ratio, 3), figure(ratio, 2))
+			}
+		}
+		if strings.Join(row, "") != "" {
+			t.add(append([]string{e.String()}, row...)...)
+		}
+	}
+	return t.withoutEmptyColumns()
+}
+
+// heading spells out the column of a case, for example "1,024 clients" for c1024.
+func (c testCase) heading() string {
+	if c.column == "" {
+		return c.table
+	}
+	noun := map[byte]string{'c': "client", 'g': "group", 'n': "node"}[c.column[0]]
+	if c.column[1:] != "1" {
+		noun += "s"
+	}
+	return withCommas(c.column[1:]) + " " + noun
+}
+
+// detailTable returns a table with a row for each case and entrant. The row has the number of runs and the median of
+// each detail metric.
+func detailTable(cases []testCase, res *results) table {
+	head := []string{"Case", "Entrant", "Runs"}
+	for _, m := range detailMetrics {
+		head = append(head, m.heading)
+	}
+	t := table{labels: 2, rows: [][]string{head}}
+	for _, c := range cases {
+		for _, e := range c.entrants {
+			succeeded, failed := res.count(c.measurement(e))
+			if succeeded+failed == 0 {
+				continue
+			}
+			row := []string{c.heading(), e.String(), strconv.Itoa(succeeded)}
+			if failed > 0 {
+				row[2] += fmt.Sprintf(", %d FAILED", failed)
+			}
+			for _, m := range detailMetrics {
+				cell := ""
+				if s := res.series(c.measurement(e), m.key); len(s) > 0 {
+					cell = figure(s.median(), 3)
+				}
+				row = append(row, cell)
+			}
+			t.add(row...)
+		}
+	}
+	return t.withoutEmptyColumns()
+}
+
+// ratioTable returns a table of the median per-round ratios between the entrants that have the name of and all other
+// entrants.
+func ratioTable(cases []testCase, res *results, main metric, of string) table {
+	metrics := []metric{{"p99", "p99"}, {"cpu", "CPU"}, {"rss", "Peak memory"}, {"data", "Data"}, {"flushes", "Flushes"}}
+	head := []string{"Case", "Entrant", "Divided by", "Result", "Lowest", "Highest"}
 	for _, m := range metrics {
-		head = append(head, heading(m))
+		head = append(head, m.heading)
 	}
-	t := table{head}
-	for _, c := range group {
-		for _, e := range c.entrants {
-			if row := entrantRow(c, e, metrics, res); row != nil {
-				t = append(t, row)
+	t := table{labels: 3, rows: [][]string{head}}
+	for _, c := range cases {
+		for _, pair := range c.pairs(of) {
+			ratios := func(m metric) series {
+				return res.series(c.measurement(pair[0]), m.key).over(res.series(c.measurement(pair[1]), m.key))
+			}
+			result := ratios(main)
+			if len(result) == 0 {
+				continue
+			}
+			low, high := result.spread()
+			row := []string{c.heading(), pair[0].String(), pair[1].String(), figure(result.median(), 3), figure(low, 3), figure(high, 3)}
+			for _, m := range metrics {
+				cell := ""
+				if s := ratios(m); len(s) > 0 {
+					cell = figure(s.median(), 3)
+				}
+				row = append(row, cell)
+			}
+			t.add(row...)
+		}
+	}
+	return t.withoutEmptyColumns()
+}
+
+// pairs pairs each entrant that has the name of with each entrant that does not. Two checkouts of this library are
+// paired only where they use the same store, transport and method.
+func (c testCase) pairs(of string) [][2]entrant {
+	var all [][2]entrant
+	for _, a := range c.entrants {
+		for _, b := range c.entrants {
+			counterpart := a
+			counterpart.peer = b.peer
+			if a.hasName(of) && !b.hasName(of) && (a.peer == b.peer || b == counterpart || !a.isThisLibrary() || !b.isThisLibrary()) {
+				all = append(all, [2]entrant{a, b})
 			}
 		}
 	}
-	if len(t) == 1 {
-		return nil
-	}
-	return t
+	return all
 }
 
-func groupHas(group []testCase, res *results, metric string) bool {
-	for _, c := range group {
-		for _, e := range c.entrants {
-			if len(res.series(c.measurement(e), metric)) > 0 {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// entrantRow returns the row of an entrant, nil if it has neither succeeded nor failed.
-func entrantRow(c testCase, e entrant, metrics []string, res *results) []string {
-	m, base := c.measurement(e), c.measurement(c.entrants[0])
-	failures := res.failures(m)
-	runs, ratio, spread := 0, "", ""
-	for _, metric := range primary {
-		s := res.series(m, metric)
-		if len(s) == 0 {
-			continue
-		}
-		runs = len(s)
-		if m != base {
-			ratio, spread = ratioCells(s.over(res.series(base, metric)))
-		}
-		break
-	}
-	if runs == 0 && failures == 0 {
-		return nil
-	}
-	row := []string{c.row, e.String(), runsCell(runs, failures), ratio, spread}
-	for _, metric := range metrics {
-		row = append(row, metricCell(res.series(m, metric), res.series(base, metric), m == base))
-	}
-	return row
-}
-
-func runsCell(runs, failures int) string {
-	if failures == 0 {
-		return strconv.Itoa(runs)
-	}
-	return fmt.Sprintf("%d, %d FAILED", runs, failures)
-}
-
-// ratioCells returns the median and the spread of a ratio.
-func ratioCells(ratio series) (median, spread string) {
-	if len(ratio) == 0 {
-		return "", ""
-	}
-	low, high := ratio.spread()
-	return fmt.Sprintf("%.2f", ratio.median()), fmt.Sprintf("%.2f–%.2f", low, high)
-}
-
-func metricCell(value, base series, isBase bool) string {
-	if len(value) == 0 {
-		return ""
-	}
-	cell := figure(value.median())
-	if ratio := value.over(base); !isBase && len(ratio) > 0 {
-		cell += fmt.Sprintf(" (%.2f)", ratio.median())
-	}
-	return cell
-}
-
-// limitTable returns the table of the limits, nil if none was measured.
-func limitTable(res *results) table {
-	t := table{{"limit", "at once", "runs", "ops/s", "p50 µs", "p99 µs"}}
-	for _, l := range allLimits() {
-		rate := res.series(l.measurement(), "rate")
-		if len(rate) == 0 {
-			continue
-		}
-		t = append(t, []string{l.name, strconv.Itoa(l.workers), strconv.Itoa(len(rate)), figure(rate.median()),
-			figure(res.series(l.measurement(), "p50").median()), figure(res.series(l.measurement(), "p99").median())})
-	}
-	if len(t) == 1 {
-		return nil
-	}
-	return t
-}
-
-// relationTable returns the table of relations, nil if there is none.
-func relationTable(cases []testCase, res *results) table {
-	t := table{{"case", "library", "beside", "ops/s", "beside it", "ratio", "spread"}}
-	for _, r := range relations(cases, res) {
-		ratio := r.rate.over(r.beside)
-		if len(ratio) == 0 {
-			continue
-		}
-		median, spread := ratioCells(ratio)
-		t = append(t, []string{r.name, r.entrant.String(), r.to, figure(r.rate.median()), figure(r.beside.median()), median, spread})
-	}
-	if len(t) == 1 {
-		return nil
-	}
-	return t
-}
-
-// figure formats a number with three digits or more.
-func figure(v float64) string {
-	switch {
-	case v >= 1000:
-		return grouped(fmt.Sprintf("%.0f", v))
-	case v >= 100:
-		return fmt.Sprintf("%.0f", v)
-	case v >= 10:
-		return fmt.Sprintf("%.1f", v)
-	case v >= 1 || v == 0:
-		return fmt.Sprintf("%.2f", v)
-	default:
-		return fmt.Sprintf("%.3g", v)
-	}
-}
-
-// grouped puts a comma after each three digits.
-func grouped(digits string) string {
-	for i := len(digits) - 3; i > 0; i -= 3 {
-		digits = digits[:i] + "," + digits[i:]
-	}
-	return digits
-}
-
-// String returns the table as markdown, its columns aligned for who reads it as it is.
-func (t table) String() string {
-	widths := make([]int, len(t[0]))
-	for _, row := range t {
-		for i, cell := range row {
-			widths[i] = max(widths[i], utf8.RuneCountInString(cell), 3)
-		}
-	}
-	rule := make([]string, len(widths))
-	for i, width := range widths {
-		rule[i] = strings.Repeat("-", width)
-	}
-	var b strings.Builder
-	for i, row := range t {
-		writeRow(&b, row, widths)
-		if i == 0 {
-			writeRow(&b, rule, widths)
-		}
-	}
-	return b.String()
-}
-
-func writeRow(b *strings.Builder, row []string, widths []int) {
-	for i, cell := range row {
-		fmt.Fprintf(b, "| %-*s ", widths[i], cell)
-	}
-	b.WriteString("|\n")
-}
+// isThisLibrary reports whether the entrant is built from a checkout of this repository.
+func (e entrant) isThisLibrary() bool { return e.peer == "ours" || !slices.Contains(peerNames, e.peer) }

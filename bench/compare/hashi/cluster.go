@@ -10,18 +10,18 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// cluster is a [load.Distributed] system. Its first node takes the writes.
+// A cluster implements [load.Distributed]. Its first node is the leader and gets all writes.
 type cluster struct {
-	nodes   []*node   // in this process
-	remotes []*remote // the others, a process each
+	nodes   []*node   // These nodes run in this process.
+	remotes []*remote // Each of these nodes runs in its own process.
 }
 
 const (
-	patience = 5 * time.Minute        // that a cluster does what it was told to
-	pause    = 200 * time.Microsecond // between two looks whether it has
+	patience = 5 * time.Minute        // Waiting for a cluster times out after this long.
+	pause    = 200 * time.Microsecond // Conditions are polled at this interval.
 )
 
-// await waits until condition holds, but not longer than patience.
+// await polls condition until it holds, fails or times out.
 func await(what string, condition func() (bool, error)) error {
 	for deadline := time.Now().Add(patience); ; time.Sleep(pause) {
 		switch ok, err := condition(); {
@@ -30,17 +30,17 @@ func await(what string, condition func() (bool, error)) error {
 		case ok:
 			return nil
 		case time.Now().After(deadline):
-			return fmt.Errorf("not within %v: %s", patience, what)
+			return fmt.Errorf("timed out after %v while waiting until %s", patience, what)
 		}
 	}
 }
 
-// specs returns what the nodes of the cluster are that f describes.
+// specs returns the settings of each node in the cluster that f describes.
 func specs(f load.Flags) ([]spec, error) {
 	if f.Nodes < 1 || f.Size < 8 || f.Entries < 0 {
-		return nil, fmt.Errorf("%d nodes with %d entries of %d bytes are no cluster", f.Nodes, f.Entries, f.Size)
+		return nil, fmt.Errorf("-nodes is %d, -entries is %d and -size is %d, but they must be at least 1, 0 and 8", f.Nodes, f.Entries, f.Size)
 	}
-	p := past{Entries: f.Entries, Size: f.Size}
+	p := seed{Entries: f.Entries, Size: f.Size}
 	addresses, err := load.FreeAddresses(f.Nodes)
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func specs(f load.Flags) ([]spec, error) {
 	var all []spec
 	for _, s := range p.Servers {
 		all = append(all, spec{
-			Server: s, Dir: filepath.Join(f.Dir, string(s.ID)), Store: f.Store, Method: f.Method, Past: p,
+			Server: s, Dir: filepath.Join(f.Dir, string(s.ID)), Store: f.Store, Method: f.Method, Seed: p,
 			Transport: f.Transport, Flush: f.Flush, Memory: f.Memory,
 		})
 	}
@@ -75,8 +75,8 @@ func newCluster(lib Library, f load.Flags) (*cluster, error) {
 	return c, nil
 }
 
-// startCluster starts the cluster that f describes, in as many processes as f says. The
-// first node leads when it returns, and all have applied their past.
+// startCluster starts the cluster that f describes. When startCluster returns, the first node is the leader and all
+// nodes have applied their seed.
 func startCluster(lib Library, f load.Flags) (*cluster, error) {
 	if f.Processes != 1 && f.Processes != f.Nodes {
 		return nil, fmt.Errorf("%d nodes in %d processes: %w", f.Nodes, f.Processes, load.ErrUnsupported)
@@ -103,7 +103,7 @@ func startCluster(lib Library, f load.Flags) (*cluster, error) {
 	return c, nil
 }
 
-// spread moves all nodes but the first to processes of their own.
+// spread moves every node except the first to its own process.
 func (c *cluster) spread() error {
 	for _, n := range c.nodes[1:] {
 		r, err := startRemote(n.spec)
@@ -116,8 +116,7 @@ func (c *cluster) spread() error {
 	return nil
 }
 
-// begin gives all nodes their past, at the same time for that may take a while, and
-// starts them.
+// begin writes the seed of all nodes and starts them. The nodes work concurrently, because a large seed takes a while.
 func (c *cluster) begin() error {
 	var begins []func() error
 	for _, n := range c.nodes {
@@ -137,10 +136,12 @@ func (c *cluster) begin() error {
 	return err
 }
 
-// settle waits until all nodes that run have applied their past, and has the first of
-// them lead.
+// settle makes the first node the leader, and waits until all running nodes have applied their seed.
 func (c *cluster) settle() error {
-	entries := uint64(c.nodes[0].Past.Entries)
+	if err := c.nodes[0].campaign(); err != nil {
+		return err
+	}
+	entries := uint64(c.nodes[0].Seed.Entries)
 	err := await("all nodes have applied what is in their logs", func() (bool, error) {
 		counts, err := c.counts()
 		for _, n := range counts {
@@ -159,7 +160,7 @@ func (c *cluster) settle() error {
 	return c.nodes[0].raft.Barrier(0).Error()
 }
 
-// counts returns how many commands each node that runs has applied.
+// counts returns the number of commands that each running node has applied.
 func (c *cluster) counts() ([]uint64, error) {
 	var all []uint64
 	for _, m := range c.Machines() {
@@ -175,7 +176,7 @@ func (c *cluster) counts() ([]uint64, error) {
 	return all, nil
 }
 
-// lead has the first node lead.
+// lead waits until the first node is the leader. If another node wins the election, that node transfers its leadership.
 func (c *cluster) lead() error {
 	first := c.nodes[0]
 	return await("the first node leads", func() (bool, error) {
@@ -198,7 +199,7 @@ func (c *cluster) lead() error {
 	})
 }
 
-// stop ends all nodes.
+// stop stops all nodes.
 func (c *cluster) stop() error {
 	var err error
 	for _, n := range c.nodes {
@@ -215,7 +216,7 @@ func (c *cluster) Propose(command []byte) error {
 	return c.nodes[0].raft.Apply(command, 0).Error()
 }
 
-// Machines implements [load.System]. Nodes that do not run have none.
+// Machines implements [load.System]. It leaves out stopped nodes.
 func (c *cluster) Machines() []*load.Machine {
 	var all []*load.Machine
 	for _, n := range c.nodes {

@@ -1,14 +1,10 @@
-// Package hashi measures a library with the API of hashicorp/raft. The same source is
-// built against v1.8.0 and against this repository; what differs between the two is in
-// [Library]. Configurations are the default ones, but that no snapshots are taken.
+// Package hashi measures a library that has the API of hashicorp/raft. The same source is built against hashicorp/raft
+// v1.8.0 and against this repository, and [Library] holds the differences. Nodes use the default configuration, except
+// that they take no snapshots.
 //
-// Nodes talk TCP over the loopback interface. They live in one process, or, with
-// -processes, in one each: then the program starts itself again for every node but the
-// first (remote.go). Long logs and large snapshots are not made by writing to a cluster
-// but put into the stores before nodes start (past.go), for both libraries alike.
-//
-// Files: node.go is a server, cluster.go several; workloads.go, repair.go and
-// failover.go are what is measured; store.go has stores and machine.go the FSM.
+// Nodes talk TCP over the loopback interface. They run in one process, or with -processes in one process each
+// (remote.go). A workload that needs a long log or a large snapshot writes it directly into the stores before the nodes
+// start (seed.go).
 package hashi
 
 import (
@@ -21,26 +17,23 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// Library is what a program knows of the library that it is built with.
+// Library holds the parts of a peer that depend on the library under test.
 type Library struct {
-	// Stores are stores by the name that -store gives them. Those that every library
-	// can have are known here: mem, and raft-wal. A name with +cache is that of a store
-	// behind a raft.LogCache.
+	// Stores maps values of -store to stores. The stores mem and raft-wal are always available.
 	Stores map[string]OpenStore
 
-	// Transports are transports by the name that -transport gives them. TCP is known here.
+	// Transports maps values of -transport to transports. Plain TCP is always available.
 	Transports map[string]OpenTransport
 
-	// Reads are ways for a leader to make sure that it may answer a read, by the name
-	// that -method gives them. VerifyLeader is known here.
+	// Reads maps values of -method to methods of linearizable reading. The method verify is always available.
 	Reads map[string]ReadMethod
 
 	// OpenHost starts a server of many groups, for -groups. It is nil if the library has none.
 	OpenHost hosts.Open
 }
 
-// OpenTransport opens the transport of a server, which listens at its address until it is closed. All servers are in
-// this process.
+// OpenTransport opens a transport that listens at the server's address until closing is called. Transports other than
+// TCP are only used with all servers in one process.
 type OpenTransport func(raft.Server, hclog.Logger) (trans raft.Transport, closing func() error, err error)
 
 func openTCP(s raft.Server, logger hclog.Logger) (raft.Transport, func() error, error) {
@@ -51,13 +44,13 @@ func openTCP(s raft.Server, logger hclog.Logger) (raft.Transport, func() error, 
 	return trans, trans.Close, nil
 }
 
-// A ReadMethod is a way to read.
+// A ReadMethod is a way for the leader to confirm that it may answer a read.
 type ReadMethod struct {
-	Configure func(*raft.Config) // what it needs of every node; nil for nothing
+	Configure func(*raft.Config) // Configure changes the configuration of every node. It may be nil.
 	Read      func(*raft.Raft) error
 }
 
-// Main is the program. See [load.Main].
+// Main runs a peer for the given library. See [load.Main].
 func Main(lib Library) {
 	hosts.Serve(lib.OpenHost)
 	if load.IsChild() {
@@ -72,7 +65,6 @@ func Main(lib Library) {
 		"restart":  restart,
 		"catchup":  catchup,
 		"snapshot": snapshot,
-		"failover": failover,
 		"kill":     kill,
 	} {
 		workloads[name] = func(f load.Flags) (load.Metrics, error) {

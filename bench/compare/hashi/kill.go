@@ -9,9 +9,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// kill measures how long writes stand still when the leader's process is killed: from the signal to the
-// next write that succeeds, over as many deaths as there are in the time, one at least. Each node has a
-// process of its own.
+// kill measures the time from killing the leader's process to the next successful write. It kills leaders until the
+// measured time is over, and at least once. Each node runs in its own process.
 func kill(lib Library, f load.Flags) (load.Metrics, error) {
 	if f.Nodes < 3 || f.Processes != f.Nodes || f.Store == "mem" || f.Transport != "" {
 		return nil, fmt.Errorf("kill with %d nodes in %d processes on store %s: %w", f.Nodes, f.Processes, f.Store, load.ErrUnsupported)
@@ -41,8 +40,8 @@ func (c *cluster) killLeaders(f load.Flags) (load.Metrics, error) {
 	if err != nil {
 		return nil, err
 	}
-	var still []time.Duration
-	for begin := time.Now(); len(still) == 0 || time.Since(begin) < f.Time; {
+	var outages []time.Duration
+	for begin := time.Now(); len(outages) == 0 || time.Since(begin) < f.Time; {
 		start := time.Now()
 		if err := leader.child.Kill(); err != nil {
 			return nil, fmt.Errorf("killing the leader: %w", err)
@@ -52,7 +51,7 @@ func (c *cluster) killLeaders(f load.Flags) (load.Metrics, error) {
 		if leader, err = c.nextLeader(others, commands); err != nil {
 			return nil, err
 		}
-		still = append(still, time.Since(start))
+		outages = append(outages, time.Since(start))
 		if err := dead.resume(); err != nil {
 			return nil, fmt.Errorf("starting the old leader again: %w", err)
 		}
@@ -60,17 +59,17 @@ func (c *cluster) killLeaders(f load.Flags) (load.Metrics, error) {
 			return nil, err
 		}
 	}
-	slices.Sort(still)
+	slices.Sort(outages)
 	return load.Metrics{
-		"seconds": still[len(still)/2].Seconds(),
-		"deaths":  float64(len(still)),
-		"p50":     float64(still[len(still)/2].Microseconds()),
-		"p90":     float64(still[len(still)*9/10].Microseconds()),
-		"max":     float64(still[len(still)-1].Microseconds()),
+		"seconds": outages[len(outages)/2].Seconds(),
+		"deaths":  float64(len(outages)),
+		"p50":     float64(outages[len(outages)/2].Microseconds()),
+		"p90":     float64(outages[len(outages)*9/10].Microseconds()),
+		"max":     float64(outages[len(outages)-1].Microseconds()),
 	}, nil
 }
 
-// nextLeader returns the first node that carries out a write.
+// nextLeader sends writes to all given nodes, and returns the first node on which a write succeeds.
 func (c *cluster) nextLeader(nodes []*remote, commands *commands) (*remote, error) {
 	found := make(chan *remote, len(nodes))
 	over := make(chan struct{})
@@ -102,11 +101,12 @@ func (c *cluster) nextLeader(nodes []*remote, commands *commands) (*remote, erro
 	case r := <-found:
 		return r, nil
 	case <-time.After(patience):
-		return nil, errors.New("no node has carried out a write")
+		return nil, fmt.Errorf("no node accepted a write within %v", patience)
 	}
 }
 
-// agree waits until all nodes have applied as much as the leader, whose process the next death needs.
+// agree writes one command and waits until all nodes have applied it, so that the cluster is healthy before the next
+// kill.
 func (c *cluster) agree(leader *remote, commands *commands) error {
 	if err := leader.write(commands.next()); err != nil {
 		return fmt.Errorf("writing through the leader: %w", err)

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// fsm is a machine as an FSM. It takes no snapshots; those that it restores are made by
-// [past.writeSnapshot].
+// An fsm adapts a [load.Machine] to [raft.FSM]. It takes no snapshots, and only restores those from
+// [seed.writeSnapshot].
 type fsm struct{ *load.Machine }
 
 // NewFSM returns an FSM that applies its commands to m.
@@ -19,11 +19,11 @@ func NewFSM(m *load.Machine) raft.FSM { return fsm{m} }
 func (f fsm) Apply(l *raft.Log) interface{} { return f.Machine.Apply(l.Data) }
 
 func (f fsm) Snapshot() (raft.FSMSnapshot, error) {
-	return nil, errors.New("a snapshot was to be taken, which is no part of any workload")
+	return nil, errors.New("the benchmark's FSM takes no snapshots")
 }
 
-// Restore applies a snapshot piece by piece, so the machine's state tells whether all
-// of it has come.
+// Restore applies each piece of the snapshot as a command, so that the machine's state shows whether the whole snapshot
+// has arrived.
 func (f fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	f.Machine.Restore(load.State{})

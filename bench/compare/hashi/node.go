@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -14,49 +13,40 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// spec says what a node is: all that its process must know.
+// A spec holds the settings of one node. The parent sends it to a child as JSON.
 type spec struct {
 	Server    raft.Server
 	Dir       string
 	Store     string
-	Method    string // of reading
-	Past      past
+	Method    string // This is the method of reading.
+	Seed      seed
 	Transport string
-	Flush     time.Duration // see [load.Flags]
+	Flush     time.Duration // Each flush is delayed by this long.
 	Memory    int
 }
 
-// node is a server in this process. It can be started again after it was stopped.
+// A node is a server in this process. It can be started again after it was stopped.
 type node struct {
 	spec
-	configure func(*raft.Config) // nil: nothing to change
+	configure func(*raft.Config) // This function is nil if the node uses the default configuration.
 	connect   OpenTransport
 	open      OpenStore
-	cached    bool // behind a raft.LogCache
 	flushes   Flushes
-	ballast   []byte // as much as spec.Memory says
+	ballast   []byte // The ballast occupies spec.Memory MiB.
 
-	// Of one run.
+	// These fields are replaced at each start.
 	machine *load.Machine
 	store   Store
-	logs    raft.LogStore
 	snaps   *raft.FileSnapshotStore
 	trans   raft.Transport
-	closing func() error // of the transport
+	closing func() error // This function closes the transport.
 	raft    *raft.Raft
 }
 
-// cacheSuffix in the name of a store asks for a log cache of cacheSize entries.
-const (
-	cacheSuffix = "+cache"
-	cacheSize   = 512
-)
-
 func newNode(lib Library, s spec) (*node, error) {
-	name, cached := strings.CutSuffix(s.Store, cacheSuffix)
-	open, ok := lib.Stores[name]
+	open, ok := lib.Stores[s.Store]
 	if !ok {
-		open, ok = common[name]
+		open, ok = common[s.Store]
 	}
 	if !ok {
 		return nil, fmt.Errorf("store %q: %w", s.Store, load.ErrUnsupported)
@@ -72,21 +62,15 @@ func newNode(lib Library, s spec) (*node, error) {
 		return nil, err
 	}
 	return &node{
-		spec: s, configure: lib.Reads[s.Method].Configure, connect: connect, open: open, cached: cached,
+		spec: s, configure: lib.Reads[s.Method].Configure, connect: connect, open: open,
 		flushes: Flushes{extra: s.Flush}, ballast: bytes.Repeat([]byte{1}, s.Memory<<20),
 	}, nil
 }
 
-// openDisk opens what the node has on disk.
+// openDisk opens the node's log store and snapshot store.
 func (n *node) openDisk() (err error) {
 	if n.store, err = n.open(n.Dir, &n.flushes); err != nil {
 		return fmt.Errorf("opening the store: %w", err)
-	}
-	n.logs = n.store
-	if n.cached {
-		if n.logs, err = raft.NewLogCache(cacheSize, n.store); err != nil {
-			return fmt.Errorf("making the log cache: %w", err)
-		}
 	}
 	if n.snaps, err = raft.NewFileSnapshotStoreWithLogger(n.Dir, 1, hclog.NewNullLogger()); err != nil {
 		return fmt.Errorf("opening the snapshots: %w", err)
@@ -94,7 +78,7 @@ func (n *node) openDisk() (err error) {
 	return nil
 }
 
-// start starts Raft on the open disk, at the node's address.
+// start starts Raft at the node's address. The stores must be open.
 func (n *node) start() (err error) {
 	logger := hclog.NewNullLogger()
 	if n.trans, n.closing, err = n.connect(n.Server, logger); err != nil {
@@ -108,22 +92,22 @@ func (n *node) start() (err error) {
 		n.configure(conf)
 	}
 	n.machine = load.NewMachine()
-	n.raft, err = raft.NewRaft(conf, NewFSM(n.machine), n.logs, n.store, n.snaps, n.trans)
+	n.raft, err = raft.NewRaft(conf, NewFSM(n.machine), n.store, n.store, n.snaps, n.trans)
 	if err != nil {
 		return fmt.Errorf("starting node %s: %w", n.Server.ID, err)
 	}
 	return nil
 }
 
-// prepare gives the node its past, and leaves its disk open.
+// prepare opens the node's stores and writes the seed into them. The stores stay open.
 func (n *node) prepare() error {
 	if err := n.openDisk(); err != nil {
 		return err
 	}
-	return n.Past.write(n.logs, n.store, n.snaps)
+	return n.Seed.write(n.store, n.store, n.snaps)
 }
 
-// begin gives the node its past and starts it.
+// begin writes the node's seed and starts the node.
 func (n *node) begin() error {
 	if err := n.prepare(); err != nil {
 		return err
@@ -131,7 +115,7 @@ func (n *node) begin() error {
 	return n.start()
 }
 
-// resume starts the node on what its disk has.
+// resume starts the node with the data that its stores already have.
 func (n *node) resume() error {
 	if err := n.openDisk(); err != nil {
 		return err
@@ -139,15 +123,7 @@ func (n *node) resume() error {
 	return n.start()
 }
 
-// kill ends the node as it is seen by others: it is no longer heard, and hears nothing.
-// It remains to be stopped.
-func (n *node) kill() error {
-	err := n.closing()
-	n.raft.Shutdown()
-	return err
-}
-
-// stop stops the node in good order, if it was started.
+// stop shuts the node down and closes its stores. It does nothing if the node is not running.
 func (n *node) stop() error {
 	if n.raft == nil {
 		return nil
@@ -159,14 +135,21 @@ func (n *node) stop() error {
 
 func (n *node) leads() bool { return n.raft != nil && n.raft.State() == raft.Leader }
 
-// handOver makes the node, if it leads, give its leadership to another.
+// campaign makes the node start an election now, which saves the run an election timeout. Both libraries check their
+// election timer at once when HeartbeatTimeout is lowered.
+func (n *node) campaign() error {
+	usual := n.raft.ReloadableConfig()
+	lowered := usual
+	lowered.HeartbeatTimeout -= time.Millisecond
+	return errors.Join(n.raft.ReloadConfig(lowered), n.raft.ReloadConfig(usual))
+}
+
+// handOver transfers the node's leadership to another server.
 func (n *node) handOver(to raft.Server) error {
 	return n.raft.LeadershipTransferToServer(to.ID, to.Address).Error()
 }
 
-// report returns what the node says of itself if it has its process to itself.
+// report returns the node's state and the usage of this process, in which no other node may run.
 func (n *node) report() (load.Report, error) {
-	usage, err := load.Self()
-	usage.Flushes = n.flushes.Count()
-	return load.Report{State: n.machine.State(), Usage: usage}, err
+	return load.Report{State: n.machine.State(), Usage: load.Usage{Flushes: n.flushes.Count()}}.WithProcess()
 }

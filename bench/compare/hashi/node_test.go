@@ -12,40 +12,16 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// The nodes of a cluster in several processes are this program again.
+// TestMain runs a node instead of the tests if a test has started this process as its child.
 func TestMain(m *testing.M) {
 	if load.IsChild() {
-		serveRemote(bent)
+		serveRemote(corrupting)
 		return
 	}
 	os.Exit(m.Run())
 }
 
-func TestStoreNames(t *testing.T) {
-	lib := Library{Stores: map[string]OpenStore{"own": common["mem"]}}
-	for name, cached := range map[string]bool{"own": false, "mem": false, "raft-wal": false, "own+cache": true} {
-		n, err := newNode(lib, spec{Store: name, Dir: t.TempDir()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := n.openDisk(); err != nil {
-			t.Fatal(err)
-		}
-		if _, is := n.logs.(*raft.LogCache); is != cached {
-			t.Errorf("%s: the log store is a %T", name, n.logs)
-		}
-		if err := n.store.Close(); err != nil {
-			t.Error(err)
-		}
-	}
-	for _, name := range []string{"", "other", "other+cache", "cache"} {
-		if _, err := newNode(lib, spec{Store: name, Dir: t.TempDir()}); !errors.Is(err, load.ErrUnsupported) {
-			t.Errorf("store %q: %v", name, err)
-		}
-	}
-}
-
-// What cannot be measured is refused before anything is started.
+// A workload returns ErrUnsupported for flags with which it cannot run.
 func TestUnsupported(t *testing.T) {
 	lib := Library{Stores: map[string]OpenStore{"own": common["mem"]}}
 	cluster := load.Flags{Store: "own", Nodes: 3, Processes: 1, Size: 8, Clients: 1, Time: time.Second}
@@ -57,37 +33,34 @@ func TestUnsupported(t *testing.T) {
 		{"two processes", write, func(f *load.Flags) { f.Processes = 2 }},
 		{"no such store", write, func(f *load.Flags) { f.Store = "other" }},
 		{"no such method", read, func(f *load.Flags) { f.Method = "guess" }},
-		{"memory is lost", restart, func(f *load.Flags) { f.Store = "mem" }},
-		{"memory is lost", failover, func(f *load.Flags) { f.Store = "mem" }},
-		{"no majority without one", catchup, func(f *load.Flags) { f.Nodes = 2 }},
-		{"no majority without one", snapshot, func(f *load.Flags) { f.Nodes = 2 }},
-		{"no majority without one", failover, func(f *load.Flags) { f.Nodes = 2 }},
+		{"a restart without files", restart, func(f *load.Flags) { f.Store = "mem" }},
+		{"no majority while one node is down", catchup, func(f *load.Flags) { f.Nodes = 2 }},
+		{"no majority while one node is down", snapshot, func(f *load.Flags) { f.Nodes = 2 }},
 		{"several processes", catchup, func(f *load.Flags) { f.Processes = 3 }},
-		{"several processes", failover, func(f *load.Flags) { f.Processes = 3 }},
 	} {
 		f := cluster
 		f.Dir = t.TempDir()
 		tt.change(&f)
 		if _, err := tt.workload(lib, f); !errors.Is(err, load.ErrUnsupported) {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: got the error %v, want ErrUnsupported", tt.name, err)
 		}
 	}
 }
 
-// bentStore loses its entries' last byte on the third node.
-type bentStore struct{ memStore }
+// A corruptingStore drops the last byte of each command that is read from it. Only the third node gets such a store.
+type corruptingStore struct{ memStore }
 
-var bent = Library{Stores: map[string]OpenStore{"bent": openBent}}
+var corrupting = Library{Stores: map[string]OpenStore{"corrupting": openCorrupting}}
 
-func openBent(dir string, _ *Flushes) (Store, error) {
+func openCorrupting(dir string, _ *Flushes) (Store, error) {
 	s := memStore{raft.NewInmemStore()}
 	if filepath.Base(dir) == "n3" {
-		return bentStore{s}, nil
+		return corruptingStore{s}, nil
 	}
 	return s, nil
 }
 
-func (s bentStore) GetLog(index uint64, e *raft.Log) error {
+func (s corruptingStore) GetLog(index uint64, e *raft.Log) error {
 	err := s.memStore.GetLog(index, e)
 	if e.Type == raft.LogCommand && len(e.Data) > 0 {
 		e.Data = e.Data[:len(e.Data)-1]
@@ -95,28 +68,15 @@ func (s bentStore) GetLog(index uint64, e *raft.Log) error {
 	return err
 }
 
-// A measurement fails if a node has applied something else than the others.
+// A measurement fails if one node has applied other commands than the rest.
 func TestDisagreement(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for elections, for seconds: not with -short")
-	}
-	tests := make(map[string]func(*testing.T))
-	for _, tt := range []struct {
-		name      string
-		processes int
-		workload  func(Library, load.Flags) (load.Metrics, error)
-	}{
-		{"write", 1, write}, {"write, three processes", 3, write}, {"catchup", 1, catchup}, {"failover", 1, failover},
-	} {
-		tests[tt.name] = func(t *testing.T) {
-			_, err := tt.workload(bent, load.Flags{
-				Store: "bent", Nodes: 3, Processes: tt.processes, Clients: 2,
-				Size: 16, Entries: 20, Time: 50 * time.Millisecond, Dir: t.TempDir(),
-			})
-			if err == nil || !strings.Contains(err.Error(), "not the same") {
-				t.Errorf("a node that applies something else is no failure: %v", err)
-			}
+	for _, processes := range []int{1, 3} {
+		_, err := write(corrupting, load.Flags{
+			Store: "corrupting", Nodes: 3, Processes: processes, Clients: 2,
+			Size: 16, Entries: 20, Time: 50 * time.Millisecond, Dir: t.TempDir(),
+		})
+		if err == nil || !strings.Contains(err.Error(), "not the same") {
+			t.Errorf("with %d processes the error is %v, want one that says that the nodes differ", processes, err)
 		}
 	}
-	together(t, tests)
 }

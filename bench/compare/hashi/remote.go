@@ -9,19 +9,18 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// remote is a node in a process of its own. It is asked one question at a time, and
-// answers each.
+// A remote is a node in a child process. The child answers one question at a time.
 type remote struct {
 	spec  spec
 	child *load.Child
 }
 
-// question is what a remote is told to do. Exactly one field is set.
+// A question tells a child what to do. Exactly one field is set.
 type question struct {
-	Begin    *spec        // be this node
-	Resume   *spec        // be this node again, with what it left on disk
-	Write    []byte       // a command, which succeeds only if this node leads
-	HandOver *raft.Server // give the leadership to this one
+	Begin    *spec        // The child writes this node's seed and starts the node.
+	Resume   *spec        // The child starts this node with its existing files.
+	Write    []byte       // The child applies this command, which succeeds only on the leader.
+	HandOver *raft.Server // The child transfers its leadership to this server.
 	Report   bool
 }
 
@@ -30,7 +29,7 @@ type answer struct {
 	Report load.Report
 }
 
-// startRemote starts a process that is to be the node s.
+// startRemote starts a child process for the node s. The node itself is not started yet.
 func startRemote(s spec) (*remote, error) {
 	child, err := load.StartChild()
 	if err != nil {
@@ -42,10 +41,10 @@ func startRemote(s spec) (*remote, error) {
 func (r *remote) call(q question) (answer, error) {
 	var a answer
 	if err := r.child.Send(q); err != nil {
-		return a, fmt.Errorf("asking node %s: %w", r.spec.Server.ID, err)
+		return a, fmt.Errorf("sending a request to node %s: %w", r.spec.Server.ID, err)
 	}
 	if err := r.child.Receive(&a); err != nil {
-		return a, fmt.Errorf("hearing from node %s: %w", r.spec.Server.ID, err)
+		return a, fmt.Errorf("reading the answer of node %s: %w", r.spec.Server.ID, err)
 	}
 	if a.Error != "" {
 		return a, fmt.Errorf("node %s: %s", r.spec.Server.ID, a.Error)
@@ -53,7 +52,7 @@ func (r *remote) call(q question) (answer, error) {
 	return a, nil
 }
 
-// begin is [node.begin] there.
+// begin calls [node.begin] in the child.
 func (r *remote) begin() error {
 	_, err := r.call(question{Begin: &r.spec})
 	return err
@@ -67,13 +66,13 @@ func (r *remote) resume() (err error) {
 	return err
 }
 
-// write has the node apply a command, and returns when it has.
+// write makes the node apply a command, and waits for the result.
 func (r *remote) write(command []byte) error {
 	_, err := r.call(question{Write: command})
 	return err
 }
 
-// handOver is [node.handOver] there.
+// handOver calls [node.handOver] in the child.
 func (r *remote) handOver(to raft.Server) error {
 	_, err := r.call(question{HandOver: &to})
 	return err
@@ -85,11 +84,10 @@ func (r *remote) Report() (load.Report, error) {
 	return a.Report, err
 }
 
-// stop ends the process, which stops when nobody can ask it any more.
+// stop closes the child's input, which makes the child exit.
 func (r *remote) stop() error { return r.child.Stop() }
 
-// serveRemote is the other side: it answers until there are no more questions, because
-// whoever asks is done or gone.
+// serveRemote runs in the child. It answers questions until the parent closes standard input or dies.
 func serveRemote(lib Library) {
 	s := served{lib: lib}
 	questions, answers := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
@@ -108,7 +106,7 @@ func serveRemote(lib Library) {
 	}
 }
 
-// served is the node that a remote is, once it has begun.
+// A served holds the node of a child process. The node is nil until the parent starts it.
 type served struct {
 	lib  Library
 	node *node

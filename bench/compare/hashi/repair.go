@@ -10,19 +10,18 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// This file is about nodes that were down, and are behind.
+// This file has the workloads in which a node recovers after it was down.
 
-// restart measures how long the only node of a cluster takes from opening its stores
-// until it has applied its log. An election is part of that; the metric open is the
-// time before, until NewRaft returns.
+// restart measures the time from opening the stores of a single-node cluster until the node has applied its log,
+// including the election. The metric open is the time until NewRaft returns.
 func restart(lib Library, f load.Flags) (load.Metrics, error) {
 	f.Nodes = 1
-	c, err := newStanding(lib, f, 1)
+	c, err := newStoppedCluster(lib, f, 1)
 	if err != nil {
 		return nil, err
 	}
 	n := c.nodes[0]
-	if err := errors.Join(n.prepareAndClose(), forget()); err != nil {
+	if err := errors.Join(n.prepareAndClose(), resetPeakMemory()); err != nil {
 		return nil, err
 	}
 	var open time.Duration
@@ -36,44 +35,43 @@ func restart(lib Library, f load.Flags) (load.Metrics, error) {
 	})
 	if err == nil {
 		m["open"] = open.Seconds()
-		err = load.Agree(n.machine, n.Past.machine())
+		err = load.Agree(n.machine, n.Seed.machine())
 	}
 	return m, errors.Join(err, c.stop())
 }
 
-// catchup measures how long a follower that has missed the whole log takes from opening
-// its stores until it has applied it.
+// catchup measures the time that a follower with an empty log needs to open its stores, fetch the leader's log and
+// apply it.
 func catchup(lib Library, f load.Flags) (load.Metrics, error) {
-	c, err := newStanding(lib, f, 3)
+	c, err := newStoppedCluster(lib, f, 3)
 	if err != nil {
 		return nil, err
 	}
 	last := c.nodes[len(c.nodes)-1]
-	last.Past.Entries = 0
+	last.Seed.Entries = 0
 	if err := last.prepareAndClose(); err != nil {
 		return nil, err
 	}
 	return c.bringBack(f, last)
 }
 
-// snapshot measures how long a follower that is sent a snapshot takes from opening its
-// stores until it has restored it.
+// snapshot measures the time that a follower needs to open its stores, receive the leader's snapshot and restore it.
 func snapshot(lib Library, f load.Flags) (load.Metrics, error) {
-	c, err := newStanding(lib, f, 3)
+	c, err := newStoppedCluster(lib, f, 3)
 	if err != nil {
 		return nil, err
 	}
 	for _, n := range c.nodes {
-		n.Past.Snapshot = true
-		n.Past.Size = min(f.Size, snapshotPiece)
-		n.Past.Entries = f.Size / n.Past.Size
+		n.Seed.Snapshot = true
+		n.Seed.Size = min(f.Size, snapshotPiece)
+		n.Seed.Entries = f.Size / n.Seed.Size
 	}
 	return c.bringBack(f, c.nodes[len(c.nodes)-1])
 }
 
-// newStanding makes at least so many nodes, which do not run, and whose disks outlive
-// them.
-func newStanding(lib Library, f load.Flags, nodes int) (*cluster, error) {
+// newStoppedCluster makes a cluster without starting it. The cluster must have at least the given number of nodes, all
+// in this process and with stores on disk.
+func newStoppedCluster(lib Library, f load.Flags, nodes int) (*cluster, error) {
 	if f.Processes != 1 || f.Store == "mem" || f.Nodes < nodes {
 		return nil, fmt.Errorf("%s with %d nodes in %d processes on store %s: %w",
 			f.Workload, f.Nodes, f.Processes, f.Store, load.ErrUnsupported)
@@ -81,7 +79,7 @@ func newStanding(lib Library, f load.Flags, nodes int) (*cluster, error) {
 	return newCluster(lib, f)
 }
 
-// prepareAndClose gives a node its past, and leaves it to be resumed.
+// prepareAndClose writes the node's seed and closes its store, so that resume can start the node.
 func (n *node) prepareAndClose() error {
 	if err := n.prepare(); err != nil {
 		return err
@@ -89,45 +87,43 @@ func (n *node) prepareAndClose() error {
 	return n.store.Close()
 }
 
-// bringBack starts all nodes but the last, and measures how long that one takes to join
-// them.
+// bringBack starts all nodes except the last, and measures how long the last node takes to catch up with them.
 func (c *cluster) bringBack(f load.Flags, last *node) (load.Metrics, error) {
 	up := &cluster{nodes: c.nodes[:len(c.nodes)-1]}
-	m, err := up.awaken(f, last)
+	m, err := up.timeCatchUp(f, last)
 	if err == nil {
 		err = load.Agree(c.Machines()...)
 	}
 	return m, errors.Join(err, c.stop())
 }
 
-// awaken starts the cluster, and measures how long a node takes that is missing in it.
-// The longer a leader has missed a follower, the longer it may wait until it tries again
-// to reach it. That is chance, and not what is measured: so the leader is a new one.
-func (c *cluster) awaken(f load.Flags, missing *node) (load.Metrics, error) {
+// timeCatchUp starts the cluster, and measures how long the missing node takes to catch up. The leadership is
+// transferred just before the node starts, because the old leader's retry backoff would add a random delay.
+func (c *cluster) timeCatchUp(f load.Flags, missing *node) (load.Metrics, error) {
 	if err := c.begin(); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(c.settle(), forget()); err != nil {
+	if err := errors.Join(c.settle(), resetPeakMemory()); err != nil {
 		return nil, err
 	}
 	old, fresh := c.nodes[0], c.nodes[1]
 	if err := old.handOver(fresh.Server); err != nil {
-		return nil, fmt.Errorf("making another leader: %w", err)
+		return nil, fmt.Errorf("transferring the leadership: %w", err)
 	}
-	if err := await("another leads", func() (bool, error) { return fresh.leads(), nil }); err != nil {
+	if err := await("the second node is the leader", func() (bool, error) { return fresh.leads(), nil }); err != nil {
 		return nil, err
 	}
 	return load.Task(f.Options(), func() error {
 		if err := missing.resume(); err != nil {
 			return err
 		}
-		return missing.machine.Wait(uint64(old.Past.Entries), patience)
+		return missing.machine.Wait(uint64(old.Seed.Entries), patience)
 	})
 }
 
-// forget rids the process of what it took to make the past: garbage, and a peak of memory
-// that is no part of the task.
-func forget() error {
+// resetPeakMemory frees the garbage from writing the seed and resets the process's peak resident memory, so that the
+// task's peak excludes the set-up.
+func resetPeakMemory() error {
 	debug.FreeOSMemory()
 	if err := os.WriteFile("/proc/self/clear_refs", []byte("5"), 0); err != nil {
 		return fmt.Errorf("resetting the peak of memory: %w", err)

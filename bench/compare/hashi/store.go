@@ -11,22 +11,21 @@ import (
 	"github.com/hashicorp/raft-wal/metadb"
 )
 
-// Store is log and stable store in one.
+// A Store is both a log store and a stable store.
 type Store interface {
 	raft.LogStore
 	raft.StableStore
 	io.Closer
 }
 
-// Flushes counts how often stores have made the disk write what they were given. What a
-// store flushes now and then for itself, when a file grows or another is begun, is not
-// counted.
+// Flushes counts the flushes that calls to a store have caused. It misses occasional internal flushes, such as those
+// for growing a file or starting a segment.
 type Flushes struct {
 	n     atomic.Uint64
-	extra time.Duration // that each takes in addition
+	extra time.Duration // Each flush is delayed by this long.
 }
 
-// Count is how many there were.
+// Count returns the number of flushes so far.
 func (f *Flushes) Count() uint64 { return f.n.Load() }
 
 func (f *Flushes) add(n uint64) {
@@ -34,18 +33,17 @@ func (f *Flushes) add(n uint64) {
 	time.Sleep(time.Duration(n) * f.extra)
 }
 
-// Costs are how many flushes a store needs for a call of each kind.
+// Costs holds the number of flushes that a store needs for each kind of call.
 type Costs struct{ Append, Delete, Set uint64 }
 
-// BoltCommit is how many flushes a transaction of bbolt costs: one for the pages, one
-// for the meta page that makes them valid.
+// BoltCommit is the number of flushes in a bbolt transaction: one for the data pages and one for the meta page.
 const BoltCommit = 2
 
-// BoltCosts are those of a store in which every call is a transaction.
+// BoltCosts are the costs of a store in which every call is a bbolt transaction.
 var BoltCosts = Costs{Append: BoltCommit, Delete: BoltCommit, Set: BoltCommit}
 
-// Counting counts what a store flushes. A store that counts is a struct of a Counting and,
-// one level deeper, of the store itself:
+// Counting wraps the methods of a store that write, and counts their flushes. A counting store embeds Counting, and
+// embeds the real store one level deeper:
 //
 //	type boltStore struct {
 //		Counting
@@ -54,15 +52,15 @@ var BoltCosts = Costs{Append: BoltCommit, Delete: BoltCommit, Set: BoltCommit}
 //
 //	type boltMethods struct{ *raftboltdb.BoltStore }
 //
-// Then the methods that write are those of Counting, which hide the deeper ones, and
-// every optional method that the library looks for is still there.
+// The methods of Counting then hide the store's methods that write, and the library still finds all of the store's
+// optional methods.
 type Counting struct {
 	store   Store
 	flushes *Flushes
 	costs   Costs
 }
 
-// NewCounting counts what store flushes, in flushes.
+// NewCounting returns a Counting that adds the flushes of store to flushes.
 func NewCounting(store Store, flushes *Flushes, costs Costs) Counting {
 	return Counting{store, flushes, costs}
 }
@@ -97,25 +95,25 @@ func (c *Counting) SetUint64(key []byte, val uint64) error {
 	return c.store.SetUint64(key, val)
 }
 
-// CountSet counts a call that sets values and that not every library knows.
+// CountSet counts one write to the stable store. A peer calls it from methods that only its own library has.
 func (c *Counting) CountSet() { c.flushes.add(c.costs.Set) }
 
-// OpenStore opens a store in a directory, which exists, and makes it count.
+// OpenStore opens a store in an existing directory. The store adds its flushes to flushes.
 type OpenStore func(dir string, flushes *Flushes) (Store, error)
 
-// common are the stores that are the same with every library.
+// common holds the stores that work with both libraries.
 var common = map[string]OpenStore{
 	"mem":      func(string, *Flushes) (Store, error) { return memStore{raft.NewInmemStore()}, nil },
 	"raft-wal": OpenRaftWAL,
 }
 
-// memStore ends with the process that has it.
+// A memStore keeps its data in memory only.
 type memStore struct{ *raft.InmemStore }
 
 func (memStore) Close() error { return nil }
 
-// raftWAL is hashicorp/raft-wal. It closes what v0.4.0 leaves open: the database of
-// its metadata, whose lock would keep the directory from being opened again.
+// A raftWAL is a counting hashicorp/raft-wal. Its Close also closes the metadata database, which v0.4.0 leaves open.
+// That database's lock would prevent reopening the directory.
 type raftWAL struct {
 	Counting
 	walMethods
@@ -126,8 +124,8 @@ type walMethods struct{ *wal.WAL }
 
 var _ raft.MonotonicLogStore = (*raftWAL)(nil)
 
-// OpenRaftWAL opens a store of hashicorp/raft-wal. Entries cost a flush; what is
-// deleted and the stable values are in a bbolt file.
+// OpenRaftWAL opens a store of hashicorp/raft-wal. An append costs one flush. Deletions and stable values cost a bbolt
+// transaction.
 func OpenRaftWAL(dir string, flushes *Flushes) (Store, error) {
 	meta := new(metadb.BoltMetaDB)
 	s, err := wal.Open(dir, wal.WithMetaStore(meta))

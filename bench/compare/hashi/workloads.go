@@ -8,14 +8,14 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// write measures writing.
+// write measures the rate and latency of Apply.
 func write(lib Library, f load.Flags) (load.Metrics, error) {
 	return withCluster(lib, f, func(c *cluster) (load.Metrics, error) {
 		return load.Write(c, f.Options())
 	})
 }
 
-// read measures what it costs a leader to make sure that it may answer a read.
+// read measures how fast the leader confirms that it may answer a read.
 func read(lib Library, f load.Flags) (load.Metrics, error) {
 	method, ok := lib.Reads[f.Method]
 	switch {
@@ -30,7 +30,7 @@ func read(lib Library, f load.Flags) (load.Metrics, error) {
 	})
 }
 
-// idle measures a cluster that nobody calls.
+// idle measures a cluster that gets no calls.
 func idle(lib Library, f load.Flags) (load.Metrics, error) {
 	return withCluster(lib, f, func(c *cluster) (load.Metrics, error) {
 		return load.Idle(c, f.Options())

@@ -12,12 +12,12 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A cluster is all hosts, as a [load.Distributed] system.
+// A cluster consists of all hosts. It implements [load.Distributed].
 type cluster struct {
 	groups  int
-	first   *local // members[0]
+	first   *local // This is members[0], which gets all commands.
 	members []member
-	turn    atomic.Uint64 // selects the group for the next command
+	turn    atomic.Uint64 // This counter selects the group for the next command.
 }
 
 // start opens all hosts, and then starts all groups on them.
@@ -79,7 +79,7 @@ func (c *cluster) Propose(command []byte) error {
 // Machines implements [load.System]. It returns none: each host reports the sum of its groups through Remotes.
 func (c *cluster) Machines() []*load.Machine { return nil }
 
-// Flushes implements [load.System]. The fsyncs of hosts are not counted.
+// Flushes implements [load.System]. It returns 0: each host reports its flushes through Remotes.
 func (c *cluster) Flushes() uint64 { return 0 }
 
 // Remotes implements [load.Distributed].
@@ -113,5 +113,5 @@ func await(what string, interval time.Duration, condition func() (bool, error)) 
 			return err
 		}
 	}
-	return fmt.Errorf("not within %v: %s", timeout, what)
+	return fmt.Errorf("timed out after %v while waiting until %s", timeout, what)
 }

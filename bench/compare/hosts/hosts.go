@@ -29,13 +29,16 @@ type Host interface {
 	// Propose returns when this host has applied the command.
 	Propose(group int, command []byte) error
 
+	// Flushes returns how often the host has waited for its disk, or 0 if the library does not count that.
+	Flushes() uint64
+
 	Close() error
 }
 
 // A Spec describes one host.
 type Spec struct {
 	Index     int
-	Addresses []string // of all hosts
+	Addresses []string // These are the addresses of all hosts, by index.
 	Dir       string
 	Store     string
 	Groups    int
@@ -96,7 +99,7 @@ func kill(c *cluster, f load.Flags) (load.Metrics, error) {
 			leaderless = append(leaderless, group)
 		}
 	}
-	time.Sleep(f.Time / 5) // the warm-up, as in every workload
+	time.Sleep(f.Time / 5) // This is the warm-up, as in every workload.
 
 	child, start := c.members[victim].(remote).child, time.Now()
 	c.members = c.members[:victim]

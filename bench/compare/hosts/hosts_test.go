@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -10,12 +11,12 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// fakeCluster is three hosts with two groups, which apply every command at once.
+// A fakeCluster has three hosts with two groups. The hosts apply every command at once.
 type fakeCluster struct {
 	mu       sync.Mutex
 	machines [3][2]*load.Machine
 	leaders  [2]int
-	shift    int // the last host applies the commands of a group to the group so many further on
+	shift    int // If shift is 1, the last host applies each command to the wrong group.
 }
 
 type fakeHost struct {
@@ -24,7 +25,10 @@ type fakeHost struct {
 }
 
 func (h fakeHost) Start(group int, m *load.Machine) error { h.machines[h.index][group] = m; return nil }
-func (h fakeHost) Close() error                           { return nil }
+func (h fakeHost) Flushes() uint64 {
+	return h.machines[h.index][0].Count() + h.machines[h.index][1].Count()
+}
+func (h fakeHost) Close() error { return nil }
 
 func (h fakeHost) Leader(group int) int {
 	h.mu.Lock()
@@ -48,16 +52,33 @@ func (h fakeHost) Propose(group int, command []byte) error {
 	return nil
 }
 
+// The report of each host includes its flushes.
+func TestFlushes(t *testing.T) {
+	fake := new(fakeCluster)
+	c := &cluster{groups: 2}
+	err := c.start(func(s Spec) (Host, error) { return fakeHost{fake, s.Index}, nil }, load.Flags{Nodes: 3, Processes: 1})
+	if err = errors.Join(err, c.Propose(nil)); err != nil {
+		t.Fatal(err)
+	}
+	for i, host := range c.Remotes() {
+		if r, err := host.Report(); err != nil || r.Usage.Flushes != 1 {
+			t.Errorf("host %d reports %d flushes and the error %v, want 1 flush", i, r.Usage.Flushes, err)
+		}
+	}
+}
+
+// Each workload first moves the leaderships where it needs them. A run fails if a host applies a command to the
+// wrong group.
 func TestMeasure(t *testing.T) {
 	for _, tt := range []struct {
 		workload string
 		shift    int
-		want     string // in the error, or the leaders at the end
+		want     string // The error, followed by the final leaders, must contain this text.
 	}{
 		{"write", 0, "<nil> [0 0]"},
 		{"write", 1, "but not the same"},
 		{"idle", 0, "<nil> [2 1]"},
-		{"kill", 0, "not supported"}, // in one process
+		{"kill", 0, "not supported"}, // The workload kill needs a process for each host.
 		{"read", 0, "not supported"},
 	} {
 		c := &fakeCluster{leaders: [2]int{1, 2}, shift: tt.shift}

@@ -23,11 +23,11 @@ type member interface {
 	Close() error
 }
 
-// local is a host in this process.
+// A local is a host in this process.
 type local struct {
 	Host
 	index    int
-	machines []load.Machine // by group
+	machines []load.Machine // Each group has one machine.
 }
 
 func openLocal(open Open, spec Spec) (*local, error) {
@@ -50,20 +50,15 @@ func (l *local) arrange(leaders []int) (bool, error) {
 	return slices.Equal(seen, leaders), err
 }
 
-// Report combines the states of the host's groups. It leaves out the usage, which belongs to the process.
-func (l *local) Report() (r load.Report, _ error) {
-	for group := range l.machines {
-		state := l.machines[group].State()
-		r.State.Count += state.Count
-		r.State.Digest = 31*r.State.Digest + state.Digest
-	}
-	return r, nil
+// Report implements [load.Remote]. Of the usage it reports only the flushes, because the rest belongs to the process.
+func (l *local) Report() (load.Report, error) {
+	return load.Report{State: load.CombinedState(l.machines), Usage: load.Usage{Flushes: l.Flushes()}}, nil
 }
 
-// remote is a host in a child process, which runs [Serve].
+// A remote is a host in a child process, which runs [Serve].
 type remote struct{ child *load.Child }
 
-// A request tells a child what to do. At most one field is set; with none it asks for a report.
+// A request tells a child what to do. At most one field is set. An empty request asks for a report.
 type request struct {
 	Open        *Spec
 	StartGroups bool
@@ -135,7 +130,7 @@ func Serve(open Open) {
 			resp.Done, err = host.arrange(req.Arrange)
 		default:
 			if resp.Report, err = host.Report(); err == nil {
-				resp.Report.Usage, err = load.Self()
+				resp.Report, err = resp.Report.WithProcess()
 			}
 		}
 		if err == nil {

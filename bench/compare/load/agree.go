@@ -5,35 +5,32 @@ import (
 	"time"
 )
 
-// patience is how long all nodes may take to apply what the leader has. Tests shorten
-// it.
+// patience is how long the followers may take to catch up with the leader. Tests shorten it.
 var patience = time.Minute
 
-// pause is the time between two looks at a machine.
+// pause is the interval at which machines are polled.
 const pause = 200 * time.Microsecond
 
-// Agree waits until all machines have applied as many commands as the one that is
-// ahead, and returns an error if they have not within a minute, or if what they applied
-// differs in content or order. No command may be under way.
+// Agree waits until all machines have applied the same number of commands. It returns an error if that takes more than
+// a minute, or if the commands differ in content or order. No command may be in progress.
 func Agree(machines ...*Machine) error {
 	_, err := agree(time.Now().Add(patience), states(machines))
 	return err
 }
 
-// Wait waits until the machine has applied count commands or more, and returns an error
-// if it has not before timeout is over.
+// Wait waits until the machine has applied at least count commands. It returns an error after the timeout.
 func (m *Machine) Wait(count uint64, timeout time.Duration) error {
 	deadline := time.Now().Add(timeout)
 	for m.Count() < count {
 		if time.Now().After(deadline) {
-			return fmt.Errorf("applied %d of %d commands in %v", m.Count(), count, timeout)
+			return fmt.Errorf("the node applied only %d of %d commands within %v", m.Count(), count, timeout)
 		}
 		time.Sleep(pause)
 	}
 	return nil
 }
 
-// agree is Agree for nodes in any process. It returns what all have applied.
+// agree implements Agree for nodes in any process, and returns their common state.
 func agree(deadline time.Time, read func() ([]State, error)) (State, error) {
 	for {
 		nodes, err := read()
@@ -54,14 +51,14 @@ func agree(deadline time.Time, read func() ([]State, error)) (State, error) {
 	}
 }
 
-// same returns what nodes have in common if that is everything.
+// same returns the common state of the nodes, or an error if two states differ.
 func same(nodes []State) (State, error) {
 	if len(nodes) == 0 {
-		return State{}, fmt.Errorf("no machine")
+		return State{}, fmt.Errorf("the system has no machine to check")
 	}
 	for i, s := range nodes {
 		if s != nodes[0] {
-			return State{}, fmt.Errorf("nodes %d and %d applied %d commands, but not the same: digests %x and %x",
+			return State{}, fmt.Errorf("nodes %d and %d applied %d commands, but not the same ones: the digests are %x and %x",
 				1, i+1, s.Count, nodes[0].Digest, s.Digest)
 		}
 	}

@@ -9,9 +9,8 @@ import (
 	"os/exec"
 )
 
-// A Child is a process that runs this program again. Its parent speaks to it over its
-// standard input and hears from it over its standard output, in JSON values. It must end
-// when its input does, for then its parent is done or gone.
+// A Child is another process of this program. Parent and child exchange JSON values over the child's standard input and
+// output. The child must exit when its input ends, because its parent has then finished or died.
 type Child struct {
 	cmd   *exec.Cmd
 	stdin io.Closer
@@ -22,15 +21,14 @@ type Child struct {
 // childEnv is set in the environment of a child.
 const childEnv = "RAFT_COMPARE_CHILD"
 
-// IsChild says whether this process is a [Child]. A program that starts children asks it
-// before it does anything else.
+// IsChild reports whether this process is a [Child]. A program that starts children calls IsChild first in main.
 func IsChild() bool { return os.Getenv(childEnv) != "" }
 
-// StartChild starts a child with these arguments. A child can start none: one that took
-// itself for its parent would, and so would all that came of it, without end.
+// StartChild starts a child with the given arguments. It fails in a child, so that a program that forgets to call
+// [IsChild] cannot start processes without end.
 func StartChild(args ...string) (*Child, error) {
 	if IsChild() {
-		return nil, errors.New("a child starts no other processes: this program does not know that it is one")
+		return nil, errors.New("a child process tried to start a child of its own; main must check load.IsChild first")
 	}
 	c, err := startChild(args)
 	if err != nil {
@@ -61,16 +59,15 @@ func startChild(args []string) (*Child, error) {
 // Send sends v to the child.
 func (c *Child) Send(v any) error { return c.out.Encode(v) }
 
-// Receive waits for a value from the child, which must fit v, a pointer.
+// Receive waits for a value from the child and decodes it into v, which must be a pointer.
 func (c *Child) Receive(v any) error { return c.in.Decode(v) }
 
-// Kill ends the child at once, whatever it is doing, and waits until it is gone.
+// Kill kills the child and waits until it has exited.
 func (c *Child) Kill() error {
 	err := c.cmd.Process.Kill()
-	_ = c.cmd.Wait() // says that it was killed
+	_ = c.cmd.Wait() // The error only says that the child was killed.
 	return err
 }
 
-// Stop ends what the child hears, and waits until it has ended. Its error is that of a
-// child which failed, too.
+// Stop closes the child's input and waits until the child has exited. It returns an error if the child has failed.
 func (c *Child) Stop() error { return errors.Join(c.stdin.Close(), c.cmd.Wait()) }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The children of a test are this program.
+// TestMain acts as a child instead of running the tests if a test has started this process.
 func TestMain(m *testing.M) {
 	if IsChild() {
 		os.Exit(beChild(os.Args[1:]))
@@ -16,11 +16,12 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// noTest is the first argument of every child here: should it not know that it is one, it
-// runs no tests, which would start children again.
+// noTest is the first argument of every child in these tests. If a child fails to notice that it is a child, noTest
+// keeps it from running the tests and starting further children.
 const noTest = "-test.run=^$"
 
-// beChild says its arguments, then whatever it hears. It fails if it has more than noTest.
+// beChild sends its arguments to the parent and then echoes every value that it receives. Its exit status is not zero
+// if it has any argument besides noTest.
 func beChild(args []string) (status int) {
 	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	var said any = args
@@ -36,21 +37,21 @@ func TestChild(t *testing.T) {
 	}
 	var args []string
 	if err := c.Receive(&args); err != nil || !slices.Equal(args, []string{noTest}) {
-		t.Errorf("the child has arguments %q, error %v", args, err)
+		t.Errorf("the child reports the arguments %q, want only noTest (error: %v)", args, err)
 	}
 	for _, want := range []string{"one", "two"} {
 		var got string
 		err := errors.Join(c.Send(want), c.Receive(&got))
 		if err != nil || got != want {
-			t.Errorf("the child was told %s and heard %q, error %v", want, got, err)
+			t.Errorf("the parent sent %q, and the child echoed %q (error: %v)", want, got, err)
 		}
 	}
 	if err := c.Stop(); err != nil {
-		t.Errorf("stopping: %v", err)
+		t.Errorf("stopping the child: %v", err)
 	}
 }
 
-// Whoever stops a child learns that it failed.
+// Stop returns an error if the child has failed.
 func TestChildFails(t *testing.T) {
 	c, err := StartChild(noTest, "fail")
 	if err != nil {
@@ -61,7 +62,7 @@ func TestChildFails(t *testing.T) {
 	}
 }
 
-// A program that does not know that it is a child cannot start more and more of them.
+// StartChild fails in a child, so that processes cannot multiply without end.
 func TestChildStartsNone(t *testing.T) {
 	t.Setenv(childEnv, "1")
 	if c, err := StartChild(noTest); err == nil {

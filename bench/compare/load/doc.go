@@ -1,16 +1,13 @@
-// Package load measures a replicated state machine under load, whichever library
-// runs it: a program builds a cluster, wraps it in a [System] and lets [Write],
-// [Read], [Idle] or [Task] measure it. [Main] is the rest of such a program: its
-// flags, and its result as one JSON object on standard output. A [Child] is a process
-// for a node that is to have one of its own.
+// Package load measures a replicated state machine under load, independently of the library that runs it. A peer builds
+// a cluster, wraps the cluster in a [System], and passes it to [Write], [Read] or [Idle]. [Task] times a single action.
+// [Main] parses the peer's flags and prints the result as one JSON object. A [Child] runs a node in a separate process.
 //
-// The load is a closed loop: each client has one operation under way, and begins the
-// next when that has returned. A fifth of the time is run first and not counted.
+// The load is a closed loop: each client starts its next operation when the previous one has returned. A warm-up of a
+// fifth of the measured time comes first and is not counted.
 //
-// Afterwards all nodes must have applied the same commands in the same order, each
-// exactly once, or the measurement fails: see [Machine].
+// A measurement fails unless all nodes have applied the same commands in the same order, each exactly once. See
+// [Machine].
 //
-// The harness itself costs an operation one reading of the clock and one count in a
-// shared histogram, no allocation. A write allocates its command, which belongs to the
-// log then: that is part of the work, for every library alike.
+// The loop adds one reading of the clock and one update of a shared histogram to each operation. A write also allocates
+// its command, with every library alike.
 package load

@@ -6,19 +6,18 @@ import (
 	"time"
 )
 
-// A histogram counts durations. Its buckets are wide in proportion to what they hold:
-// quantiles are wrong by less than 1 %, in a few KiB however much is counted. It is
-// shared by all clients, for 1024 of them with one each would show in the memory
-// measured. The zero value is empty.
+// A histogram counts durations in a fixed amount of memory. The width of a bucket is proportional to its durations, so
+// a quantile is off by less than 1 %. All clients share one histogram, because 1,024 histograms would distort the
+// measured memory. The zero value is an empty histogram.
 type histogram struct {
 	count   atomic.Uint64
-	largest atomic.Int64 // exact, in nanoseconds
+	largest atomic.Int64 // This is the exact maximum, in nanoseconds.
 	buckets [buckets]atomic.Uint64
 }
 
 const (
-	precision = 7  // bits of a duration that tell its bucket, beneath its highest
-	longest   = 40 // bits of the longest duration told apart, 18 minutes in nanoseconds
+	precision = 7  // This many bits after a duration's highest bit select its bucket.
+	longest   = 40 // Durations of more bits, which exceed 18 minutes, share the last bucket.
 	buckets   = (longest - precision + 1) << precision
 )
 
@@ -34,8 +33,8 @@ func (h *histogram) record(d time.Duration) {
 	}
 }
 
-// quantile returns the duration that a share q of all is not above. It returns 0 if the
-// histogram is empty.
+// quantile returns the duration that the fraction q of all durations does not exceed. It returns 0 if the histogram is
+// empty.
 func (h *histogram) quantile(q float64) time.Duration {
 	rank := min(uint64(q*float64(h.count.Load())), h.count.Load()-1)
 	seen := uint64(0)
@@ -50,15 +49,15 @@ func (h *histogram) quantile(q float64) time.Duration {
 
 func (h *histogram) max() time.Duration { return time.Duration(h.largest.Load()) }
 
-// bucket returns the bucket of a duration of ns nanoseconds: small ones have one each,
-// others share one with those that begin with the same bits.
+// bucket returns the bucket for a duration of ns nanoseconds. Each short duration has its own bucket. Longer durations
+// share a bucket if their leading bits are equal.
 func bucket(ns uint64) int {
 	ns = min(ns, 1<<longest-1)
 	shift := max(bits.Len64(ns)-precision-1, 0)
 	return shift<<precision + int(ns>>shift)
 }
 
-// middle returns the middle of a bucket.
+// middle returns the duration in the middle of bucket i.
 func middle(i int) time.Duration {
 	shift := max(i>>precision-1, 0)
 	low := uint64(i-shift<<precision) << shift

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// Every duration comes back with an error of less than 1 %.
+// A quantile differs from the recorded duration by less than 1 %.
 func TestHistogramError(t *testing.T) {
 	for d := time.Duration(1); d < time.Hour/4; d += d/301 + 1 {
 		var h histogram
 		h.record(d)
-		h.record(time.Hour / 3) // so that d is not the largest, which is exact
+		h.record(time.Hour / 3) // The maximum is kept exactly, so d must not be the maximum.
 		if got := h.quantile(0.4); got < d-d/100 || got > d+d/100 {
-			t.Fatalf("%d ns became %d", d, got)
+			t.Fatalf("the duration %d ns was reported as %d ns", d, got)
 		}
 	}
 }
@@ -36,19 +36,19 @@ func TestHistogramQuantiles(t *testing.T) {
 		}
 	}
 	if want := all[len(all)-1]; h.max() != want || h.quantile(1) > want {
-		t.Errorf("maximum %v, quantile 1 is %v, want %v", h.max(), h.quantile(1), want)
+		t.Errorf("the maximum is %v and the quantile 1 is %v, want %v", h.max(), h.quantile(1), want)
 	}
 }
 
 func TestHistogramBounds(t *testing.T) {
 	var h histogram
 	if got := h.quantile(0.5); got != 0 {
-		t.Errorf("median of nothing is %v", got)
+		t.Errorf("the median of an empty histogram is %v, want 0", got)
 	}
-	h.record(-1) // a clock may be stepped
+	h.record(-1) // A clock that is set back can yield a negative duration.
 	h.record(1 << 62)
 	if h.count.Load() != 2 || h.max() != 1<<62 {
-		t.Errorf("counted %d, maximum %d", h.count.Load(), h.max())
+		t.Errorf("the histogram has %d durations and the maximum %d, want 2 and 1<<62", h.count.Load(), h.max())
 	}
 }
 
@@ -69,11 +69,11 @@ func TestBucketsAreInOrder(t *testing.T) {
 func TestRecordAllocatesNothing(t *testing.T) {
 	h := new(histogram)
 	if n := testing.AllocsPerRun(100, func() { h.record(time.Millisecond) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("record allocates %v times, want 0", n)
 	}
 }
 
-// BenchmarkLoop is what the harness costs an operation.
+// BenchmarkLoop measures the overhead that the loop adds to an operation.
 func BenchmarkLoop(b *testing.B) {
 	l := loop{}
 	l.phase.Store(measuring)

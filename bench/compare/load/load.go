@@ -13,8 +13,8 @@ import (
 
 // A System is a running cluster that has a leader and can be put under load.
 type System interface {
-	// Propose has a command applied, and returns when the leader has applied it. It
-	// is called by many goroutines. The command is the System's from then on.
+	// Propose replicates a command, and returns when the leader has applied it. Many goroutines call it at once. The
+	// System may keep the command.
 	Propose(command []byte) error
 
 	// Machines returns the machines of all nodes in this process.
@@ -29,48 +29,53 @@ type System interface {
 type Distributed interface {
 	System
 
-	// Remotes returns the other processes.
+	// Remotes returns the nodes that Machines and Flushes do not cover.
 	Remotes() []Remote
 }
 
-// A Remote is a process with one node of the cluster, other than the process that
-// measures.
+// A Remote is a node that is read through reports, usually because it runs in another process.
 type Remote interface {
-	// Report asks the process how far it is.
+	// Report returns the node's current state and usage.
 	Report() (Report, error)
 }
 
-// A Report is what a [Remote] says of itself: its machine's state, and [Self] with the
-// flushes of its stores. It may be sent as JSON.
+// A Report holds the state of a [Remote]'s machine and the resources that the Remote has used. A Report can be sent as
+// JSON.
 type Report struct {
 	State State
 	Usage Usage
 }
 
-// Options say what load is put on a system, and how long.
-type Options struct {
-	Clients int           // that call at the same time
-	Writers int           // that write beside the clients, in Read only
-	Size    int           // of a command, in bytes; at least 8
-	Time    time.Duration // that is measured; a fifth of it precedes it unmeasured
+// WithProcess returns the report with the usage of this process added. A [Child] calls it before it sends a report.
+func (r Report) WithProcess() (Report, error) {
+	u, err := Self()
+	return Report{r.State, r.Usage.add(u)}, err
+}
 
-	// Files to which profiles of the measured time are written, if they are named.
+// Options describe the load and its duration.
+type Options struct {
+	Clients int           // This many clients call at the same time.
+	Writers int           // In Read, this many additional goroutines write.
+	Size    int           // A command has this many bytes, at least 8.
+	Time    time.Duration // The measurement takes this long, after a warm-up of a fifth of it.
+
+	// Profiles of the measured time are written to these files, unless the names are empty.
 	CPUProfile, MemProfile string
 }
 
-// Metrics are results by name. Those of a loop are
+// Metrics are the results of a run, by name. [Write] and [Read] report:
 //
-//	rate        operations per second
-//	p50, p99, p999, max   latency, in µs
-//	cpu         µs per operation, of all processes, clients included
-//	allocs, bytes         allocated per operation, likewise
-//	rss         peak resident memory of all processes together, in MiB
-//	flushes     per operation, of all nodes
-//	perflush    commands per flush of one node
-//	writes      by the writers beside, per second
+//	rate                 operations per second
+//	p50, p99, p999, max  latency in µs
+//	cpu                  µs per operation, in all processes and including the clients
+//	allocs, bytes        allocations and allocated bytes per operation, in all processes
+//	rss                  the sum of the processes' peak resident memory, in MiB
+//	flushes              flushes per operation, on all nodes together
+//	perflush             commands per flush of one node
+//	writes               writes per second by Options.Writers
 //
-// that of a task is seconds (and rss); idle has cpu in µs per second, goroutines, rss, and
-// in data what is resident at the end and not pages of a file, in MiB.
+// [Task] reports seconds and rss. [Idle] reports cpu in µs per second, goroutines, rss and data. The metric data is the
+// resident memory at the end that is not backed by files, in MiB.
 type Metrics map[string]float64
 
 // Write measures the writing of commands, each different from all others, and then
@@ -94,8 +99,8 @@ func Write(sys System, o Options) (Metrics, error) {
 	return m, nil
 }
 
-// Read measures read, called by the clients, beside o.Writers goroutines that write as
-// the clients of [Write] do. It checks what they wrote likewise.
+// Read measures the function read, which the clients call with their numbers from 0. Meanwhile o.Writers goroutines
+// write commands, which are checked as in [Write].
 func Read(sys System, o Options, read func(client int) error) (Metrics, error) {
 	p, err := newProposals(sys, o.Size)
 	if err != nil {
@@ -109,15 +114,7 @@ func Read(sys System, o Options, read func(client int) error) (Metrics, error) {
 	return m, p.check()
 }
 
-// Loop measures an operation of any kind in this process. Client says which of the
-// clients calls, from 0.
-func Loop(o Options, op func(client int) error) (Metrics, error) {
-	l := loop{options: o, usage: Self, op: op}
-	return l.run()
-}
-
-// Fill writes so many commands of so many bytes as fast as a closed loop can, to make a
-// log that is long before something is measured.
+// Fill writes the given number of commands as fast as possible, and checks them as [Write] does.
 func Fill(sys System, entries, size int) error {
 	p, err := newProposals(sys, size)
 	if err != nil {
@@ -145,8 +142,7 @@ func Fill(sys System, entries, size int) error {
 	return p.check()
 }
 
-// Task measures how long a task takes that is done once. The peak of memory is that
-// since the process began.
+// Task runs task once and measures its duration. The peak memory includes the time before the task.
 func Task(o Options, task func() error) (Metrics, error) {
 	stop, err := startProfiles(o)
 	if err != nil {
@@ -165,7 +161,7 @@ func Task(o Options, task func() error) (Metrics, error) {
 	return Metrics{"seconds": seconds, "rss": mebibytes(u.RSS)}, nil
 }
 
-// Idle measures what a system uses while nobody calls it.
+// Idle measures the CPU time and memory that a system uses without any calls.
 func Idle(sys System, o Options) (Metrics, error) {
 	time.Sleep(o.Time / 5)
 	span, err := measure(o, usageOf(sys), func() error {
@@ -183,26 +179,26 @@ func Idle(sys System, o Options) (Metrics, error) {
 	}, nil
 }
 
-// proposals are the commands that are written to a system. No two are the same, so
-// that no two orders of them have the same digest.
+// A proposals value makes the commands that are written to a system. All commands differ, so that the digest reveals a
+// change of their order.
 type proposals struct {
 	sys      System
 	template []byte
-	next     atomic.Uint64 // number of commands made
-	before   []State       // of the nodes, before the first of them
+	next     atomic.Uint64 // This many commands have been made.
+	before   []State       // The nodes had these states before the first command.
 }
 
 func newProposals(sys System, size int) (*proposals, error) {
 	const number = 8
 	if size < number {
-		return nil, fmt.Errorf("commands of %d bytes cannot all differ", size)
+		return nil, fmt.Errorf("-size is %d, but a command needs at least 8 bytes for its number", size)
 	}
 	before, err := statesOf(sys)()
 	if err != nil {
 		return nil, err
 	}
 	p := &proposals{sys: sys, template: make([]byte, size), before: before}
-	rand.New(rand.NewSource(1)).Read(p.template) // a disk or file system may compress
+	rand.New(rand.NewSource(1)).Read(p.template) // Random bytes defeat a disk or file system that compresses.
 	return p, nil
 }
 
@@ -213,21 +209,20 @@ func (p *proposals) propose(int) error {
 	return p.sys.Propose(command)
 }
 
-// check checks that all nodes have applied the same commands, and as many as were
-// proposed. No proposal may be under way.
+// check verifies that all nodes have applied the same commands, and as many as were proposed. No proposal may be in
+// progress.
 func (p *proposals) check() error {
 	now, err := agree(time.Now().Add(patience), statesOf(p.sys))
 	if err != nil {
 		return err
 	}
-	// Followers may have been behind, but not the leader: it had applied all that came
-	// before.
+	// The highest earlier count is the leader's, which includes all earlier commands. A follower may have lagged.
 	old := uint64(0)
 	for _, s := range p.before {
 		old = max(old, s.Count)
 	}
 	if applied, made := now.Count-old, p.next.Load(); applied != made {
-		return fmt.Errorf("%d commands were acknowledged, but %d applied", made, applied)
+		return fmt.Errorf("%d commands were acknowledged, but the nodes applied %d", made, applied)
 	}
 	return nil
 }

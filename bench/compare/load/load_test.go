@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// fake is a system whose nodes are machines alone.
+// A fake is a system that applies each command directly to all its machines.
 type fake struct {
 	mu       sync.Mutex
 	machines []*Machine
 	flushes  uint64
 	fail     error
-	skip     func(node int, n uint64) bool // what a node forgets to apply
+	skip     func(node int, n uint64) bool // If skip returns true, the node does not apply command n.
 	n        uint64
 }
 
@@ -50,14 +50,14 @@ func (f *fake) Flushes() uint64 {
 	return f.flushes
 }
 
-// remote is a process with a node, as far as the harness sees.
+// A remote fakes a node in another process.
 type remote struct{ machine *Machine }
 
 func (r remote) Report() (Report, error) {
 	return Report{State: r.machine.State(), Usage: Usage{Flushes: 7, RSS: 1 << 40}}, nil
 }
 
-// distributed is a fake all of whose nodes but the first are in other processes.
+// A distributed fake reports all nodes except the first as remotes.
 type distributed struct{ *fake }
 
 func (d distributed) Machines() []*Machine { return d.machines[:1] }
@@ -81,14 +81,14 @@ func TestWrite(t *testing.T) {
 		}
 		for _, name := range []string{"rate", "p50", "p99", "p999", "max", "cpu", "allocs", "bytes", "rss"} {
 			if m[name] <= 0 {
-				t.Errorf("%s is %v", name, m[name])
+				t.Errorf("the metric %s is %v, want a positive value", name, m[name])
 			}
 		}
 		if !slices.IsSorted([]float64{m["p50"], m["p99"], m["p999"], m["max"]}) {
 			t.Errorf("quantiles are not in order: %v", m)
 		}
-		// What happens at the edges of the measured time is counted on one side only, and on a busy
-		// machine that may be much of it. A fault of the counting is in every run.
+		// An operation at the start or end of the measured time is only partly counted, which can distort a run on a
+		// busy machine. A real counting error shows in every run, so one correct run is enough.
 		if deviation = deviates(m); deviation == "" {
 			return
 		}
@@ -96,12 +96,12 @@ func TestWrite(t *testing.T) {
 	t.Error(deviation)
 }
 
-// deviates says what a run of the fake has counted wrong.
+// deviates describes the first count of a run with the fake that is wrong, or returns "".
 func deviates(m map[string]float64) string {
 	if m["flushes"] < 2.9 || m["flushes"] > 3.1 || m["perflush"] < 0.9 || m["perflush"] > 1.1 {
 		return fmt.Sprintf("%.2f flushes per operation, %.2f entries per flush, want 3 and 1", m["flushes"], m["perflush"])
 	}
-	// The command, and nothing of the harness.
+	// An operation allocates only its command.
 	if m["allocs"] > 1.5 || m["bytes"] > 20 {
 		return fmt.Sprintf("%.2f allocations and %.1f bytes per operation, want 1 and 16", m["allocs"], m["bytes"])
 	}
@@ -147,19 +147,19 @@ func TestWriteCountsOtherProcesses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if m["rss"] < 2<<20 {
-		t.Errorf("%v MiB, without the two other processes' 2 TiB", m["rss"])
+		t.Errorf("the memory is %v MiB, want at least the 2 TiB of the other two processes", m["rss"])
 	}
 }
 
 func TestLoopRefusesNoLoad(t *testing.T) {
 	nothing := func(int) error { return nil }
-	for _, o := range []Options{{Clients: 0, Time: time.Second}, {Clients: 1}} {
-		if _, err := Loop(o, nothing); err == nil {
-			t.Errorf("%+v is taken for a load", o)
+	for _, o := range []Options{{Size: 8, Time: time.Second}, {Size: 8, Clients: 1}} {
+		if _, err := Read(newFake(1), o, nothing); err == nil {
+			t.Errorf("the invalid options %+v were accepted", o)
 		}
 	}
 	if _, err := Write(newFake(1), Options{Clients: 1, Size: 7, Time: time.Second}); err == nil {
-		t.Error("commands of 7 bytes are taken")
+		t.Error("a command size of 7 bytes was accepted")
 	}
 }
 
@@ -167,10 +167,10 @@ func TestLoopTellsClientsApart(t *testing.T) {
 	var calls [4]int
 	var all sync.WaitGroup
 	all.Add(len(calls))
-	_, err := Loop(short, func(client int) error {
+	_, err := Read(newFake(1), short, func(client int) error {
 		if calls[client]++; calls[client] == 1 {
 			all.Done()
-			all.Wait() // hangs if a client is called by another one's number
+			all.Wait() // This hangs if two clients get the same number.
 		}
 		return nil
 	})
@@ -179,7 +179,7 @@ func TestLoopTellsClientsApart(t *testing.T) {
 	}
 }
 
-// A machine that is too slow for an operation in the time given measures for longer.
+// The loop measures for longer if no operation finishes within the measured time.
 func TestLoopWaitsForAnOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := func(int) error { time.Sleep(time.Second); return nil }
@@ -187,21 +187,21 @@ func TestLoopWaitsForAnOperation(t *testing.T) {
 		l.options.Writers = 1
 		m, err := l.run()
 		if err != nil || m["rate"] <= 0 || m["writes"] <= 0 {
-			t.Errorf("rate %v, writes %v, error %v", m["rate"], m["writes"], err)
+			t.Errorf("got the rate %v, %v writes a second and the error %v, want positive rates", m["rate"], m["writes"], err)
 		}
 	})
 }
 
 func TestLoopDoesNotCountWarmingUp(t *testing.T) {
 	var ops int
-	o := Options{Clients: 1, Time: 100 * time.Millisecond}
-	m, err := Loop(o, func(int) error { ops++; return nil })
+	o := Options{Clients: 1, Size: 8, Time: 100 * time.Millisecond}
+	m, err := Read(newFake(1), o, func(int) error { ops++; return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
 	counted := m["rate"] * o.Time.Seconds()
 	if all := float64(ops); counted <= 0 || counted >= all {
-		t.Errorf("%v operations of %v are counted", counted, all)
+		t.Errorf("%v of %v operations were counted, want some but not all", counted, all)
 	}
 }
 
@@ -213,7 +213,7 @@ func TestReadWithWriters(t *testing.T) {
 		t.Fatal(err)
 	}
 	if m["rate"] <= 0 || m["writes"] <= 0 {
-		t.Errorf("rate %v, writes %v", m["rate"], m["writes"])
+		t.Errorf("got the rate %v and %v writes a second, want both to be positive", m["rate"], m["writes"])
 	}
 	f := newFake(3)
 	f.skip = func(node int, n uint64) bool { return node == 1 }
@@ -221,7 +221,7 @@ func TestReadWithWriters(t *testing.T) {
 	defer func(old time.Duration) { patience = old }(patience)
 	patience = 10 * time.Millisecond
 	if _, err := Read(f, o, func(int) error { return nil }); err == nil {
-		t.Error("a node that applied nothing was not noticed")
+		t.Error("Read succeeded although a node applied no command")
 	}
 }
 
@@ -229,7 +229,7 @@ func TestWriteRefusesWriters(t *testing.T) {
 	o := short
 	o.Writers = 2
 	if _, err := Write(newFake(3), o); !errors.Is(err, ErrUnsupported) {
-		t.Errorf("writers beside writers: %v", err)
+		t.Errorf("Write with Options.Writers returned %v, want ErrUnsupported", err)
 	}
 }
 
@@ -252,7 +252,7 @@ func TestFill(t *testing.T) {
 func TestTask(t *testing.T) {
 	m, err := Task(Options{}, func() error { return nil })
 	if err != nil || m["seconds"] <= 0 || m["rss"] <= 0 {
-		t.Errorf("metrics %v, error %v", m, err)
+		t.Errorf("got the metrics %v and the error %v, want plausible metrics and no error", m, err)
 	}
 	failure := errors.New("failure")
 	if _, err := Task(Options{}, func() error { return failure }); !errors.Is(err, failure) {
@@ -263,6 +263,6 @@ func TestTask(t *testing.T) {
 func TestIdle(t *testing.T) {
 	m, err := Idle(newFake(3), Options{Time: 10 * time.Millisecond})
 	if err != nil || m["goroutines"] < 1 || m["rss"] <= m["data"] || m["data"] <= 0 || m["cpu"] < 0 {
-		t.Errorf("metrics %v, error %v", m, err)
+		t.Errorf("got the metrics %v and the error %v, want plausible metrics and no error", m, err)
 	}
 }

@@ -12,28 +12,28 @@ import (
 type loop struct {
 	options Options
 	usage   func() (Usage, error)
-	op      func(client int) error // called by the clients
-	beside  func(client int) error // called by the writers
+	op      func(client int) error // The clients call this function.
+	beside  func(client int) error // The writers call this function.
 
 	phase      atomic.Int32
-	failed     chan error // the first failure of a client
-	ops, extra histogram  // latencies of op and of beside in the measured time
+	failed     chan error // This channel gets the first error of any client.
+	ops, extra histogram  // These hold the latencies of op and of beside during the measured time.
 }
 
-// The phases of a loop.
+// A loop goes through these phases in order.
 const (
 	warming int32 = iota
 	measuring
 	over
 )
 
-// run runs the loop, and returns when no operation is under way any more.
+// run runs the loop, and returns when all operations have ended.
 func (l *loop) run() (Metrics, error) {
 	if l.options.Clients < 1 || l.options.Time <= 0 {
-		return nil, fmt.Errorf("%d clients for %v are no load", l.options.Clients, l.options.Time)
+		return nil, fmt.Errorf("-clients is %d and -time is %v, but both must be positive", l.options.Clients, l.options.Time)
 	}
 	if l.beside == nil && l.options.Writers > 0 {
-		return nil, fmt.Errorf("%w: writers beside what is no read", ErrUnsupported)
+		return nil, fmt.Errorf("-writers with a workload other than read: %w", ErrUnsupported)
 	}
 	l.failed = make(chan error, 1)
 	var clients sync.WaitGroup
@@ -50,7 +50,7 @@ func (l *loop) run() (Metrics, error) {
 		return nil, err
 	}
 	select {
-	case err := <-l.failed: // in an operation that was under way at the end
+	case err := <-l.failed: // An operation failed after the measured time.
 		return nil, err
 	default:
 		return m, nil
@@ -66,7 +66,7 @@ func (l *loop) client(i int, op func(int) error, latencies *histogram) {
 		if err := op(i); err != nil {
 			select {
 			case l.failed <- fmt.Errorf("client %d: %w", i, err):
-			default: // another was first
+			default: // Another client has already failed.
 			}
 			return
 		}
@@ -78,8 +78,8 @@ func (l *loop) client(i int, op func(int) error, latencies *histogram) {
 	}
 }
 
-// measure lets the clients warm up, and returns what they do then. It measures for the time
-// of the options, and longer on a machine where no operation has ended by then.
+// measure waits for the warm-up and then measures the clients. If no operation has finished within the measured time,
+// measure continues until one has.
 func (l *loop) measure() (Metrics, error) {
 	if err := l.wait(l.options.Time / 5); err != nil {
 		return nil, err
@@ -99,12 +99,12 @@ func (l *loop) measure() (Metrics, error) {
 	return l.metrics(span), nil
 }
 
-// measured reports whether there is an operation of each kind to tell of.
+// measured reports whether the clients, and the writers if there are any, have finished an operation.
 func (l *loop) measured() bool {
 	return l.ops.count.Load() > 0 && (l.options.Writers == 0 || l.extra.count.Load() > 0)
 }
 
-// wait waits, but not longer than until a client fails.
+// wait sleeps for d. If a client fails meanwhile, wait returns that error at once.
 func (l *loop) wait(d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -135,13 +135,13 @@ func (l *loop) metrics(s span) Metrics {
 
 func microseconds(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 
-// A span is a time that was measured.
+// A span is a measured interval, with the usage at its start and at its end.
 type span struct {
 	time          time.Duration
 	before, after Usage
 }
 
-// measure measures what is used while f runs.
+// measure runs f, and returns its duration and the usage before and after it.
 func measure(o Options, usage func() (Usage, error), f func() error) (s span, err error) {
 	stop, err := startProfiles(o)
 	if err != nil {

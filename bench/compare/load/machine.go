@@ -6,25 +6,23 @@ import (
 	"sync"
 )
 
-// A Machine is the state machine of one node: it remembers how many commands it has
-// applied, and a digest of them that depends on their order. One goroutine applies;
-// others may read meanwhile.
+// A Machine is the state machine of one node. It counts the applied commands, and keeps a digest that depends on their
+// content and order. A Machine is safe for concurrent use.
 type Machine struct {
 	mu    sync.Mutex
 	state State
 }
 
-// State is all that a [Machine] knows, and thus what a snapshot of it holds.
+// State is the complete state of a [Machine].
 type State struct {
-	Count  uint64 // commands applied
-	Digest uint64 // of their contents and order
+	Count  uint64 // This many commands have been applied.
+	Digest uint64 // The digest covers the content and order of the commands.
 }
 
 // NewMachine returns a machine that has applied nothing.
 func NewMachine() *Machine { return new(Machine) }
 
-// Apply applies a command. It keeps no reference to data, and returns nil: what a
-// machine answers is not what is measured.
+// Apply applies a command and keeps no reference to data. It returns nil, because no workload uses the response.
 func (m *Machine) Apply(data []byte) any {
 	m.mu.Lock()
 	m.state = m.state.after(data)
@@ -39,7 +37,7 @@ func (m *Machine) State() State {
 	return m.state
 }
 
-// Restore replaces the machine's state, by one from a snapshot.
+// Restore replaces the machine's state.
 func (m *Machine) Restore(s State) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -49,11 +47,17 @@ func (m *Machine) Restore(s State) {
 // Count returns the number of commands applied.
 func (m *Machine) Count() uint64 { return m.State().Count }
 
-// Digest returns the digest of the commands applied.
-func (m *Machine) Digest() uint64 { return m.State().Digest }
+// CombinedState returns one state for the machines of all groups on a node, so that nodes can be compared.
+func CombinedState(machines []Machine) (all State) {
+	for i := range machines {
+		s := machines[i].State()
+		all = State{all.Count + s.Count, 31*all.Digest + s.Digest}
+	}
+	return all
+}
 
-// castagnoli is the polynomial that processors have an instruction for: applying must
-// cost nothing beside what is measured.
+// The digest uses the Castagnoli polynomial, which CPUs compute in hardware, so that applying a command hardly affects
+// the measurement.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // after returns the state that follows s when data is applied.

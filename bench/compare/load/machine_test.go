@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// applied returns a machine that has applied some commands.
+// applied returns a machine that has applied the given commands.
 func applied(commands ...string) *Machine {
 	m := NewMachine()
 	for _, c := range commands {
@@ -29,10 +29,10 @@ func TestDigest(t *testing.T) {
 		{"other content", applied("a", "b", "d"), false},
 		{"one less", applied("a", "b"), false},
 		{"one twice", applied("a", "b", "b", "c"), false},
-		{"other borders", applied("ab", "", "c"), false},
+		{"the same bytes, split differently", applied("ab", "", "c"), false},
 	} {
 		if got := tt.got.State(); (got == want) != tt.same {
-			t.Errorf("%s: %v beside %v", tt.name, got, want)
+			t.Errorf("%s: the states are %v and %v; they should be equal: %t", tt.name, got, want, tt.same)
 		}
 	}
 }
@@ -42,7 +42,7 @@ func TestRestoredMachineGoesOn(t *testing.T) {
 	m.Restore(applied("a", "b").State())
 	m.Apply([]byte("c"))
 	if got, want := m.State(), applied("a", "b", "c").State(); got != want {
-		t.Errorf("%v, want %v", got, want)
+		t.Errorf("the restored machine has the state %v, want %v", got, want)
 	}
 }
 
@@ -52,7 +52,7 @@ func TestAgree(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		machines []*Machine
-		want     string // part of the error
+		want     string // The error must contain this text. An empty text means no error.
 	}{
 		{"equal", []*Machine{applied("a", "b"), applied("a", "b")}, ""},
 		{"different order", []*Machine{applied("a", "b"), applied("b", "a")}, "not the same"},
@@ -67,7 +67,7 @@ func TestAgree(t *testing.T) {
 	}
 }
 
-func TestAgreeWaitsForWhoIsBehind(t *testing.T) {
+func TestAgreeWaitsForALaggingNode(t *testing.T) {
 	ahead, behind := applied("a", "b"), applied("a")
 	looks := 0
 	got, err := agree(time.Now().Add(patience), func() ([]State, error) {
@@ -77,7 +77,7 @@ func TestAgreeWaitsForWhoIsBehind(t *testing.T) {
 		return []State{ahead.State(), behind.State()}, nil
 	})
 	if err != nil || got != ahead.State() {
-		t.Errorf("state %v, error %v", got, err)
+		t.Errorf("got the state %v and the error %v, want the state of the node that was ahead", got, err)
 	}
 	failure := errors.New("failure")
 	if _, err := agree(time.Now(), func() ([]State, error) { return nil, failure }); !errors.Is(err, failure) {
@@ -95,14 +95,14 @@ func TestWait(t *testing.T) {
 		t.Error(err)
 	}
 	if err := m.Wait(3, time.Millisecond); err == nil {
-		t.Error("waited for 3 commands, which never came, without an error")
+		t.Error("Wait for 3 commands succeeded although the machine applied only 2")
 	}
 }
 
 func TestApplyAllocatesNothing(t *testing.T) {
 	m, data := NewMachine(), make([]byte, 256)
 	if n := testing.AllocsPerRun(100, func() { m.Apply(data) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("Apply allocates %v times, want 0", n)
 	}
 }
 

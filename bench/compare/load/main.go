@@ -10,28 +10,28 @@ import (
 	"time"
 )
 
-// Flags are the command line of a program that measures.
+// Flags holds the command line of a peer. The help texts in parse describe the fields.
 type Flags struct {
 	Workload  string
-	Store     string        // mem, bolt, wal, or raft-wal
-	Method    string        // of reading: verify, readindex or lease
-	Nodes     int           // of the cluster
-	Processes int           // that they run in: 1, or as many as nodes
-	Groups    int           // Raft groups on each node; 0 for an ordinary cluster
-	Clients   int           // that call at the same time
-	Writers   int           // that write beside readers
-	Size      int           // of an entry, or of a snapshot
-	Entries   int           // that are in the log before the measurement
-	Transport string        // between nodes: empty for TCP, or tls or grpc
-	Flush     time.Duration // that each flush of a disk takes in addition
-	Memory    int           // that each node holds in addition, in MiB
-	Time      time.Duration // measured
-	Dir       string        // an empty directory for the files of the cluster
+	Store     string
+	Method    string
+	Nodes     int
+	Processes int
+	Groups    int
+	Clients   int
+	Writers   int
+	Size      int
+	Entries   int
+	Transport string
+	Flush     time.Duration
+	Memory    int
+	Time      time.Duration
+	Dir       string
 
-	CPUProfile, MemProfile string // files to write
+	CPUProfile, MemProfile string
 }
 
-// Options returns the part of f that says what load there is.
+// Options returns the flags that describe the load.
 func (f Flags) Options() Options {
 	return Options{
 		Clients: f.Clients, Writers: f.Writers, Size: f.Size, Time: f.Time,
@@ -39,8 +39,8 @@ func (f Flags) Options() Options {
 	}
 }
 
-// ErrUnsupported is the error of a workload, or wrapped in it, if the program has no
-// such workload, store or method, or no such transport. The comparison leaves that combination out.
+// ErrUnsupported means that a peer lacks the requested workload, store, method or transport. The comparison then leaves
+// the run out instead of counting it as failed.
 var ErrUnsupported = errors.New("not supported")
 
 // Unsupported is the exit status of a program whose workload returned [ErrUnsupported].
@@ -52,7 +52,7 @@ func Main(workloads map[string]func(Flags) (Metrics, error)) {
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr, workloads))
 }
 
-// run is Main with all that it touches as arguments. It returns the exit status.
+// run implements Main without global state, and returns the exit status.
 func run(args []string, stdout, stderr io.Writer, workloads map[string]func(Flags) (Metrics, error)) int {
 	f, err := parse(args, stderr)
 	if err != nil {
@@ -79,7 +79,7 @@ func measureWorkload(f Flags, workloads map[string]func(Flags) (Metrics, error))
 		return nil, fmt.Errorf("workload %q: %w", f.Workload, ErrUnsupported)
 	}
 	if f.Dir == "" {
-		return nil, errors.New("-dir is missing")
+		return nil, errors.New("-dir is missing; pass an empty directory for the files of the cluster")
 	}
 	if f.MemProfile != "" {
 		withoutMemProfile()
@@ -87,31 +87,31 @@ func measureWorkload(f Flags, workloads map[string]func(Flags) (Metrics, error))
 	return workload(f)
 }
 
-// parse parses a command line. It reports errors to stderr itself.
+// parse parses a command line, and prints any error to stderr.
 func parse(args []string, stderr io.Writer) (Flags, error) {
 	var f Flags
 	set := flag.NewFlagSet("peer", flag.ContinueOnError)
 	set.SetOutput(stderr)
-	set.StringVar(&f.Workload, "workload", "write", "what to measure")
-	set.StringVar(&f.Store, "store", "bolt", "mem, bolt, wal, raft-wal or lmdb; with -groups shared; for dragonboat tan or pebble")
-	set.StringVar(&f.Method, "method", "verify", "of reading: verify, readindex or lease")
-	set.IntVar(&f.Nodes, "nodes", 3, "of the cluster")
-	set.IntVar(&f.Processes, "processes", 1, "that the nodes run in")
-	set.IntVar(&f.Groups, "groups", 0, "Raft groups on each node, for write, idle and kill")
-	set.IntVar(&f.Clients, "clients", 1, "that call at the same time")
-	set.IntVar(&f.Writers, "writers", 0, "that write beside the clients of a read")
-	set.IntVar(&f.Size, "size", 256, "bytes of an entry, or of a snapshot")
-	set.IntVar(&f.Entries, "entries", 0, "in the log before the measurement")
-	set.StringVar(&f.Transport, "transport", "", "between nodes, instead of TCP: tls or grpc")
-	set.DurationVar(&f.Flush, "flush", 0, "by which each flush of a disk takes longer; not with etcd")
-	set.IntVar(&f.Memory, "memory", 0, "MiB that each node holds in addition; not with etcd")
-	set.DurationVar(&f.Time, "time", 5*time.Second, "to measure, after a fifth of it to warm up")
+	set.StringVar(&f.Workload, "workload", "write", "write, read, idle, kill, catchup, snapshot or restart")
+	set.StringVar(&f.Store, "store", "bolt", "log store: mem, bolt, wal, raft-wal or lmdb; shared with -groups; tan or pebble for dragonboat")
+	set.StringVar(&f.Method, "method", "verify", "method of reading: verify, readindex or lease")
+	set.IntVar(&f.Nodes, "nodes", 3, "number of nodes")
+	set.IntVar(&f.Processes, "processes", 1, "number of processes: 1, or one for each node")
+	set.IntVar(&f.Groups, "groups", 0, "number of Raft groups, for the workloads write, idle and kill; 0 runs an ordinary cluster")
+	set.IntVar(&f.Clients, "clients", 1, "number of clients that call at the same time")
+	set.IntVar(&f.Writers, "writers", 0, "number of additional clients that write during the workload read")
+	set.IntVar(&f.Size, "size", 256, "size of a command in bytes, or of the snapshot in the workload snapshot")
+	set.IntVar(&f.Entries, "entries", 0, "number of entries that the log has before the measurement")
+	set.StringVar(&f.Transport, "transport", "", "transport between the nodes: tls or grpc (default plain TCP)")
+	set.DurationVar(&f.Flush, "flush", 0, "delay to add to each flush; only for the peers ours and upstream")
+	set.IntVar(&f.Memory, "memory", 0, "MiB of extra memory for each node to hold; only for the peers ours and upstream")
+	set.DurationVar(&f.Time, "time", 5*time.Second, "measured time; the warm-up takes another fifth of it")
 	set.StringVar(&f.Dir, "dir", "", "`directory` for the files of the cluster; must be empty")
 	set.StringVar(&f.CPUProfile, "cpuprofile", "", "`file` for a CPU profile of the measured time")
-	set.StringVar(&f.MemProfile, "memprofile", "", "`file` for a profile of what is allocated in the measured time")
+	set.StringVar(&f.MemProfile, "memprofile", "", "`file` for a profile of the allocations in the measured time")
 	err := set.Parse(args)
 	if err == nil && set.NArg() > 0 {
-		err = fmt.Errorf("unexpected argument %q", set.Arg(0))
+		err = fmt.Errorf("unexpected argument %q: a peer takes only flags", set.Arg(0))
 		fmt.Fprintln(stderr, err)
 	}
 	return f, err

@@ -22,7 +22,7 @@ func TestRun(t *testing.T) {
 		args   string
 		status int
 		stdout string
-		stderr string // part of it
+		stderr string // Standard error must contain this text.
 	}{
 		{"-dir d -store wal -clients 64 -time 2s", 0, `{"rate":1.5}`, ""},
 		{"-dir d -workload fail", 1, "", "fail: no disk"},
@@ -60,7 +60,7 @@ func TestRunWritesProfiles(t *testing.T) {
 	}
 	for _, name := range []string{cpu, mem} {
 		if info, err := os.Stat(name); err != nil || info.Size() == 0 {
-			t.Errorf("profile %s: %v, error %v", name, info, err)
+			t.Errorf("the profile %s is missing or empty (error: %v)", name, err)
 		}
 	}
 }
@@ -70,6 +70,6 @@ func TestReportSurvivesJSON(t *testing.T) {
 	data, err := json.Marshal(want)
 	var got Report
 	if err = errors.Join(err, json.Unmarshal(data, &got)); err != nil || got != want {
-		t.Errorf("%+v, error %v, want %+v", got, err, want)
+		t.Errorf("the decoded report is %+v (error: %v), want %+v", got, err, want)
 	}
 }

@@ -8,8 +8,7 @@ import (
 	"runtime/pprof"
 )
 
-// startProfiles begins the profiles that o names. The function that it returns ends
-// and writes them.
+// startProfiles starts the profiles that o names. The returned function stops them and writes their files.
 func startProfiles(o Options) (stop func() error, err error) {
 	stopCPU, err := startCPUProfile(o.CPUProfile)
 	if err != nil {
@@ -40,19 +39,18 @@ func startCPUProfile(name string) (stop func() error, err error) {
 	}, nil
 }
 
-// memProfileRate is bytes between two samples: enough of them in a few seconds.
+// memProfileRate is the number of allocated bytes between two samples. It yields enough samples in a few seconds.
 const memProfileRate = 64 << 10
 
-// withoutMemProfile turns the profile of memory off until the measurement turns it on,
-// so that it has nothing of the time before.
+// withoutMemProfile turns memory profiling off until the measurement starts, so that the profile excludes the set-up.
 func withoutMemProfile() { runtime.MemProfileRate = 0 }
 
 func writeMemProfile(name string) error {
 	if name == "" {
 		return nil
 	}
-	defer withoutMemProfile() // not before: samples are weighed by the rate at the end
-	runtime.GC()              // what is allocated shows in the profile from the next collection on
+	defer withoutMemProfile() // The rate must stay set while the profile is written, because it weights the samples.
+	runtime.GC()              // Allocations appear in the profile only after a garbage collection.
 	file, err := os.Create(name)
 	if err != nil {
 		return fmt.Errorf("memory profile: %w", err)

@@ -12,18 +12,18 @@ import (
 	"time"
 )
 
-// Usage is what processes have used since they began.
+// Usage holds the resources that one or more processes have used since they started.
 type Usage struct {
-	CPU     time.Duration // of user and system
-	Allocs  uint64        // number of allocations
-	Bytes   uint64        // allocated
-	Flushes uint64        // of the stores of all nodes there
-	RSS     uint64        // peak of resident memory, in bytes; 0 where there is no /proc
-	Data    uint64        // resident now, and not pages of a file as code is; likewise
+	CPU     time.Duration // This is the sum of user and system time.
+	Allocs  uint64        // This many objects were allocated.
+	Bytes   uint64        // This many bytes were allocated.
+	Flushes uint64        // The stores in the processes have flushed this often.
+	RSS     uint64        // This is the peak resident memory in bytes, or 0 on a system without /proc.
+	Data    uint64        // This is the current resident memory that is not backed by files, or 0 without /proc.
 }
 
-// Self returns what this process has used, but for its flushes, which only its stores
-// know. It stops all goroutines for a moment.
+// Self returns the usage of this process, except for the flushes, which the stores count. It briefly stops all
+// goroutines.
 func Self() (Usage, error) {
 	var cpu syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &cpu); err != nil {
@@ -44,14 +44,12 @@ func Self() (Usage, error) {
 	}, nil
 }
 
-// add returns the usage of u and v together. Peaks are summed, as if they had been at
-// the same time.
+// add returns the sum of u and v. The memory peaks are added as if they had occurred at the same time.
 func (u Usage) add(v Usage) Usage {
 	return Usage{u.CPU + v.CPU, u.Allocs + v.Allocs, u.Bytes + v.Bytes, u.Flushes + v.Flushes, u.RSS + v.RSS, u.Data + v.Data}
 }
 
-// perOp returns metrics of what ops operations used, u being the usage before them and
-// now that after.
+// perOp returns the usage per operation, given the usage u before ops operations and the usage now after them.
 func (u Usage) perOp(now Usage, ops float64) Metrics {
 	return Metrics{
 		"cpu":    float64(now.CPU-u.CPU) / float64(time.Microsecond) / ops,
@@ -63,9 +61,8 @@ func (u Usage) perOp(now Usage, ops float64) Metrics {
 
 func mebibytes(bytes uint64) float64 { return float64(bytes) / (1 << 20) }
 
-// resident asks /proc for the peak of this process's resident memory and for what of it
-// is not pages of a file now. The peak that getrusage returns is not below that of the
-// process which started this one.
+// resident reads the peak resident memory of this process from /proc, and the current resident memory that is not
+// backed by files. The peak from getrusage is unsuitable, because a child inherits its parent's peak.
 func resident() (peak, data uint64, err error) {
 	const name = "/proc/self/status"
 	status, err := os.ReadFile(name)

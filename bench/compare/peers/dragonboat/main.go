@@ -1,7 +1,7 @@
-// The peer with dragonboat v4, for the workloads of package hosts.
+// Command dragonboat is the peer that measures dragonboat v4, with the workloads of package hosts.
 //
-// Its stores are tan, with a log for each shard, and pebble, the default, which shards share. Timeouts are those
-// of the other peers: a heartbeat every 100 ms, an election after 1 to 2 s. Snapshots, client sessions and the
+// The store tan has a log for each shard. The store pebble, dragonboat's default, is shared by all shards. The timeouts
+// match the other peers: a heartbeat every 100 ms, and an election after 1 to 2 s. Snapshots, client sessions and the
 // experimental Quiesce are off.
 package main
 
@@ -32,7 +32,7 @@ func main() {
 type host struct {
 	spec     hosts.Spec
 	nodes    *dragonboat.NodeHost
-	sessions []*client.Session // by group
+	sessions []*client.Session // Each group has one session.
 }
 
 // id converts the number of a group or host to a shard or replica ID, which start at 1.
@@ -85,6 +85,9 @@ func (h *host) Propose(group int, command []byte) error {
 	}
 	return nil
 }
+
+// Flushes returns 0, because dragonboat does not count its flushes.
+func (h *host) Flushes() uint64 { return 0 }
 
 func (h *host) Close() error {
 	h.nodes.Close()

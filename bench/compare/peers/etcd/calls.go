@@ -10,14 +10,14 @@ import (
 // idSize is the length of a proposal's number, which precedes the command.
 const idSize = 8
 
-// calls are the proposals of this node that wait until they are applied.
+// A calls value tracks this node's proposals until they are applied.
 type calls struct {
-	outcomes sync.Pool // of chan error
+	outcomes sync.Pool // The pool holds values of type chan error.
 
 	mu      sync.Mutex
 	last    uint64
 	waiting map[uint64]chan error
-	broken  error // what every call gets
+	broken  error // After a failure, every call returns this error.
 }
 
 func newCalls() *calls {
@@ -27,7 +27,7 @@ func newCalls() *calls {
 	}
 }
 
-// begin returns the data of an entry with command, and where its outcome will be.
+// begin registers a proposal. It returns the data for the entry, and the channel that will get the outcome.
 func (c *calls) begin(command []byte) (data []byte, outcome chan error) {
 	data = make([]byte, idSize+len(command))
 	copy(data[idSize:], command)
@@ -45,14 +45,14 @@ func (c *calls) begin(command []byte) (data []byte, outcome chan error) {
 	return data, outcome
 }
 
-// await returns what came of a proposal. The channel may serve another one then.
+// await waits for the outcome of a proposal, and then returns the channel to the pool.
 func (c *calls) await(outcome chan error) error {
 	err := <-outcome
 	c.outcomes.Put(outcome)
 	return err
 }
 
-// finish wakes those who wait for entries, if they wait at this node.
+// finish completes the calls on this node that wait for the given entries.
 func (c *calls) finish(entries []raftpb.Entry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -66,7 +66,7 @@ func (c *calls) finish(entries []raftpb.Entry) {
 	}
 }
 
-// fail gives err to all who wait and to all who will come.
+// fail makes all waiting and all future calls return err.
 func (c *calls) fail(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

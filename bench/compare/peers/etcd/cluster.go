@@ -11,14 +11,14 @@ import (
 // electionTime is how long the first election may take.
 const electionTime = 20 * time.Second
 
-// A cluster is a [load.Distributed] system whose node 1, in this process, leads.
+// A cluster implements [load.Distributed]. Node 1 is the leader, and runs in this process.
 type cluster struct {
-	nodes   []*node // in this process, the leader first
+	nodes   []*node // These nodes run in this process. The first is the leader.
 	remotes []*remote
 }
 
-// newCluster makes a cluster with so many members in dir: all in this process, or, if
-// distributed, each in one of its own. It returns when the cluster has a leader.
+// newCluster starts a cluster with its files in dir, and returns when the cluster has a leader. If distributed is true,
+// each follower runs in its own process.
 func newCluster(dir string, members int, distributed bool) (*cluster, error) {
 	c := new(cluster)
 	addresses, err := c.make(dir, uint64(members), distributed)
@@ -54,7 +54,7 @@ func (c *cluster) make(dir string, members uint64, distributed bool) (map[uint64
 	return addresses, nil
 }
 
-// start runs the nodes, and waits until the first one leads.
+// start starts the nodes, and waits until node 1 is the leader.
 func (c *cluster) start(addresses map[uint64]string) error {
 	for _, r := range c.remotes {
 		if err := r.send(addresses); err != nil {
@@ -79,16 +79,16 @@ func (c *cluster) start(addresses map[uint64]string) error {
 	case <-leader.leads:
 		return nil
 	case <-time.After(electionTime):
-		return fmt.Errorf("node %d does not lead after %v", leader.id, electionTime)
+		return fmt.Errorf("node %d did not become the leader within %v", leader.id, electionTime)
 	}
 }
 
-// stop ends the cluster. The nodes in other processes find nobody missing: the leader
-// has no more to say to them by then.
+// stop stops the cluster. The nodes in this process stop sending first, so that they report no error when the other
+// processes exit.
 func (c *cluster) stop() error {
 	var errs []error
 	for _, n := range c.nodes {
-		n.rest()
+		n.stopSending()
 	}
 	for _, r := range c.remotes {
 		errs = append(errs, r.stop())

@@ -23,7 +23,7 @@ func TestWrite(t *testing.T) {
 			}
 			// A flush cannot have more commands than there are clients.
 			if m["rate"] <= 0 || m["perflush"] <= 0 || m["flushes"] < float64(tt.nodes)/16 {
-				t.Errorf("metrics are %v", m)
+				t.Errorf("the metrics are %v, want a positive rate and at least one flush on each node for 16 writes", m)
 			}
 		})
 	}
@@ -37,12 +37,12 @@ func TestUnsupported(t *testing.T) {
 		"processes": {Store: "wal", Nodes: 3, Processes: 2},
 	} {
 		if _, err := write(f); !errors.Is(err, load.ErrUnsupported) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got the error %v, want ErrUnsupported", name, err)
 		}
 	}
 }
 
-// What a node has applied is what its WAL has; memory keeps only the end of it.
+// The WAL of each node holds exactly the commands that the node has applied, while memory holds only the last entries.
 func TestLog(t *testing.T) {
 	const entries, size = 2*trailing + 1000, 100
 	for _, members := range []int{1, 3} {
@@ -57,24 +57,24 @@ func TestLog(t *testing.T) {
 			}
 			for _, n := range c.nodes {
 				if got, want := replay(t, dir, n.id), n.machine.State(); got != want || got.Count != entries {
-					t.Errorf("node %d: the WAL has %v, applied are %v of %d", n.id, got, want, entries)
+					t.Errorf("node %d: its WAL gives the state %v and its machine has %v, want equal states with %d commands", n.id, got, want, entries)
 				}
 			}
-			// A leader also keeps what a follower lacked when it applied the last entry.
+			// The check uses the last node, because a leader may keep more entries for a lagging follower.
 			n := c.nodes[members-1]
 			if first, err := n.disk.memory.FirstIndex(); err != nil || first <= trailing {
-				t.Errorf("node %d: memory begins at %d: %v", n.id, first, err)
+				t.Errorf("node %d: the log in memory still begins at index %d (error: %v)", n.id, first, err)
 			}
 		})
 	}
 }
 
-// replay returns the state of a machine that applies all that the WAL of a node has.
+// replay applies all commands in a node's WAL to a new machine, and returns that machine's state.
 func replay(t *testing.T, dir string, id uint64) load.State {
 	t.Helper()
 	state, entries := readWAL(t, filepath.Join(dir, fmt.Sprintf("node-%d", id)))
 	if state.Commit == 0 || state.Commit > last(entries) {
-		t.Errorf("node %d: commit index %d, last entry %d", id, state.Commit, last(entries))
+		t.Errorf("node %d: the commit index is %d, want one from 1 to the last index, %d", id, state.Commit, last(entries))
 	}
 	m := load.NewMachine()
 	for _, e := range entries {
@@ -85,7 +85,7 @@ func replay(t *testing.T, dir string, id uint64) load.State {
 	return m.State()
 }
 
-// A run ends if its leader is deposed: whoever waits, and whoever comes later.
+// After the leader is deposed, both waiting and later proposals fail with errDeposed.
 func TestDeposed(t *testing.T) {
 	c, err := newCluster(t.TempDir(), 3, false)
 	if err != nil {
@@ -101,7 +101,7 @@ func TestDeposed(t *testing.T) {
 	}
 	for _, err := range []error{err, c.Propose([]byte("three"))} {
 		if !errors.Is(err, errDeposed) {
-			t.Errorf("a proposal ended with %v", err)
+			t.Errorf("a proposal returned %v, want errDeposed", err)
 		}
 	}
 }

@@ -11,21 +11,21 @@ import (
 	"go.uber.org/zap"
 )
 
-// A disk is raft's append thread: it saves entries and the hard state, one save for
-// all that came during the last one, and delivers the responses afterwards.
+// A disk is raft's append thread. It saves entries and the hard state, and then delivers the responses. All appends
+// that arrive during one save share the next save.
 type disk struct {
 	appends *mailbox[raftpb.Message]
 	deliver func(...raftpb.Message)
 	memory  *raft.MemoryStorage
 	flushes atomic.Uint64
 
-	// Owned by run.
+	// Only the goroutine of run uses these fields.
 	log     *wal.WAL
-	state   raftpb.HardState // the last one saved
-	entries []raftpb.Entry   // of one save
+	state   raftpb.HardState // This is the hard state that was saved last.
+	entries []raftpb.Entry   // This buffer collects the entries of one save.
 }
 
-// createDisk makes a log in dir that begins behind start, and puts start into memory.
+// createDisk creates a WAL in dir and a log in memory, both of which begin after the snapshot start.
 func createDisk(dir string, start raftpb.Snapshot, deliver func(...raftpb.Message)) (*disk, error) {
 	log, err := wal.Create(zap.NewNop(), dir, nil)
 	if err != nil {
@@ -54,7 +54,7 @@ func createDisk(dir string, start raftpb.Snapshot, deliver func(...raftpb.Messag
 	}, nil
 }
 
-// run saves until stopping is closed.
+// run saves incoming appends until stopping is closed.
 func (d *disk) run(stopping <-chan struct{}) error {
 	var appends []raftpb.Message
 	for {
@@ -70,7 +70,7 @@ func (d *disk) run(stopping <-chan struct{}) error {
 	}
 }
 
-// handle saves what appends have, together, and delivers their responses.
+// handle saves all given appends together, and then delivers their responses.
 func (d *disk) handle(appends []raftpb.Message) error {
 	if err := d.save(appends); err != nil {
 		return err
@@ -88,7 +88,7 @@ func (d *disk) save(appends []raftpb.Message) error {
 		if changed := (raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}); !raft.IsEmptyHardState(changed) {
 			state = changed
 		}
-		entries = append(entries, m.Entries...) // a later one replaces an earlier one
+		entries = append(entries, m.Entries...) // In the WAL a later entry replaces an earlier one with the same index.
 	}
 	if err := d.saveOnce(state, entries); err != nil {
 		return fmt.Errorf("save: %w", err)
@@ -103,7 +103,7 @@ func (d *disk) save(appends []raftpb.Message) error {
 	return nil
 }
 
-// saveOnce saves with the flush that raft demands: none for a commit index alone.
+// saveOnce writes to the WAL and counts the flush. A change of only the commit index needs no flush.
 func (d *disk) saveOnce(state raftpb.HardState, entries []raftpb.Entry) error {
 	if raft.IsEmptyHardState(state) && len(entries) == 0 {
 		return nil

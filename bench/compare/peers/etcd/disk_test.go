@@ -9,11 +9,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// What a response promises is in the WAL before it is sent, appends that come together
-// share a flush, and a commit index alone needs none.
+// Entries are in the WAL before their response is delivered. Appends that arrive together share a flush, and a change
+// of only the commit index needs no flush.
 func TestDisk(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
-	var saved []raftpb.Entry // in the WAL when the last response came
+	var saved []raftpb.Entry // The WAL had these entries when the last response was delivered.
 	d, err := createDisk(dir, beginning(1), func(...raftpb.Message) { _, saved = readWAL(t, dir) })
 	if err != nil {
 		t.Fatal(err)
@@ -21,13 +21,13 @@ func TestDisk(t *testing.T) {
 	defer d.close()
 	for i, step := range []struct {
 		appends []raftpb.Message
-		last    uint64 // entry in the WAL and in memory then
-		flushes uint64 // until then
+		last    uint64 // The WAL and the memory must end at this index after the step.
+		flushes uint64 // This is the total number of flushes after the step.
 	}{
 		{[]raftpb.Message{appendOf(2, 2)}, 2, 1},
 		{[]raftpb.Message{appendOf(2, 3, 4), appendOf(2, 5)}, 5, 2},
 		{[]raftpb.Message{{Term: 2, Vote: 1, Commit: 2}}, 5, 2},
-		{[]raftpb.Message{appendOf(3, 3)}, 3, 3}, // instead of all that follows 2
+		{[]raftpb.Message{appendOf(3, 3)}, 3, 3}, // This entry replaces all entries after index 2.
 	} {
 		if err := d.handle(step.appends); err != nil {
 			t.Fatal(err)
@@ -37,13 +37,13 @@ func TestDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		if flushes := d.flushes.Load(); last(saved) != step.last || inMemory != step.last || flushes != step.flushes {
-			t.Errorf("step %d: up to %d saved, %d in memory, %d flushes; want %d and %d flushes",
+			t.Errorf("step %d: the WAL ends at %d and the memory at %d after %d flushes, want the index %d and %d flushes",
 				i, last(saved), inMemory, flushes, step.last, step.flushes)
 		}
 	}
 }
 
-// appendOf returns what raft asks to have saved: entries of a term.
+// appendOf returns a message that asks the disk to save entries with the given term and indexes.
 func appendOf(term uint64, indexes ...uint64) raftpb.Message {
 	m := raftpb.Message{Term: term, Vote: 1, Commit: 1}
 	for _, index := range indexes {

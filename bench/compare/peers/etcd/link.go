@@ -12,16 +12,16 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A frame on a connection is a message behind its length.
+// Each message on a connection is preceded by its length, which has lengthSize bytes.
 const lengthSize = 4
 
-// batchSize is how much is encoded before it is written.
+// batchSize is the number of encoded bytes at which a link writes without collecting further messages.
 const batchSize = 256 << 10
 
 // A link sends messages to one other node, on a connection of its own.
 type link struct {
 	conn  net.Conn
-	queue *mailbox[raftpb.Message] // bounded by raft, by MaxInflightMsgs
+	queue *mailbox[raftpb.Message] // Raft's MaxInflightMsgs limits the length of the queue.
 }
 
 // dial returns a link to the node at address.
@@ -33,7 +33,7 @@ func dial(address string) (*link, error) {
 	return &link{conn: conn, queue: newMailbox[raftpb.Message]()}, nil
 }
 
-// run sends until stopping is closed. What waits at one time goes into one write.
+// run sends messages until stopping is closed. Messages that are queued at the same time share a write.
 func (l *link) run(stopping <-chan struct{}) error {
 	var (
 		messages []raftpb.Message
@@ -70,7 +70,7 @@ func appendFrame(buf []byte, m *raftpb.Message) ([]byte, error) {
 	return buf, err
 }
 
-// receive puts every message that comes on conn into inbox, until the other side ends.
+// receive puts every message from conn into inbox, until the other side closes the connection.
 func receive(conn net.Conn, inbox *mailbox[raftpb.Message]) error {
 	var (
 		r      = bufio.NewReaderSize(conn, batchSize)
@@ -90,14 +90,14 @@ func receive(conn net.Conn, inbox *mailbox[raftpb.Message]) error {
 			return fmt.Errorf("receive: %w", err)
 		}
 		var m raftpb.Message
-		if err := m.Unmarshal(frame); err != nil { // copies the data of entries
+		if err := m.Unmarshal(frame); err != nil { // Unmarshal copies the data of entries, so buf can be reused.
 			return fmt.Errorf("decode: %w", err)
 		}
 		inbox.put(m)
 	}
 }
 
-// extend returns buf with size more bytes, and these.
+// extend grows buf by size bytes, and returns the whole slice and the added part.
 func extend(buf []byte, size int) (longer, added []byte) {
 	end := len(buf) + size
 	longer = slices.Grow(buf, size)[:end]

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Messages arrive as they were sent, in order, also those longer than a batch, and
-// keep what they say when others come after them.
+// Messages arrive unchanged and in order, even if they are longer than a batch. A later message does not overwrite an
+// earlier one.
 func TestLink(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -53,11 +53,11 @@ func TestLink(t *testing.T) {
 	}
 	l.conn.Close()
 	if err := <-received; err != nil {
-		t.Errorf("the end of a connection is the error %v", err)
+		t.Errorf("receive returned %v after the connection was closed, want nil", err)
 	}
 }
 
-// messages returns messages with entries of all kinds of sizes.
+// messages returns messages whose entries range from empty to several batches long.
 func messages() []raftpb.Message {
 	var all []raftpb.Message
 	for i, size := range []int{0, 1, 300, batchSize - 1, batchSize, 2*batchSize + 3, 5, 1 << 20, 17} {

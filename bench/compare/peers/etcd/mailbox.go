@@ -2,9 +2,9 @@ package main
 
 import "sync"
 
-// A mailbox hands values from any goroutine to one, which takes all that wait.
+// A mailbox passes values from many goroutines to one receiver, which takes all waiting values at once.
 type mailbox[T any] struct {
-	ready chan struct{} // holds a token when values may wait
+	ready chan struct{} // The channel holds a token when values may be waiting.
 
 	mu      sync.Mutex
 	waiting []T
@@ -20,7 +20,7 @@ func (m *mailbox[T]) put(value T) {
 	first := len(m.waiting) == 1
 	m.mu.Unlock()
 	if !first {
-		return // whoever put the first one left a token
+		return // The call that added the first value has already sent a token.
 	}
 	select {
 	case m.ready <- struct{}{}:
@@ -28,8 +28,7 @@ func (m *mailbox[T]) put(value T) {
 	}
 }
 
-// take returns all that waits, in order. It reuses last, the batch that it returned
-// before.
+// take returns all waiting values in order. It reuses the memory of last, the result of the previous call.
 func (m *mailbox[T]) take(last []T) []T {
 	clear(last)
 	m.mu.Lock()

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Whoever waits for the token of a mailbox gets everything, in the order of each sender.
+// A receiver that waits for the mailbox's token gets every value, in the order of each sender.
 func TestMailbox(t *testing.T) {
 	const senders, each = 4, 5000
 	m := newMailbox[[2]int]()
@@ -33,6 +33,6 @@ func TestMailbox(t *testing.T) {
 	}
 	sending.Wait()
 	if rest := m.take(nil); len(rest) > 0 {
-		t.Errorf("%d values more than were sent", len(rest))
+		t.Errorf("the mailbox has %d more values than were sent", len(rest))
 	}
 }

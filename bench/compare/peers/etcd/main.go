@@ -1,8 +1,7 @@
-// The peer with go.etcd.io/raft/v3 and the WAL of etcd. It can write, to that store.
+// Command etcd is the peer that measures go.etcd.io/raft/v3 with etcd's WAL. It supports only the workload write.
 //
-// Raft is used as its fastest users do: a RawNode and asynchronous storage writes, all
-// proposals that wait appended in one step, all that waits for a disk or a connection
-// written at once.
+// The peer uses the library in its fastest way: a RawNode with asynchronous storage writes. All waiting proposals are
+// appended in one step, and all data that waits for a disk or a connection is written at once.
 package main
 
 import (

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// TestMain lets the processes that a test starts be what they shall be.
+// TestMain runs a node instead of the tests if a test has started this process as its child.
 func TestMain(m *testing.M) {
 	if load.IsChild() {
 		main()

@@ -20,13 +20,12 @@ import (
 const (
 	tick          = 100 * time.Millisecond
 	electionTicks = 10
-	trailing      = 5000 // entries kept in memory behind the last one applied, as in etcd
+	trailing      = 5000 // This many applied entries stay in memory, as in etcd.
 )
 
-var errDeposed = errors.New("the node no longer leads")
+var errDeposed = errors.New("the node is no longer the leader")
 
-// A node is one member of the cluster: raft, its log, its connections and its state
-// machine. Raft and the state machine belong to the goroutine of run.
+// A node is one member of the cluster, with its log, connections and state machine.
 type node struct {
 	id       uint64
 	listener net.Listener
@@ -38,21 +37,20 @@ type node struct {
 	inbox     *mailbox[raftpb.Message]
 	proposals *mailbox[raftpb.Entry]
 	calls     *calls
-	leads     chan struct{} // closed when the node has become the leader
+	leads     chan struct{} // This channel is closed when the node becomes the leader.
 
 	stopping chan struct{}
 	running  sync.WaitGroup
 
-	// Owned by run.
+	// Only the goroutine of run uses these fields.
 	raft      *raft.RawNode
 	state     raft.StateType
-	saving    uint64 // index of the last entry handed to disk
-	saved     uint64 // index of the last entry that disk has saved
+	saving    uint64 // This is the index of the last entry that was handed to the disk.
+	saved     uint64 // This is the index of the last entry that the disk has saved.
 	compacted uint64
 }
 
-// newNode makes member id of a cluster of so many, with an empty log below dir, and
-// listens.
+// newNode creates the node id with an empty log below dir, and opens its listener.
 func newNode(dir string, id, members uint64) (*node, error) {
 	n := &node{
 		id:        id,
@@ -79,7 +77,7 @@ func newNode(dir string, id, members uint64) (*node, error) {
 	return n, nil
 }
 
-// beginning is the snapshot that all logs begin behind: it has the members.
+// beginning returns the snapshot at which every log starts. The snapshot holds the list of members.
 func beginning(members uint64) raftpb.Snapshot {
 	s := raftpb.Snapshot{Metadata: raftpb.SnapshotMetadata{Index: 1, Term: 1}}
 	for id := uint64(1); id <= members; id++ {
@@ -99,8 +97,7 @@ func (n *node) config(applied uint64) *raft.Config {
 		MaxInflightMsgs: 256,
 		CheckQuorum:     true,
 		PreVote:         true,
-		// So that nothing waits for a flush but what must: a leader sends, counts
-		// acknowledgements and applies meanwhile.
+		// With asynchronous writes the leader keeps sending, counting acknowledgements and applying during a flush.
 		AsyncStorageWrites:        true,
 		DisableProposalForwarding: true,
 		Logger:                    &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
@@ -109,7 +106,7 @@ func (n *node) config(applied uint64) *raft.Config {
 
 func (n *node) address() string { return n.listener.Addr().String() }
 
-// connect connects the node to the others, whose addresses are by id.
+// connect dials the other nodes. The map holds their addresses by node ID.
 func (n *node) connect(addresses map[uint64]string) error {
 	for id, address := range addresses {
 		if id == n.id {
@@ -125,7 +122,7 @@ func (n *node) connect(addresses map[uint64]string) error {
 	return nil
 }
 
-// start runs the node. It waits until all others have connected themselves to it.
+// start accepts a connection from each other node, and then starts the node's goroutines.
 func (n *node) start() error {
 	for _, l := range n.links {
 		conn, err := n.listener.Accept()
@@ -141,7 +138,7 @@ func (n *node) start() error {
 	return nil
 }
 
-// spawn runs a part of the node. If it fails, so do all calls.
+// spawn runs a part of the node in a goroutine. If the part fails, all calls fail with its error.
 func (n *node) spawn(part func() error) {
 	n.running.Go(func() {
 		err := part()
@@ -157,16 +154,16 @@ func (n *node) spawn(part func() error) {
 	})
 }
 
-// stop ends all that the node runs. No call may be under way.
+// stop stops the node. No call may be in progress.
 func (n *node) stop() error {
-	n.rest()
+	n.stopSending()
 	return n.close()
 }
 
-// rest lets the node send nothing more, so that the others may end.
-func (n *node) rest() { close(n.stopping) }
+// stopSending tells the node's goroutines to end, so that the other nodes can close their connections.
+func (n *node) stopSending() { close(n.stopping) }
 
-// close ends the node, which rests.
+// close closes the node's connections and its WAL. The caller must have called stopSending.
 func (n *node) close() error {
 	n.listener.Close()
 	for _, conn := range n.conns {
@@ -176,15 +173,14 @@ func (n *node) close() error {
 	return n.disk.close()
 }
 
-// call has command applied by this node, which must lead.
+// call proposes a command on the leader, and returns when the leader has applied it.
 func (n *node) call(command []byte) error {
 	data, outcome := n.calls.begin(command)
 	n.proposals.put(raftpb.Entry{Data: data})
 	return n.calls.await(outcome)
 }
 
-// run is raft's loop: it does what raft wants done, waits, and then tells raft all that
-// has come, in one go.
+// run is the node's main loop. It handles raft's output, waits for input, and passes all waiting input to raft at once.
 func (n *node) run() error {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
@@ -211,8 +207,8 @@ func (n *node) run() error {
 			return err
 		}
 		if n.saved < n.saving {
-			// What is proposed during a flush shares the next one, and its messages.
-			// To send it at once only makes more messages of it.
+			// Proposals that arrive during a flush wait, so that they share the next flush and its messages. Sending
+			// them at once would only add messages.
 			continue
 		}
 		proposals = n.proposals.take(proposals)
@@ -228,19 +224,19 @@ func (n *node) step(messages []raftpb.Message) error {
 			n.saved = m.Index
 		}
 		if err := n.raft.Step(m); err != nil {
-			return fmt.Errorf("message %v of %d: %w", m.Type, m.From, err)
+			return fmt.Errorf("message %v from node %d: %w", m.Type, m.From, err)
 		}
 	}
 	return nil
 }
 
-// propose has all entries appended in one step. Raft copies them.
+// propose appends all entries in one step. Raft copies the entries.
 func (n *node) propose(entries []raftpb.Entry) error {
 	if len(entries) == 0 {
 		return nil
 	}
 	err := n.raft.Step(raftpb.Message{Type: raftpb.MsgProp, From: n.id, Entries: entries})
-	if err != nil { // only a leader accepts any
+	if err != nil { // Only the leader accepts proposals.
 		return fmt.Errorf("%w: %w", errDeposed, err)
 	}
 	return nil
@@ -267,7 +263,7 @@ func (n *node) handle(ready raft.Ready) error {
 	return nil
 }
 
-// send hands messages over to whom they are for. Any goroutine may call it.
+// send routes each message to the disk, to this node or to a link. Any goroutine may call it.
 func (n *node) send(messages ...raftpb.Message) {
 	for _, m := range messages {
 		switch m.To {
@@ -281,8 +277,8 @@ func (n *node) send(messages ...raftpb.Message) {
 	}
 }
 
-// become notes what raft has become. A cluster whose leader changes under load is not
-// what is to be measured.
+// become records the node's new role. It returns an error if the node has lost its leadership, because an election
+// would distort the measurement.
 func (n *node) become(state raft.StateType) error {
 	was := n.state
 	n.state = state
@@ -296,10 +292,10 @@ func (n *node) become(state raft.StateType) error {
 	return nil
 }
 
-// apply applies committed entries. It is cheap enough to be done in raft's goroutine.
+// apply applies committed entries. Applying is so cheap that the main loop does it itself.
 func (n *node) apply(m raftpb.Message) error {
 	for i := range m.Entries {
-		if data := m.Entries[i].Data; len(data) > 0 { // not what a leader begins its term with
+		if data := m.Entries[i].Data; len(data) > 0 { // The empty entry that starts a term is not a command.
 			n.machine.Apply(data[idSize:])
 		}
 	}
@@ -310,11 +306,10 @@ func (n *node) apply(m raftpb.Message) error {
 	return n.compact(last(m.Entries))
 }
 
-// last returns the index of the last of entries.
+// last returns the index of the last entry.
 func last(entries []raftpb.Entry) uint64 { return entries[len(entries)-1].Index }
 
-// compact forgets entries in memory that were applied, if they have become many, but
-// none that a follower lacks.
+// compact drops applied entries from memory when there are many. It keeps every entry that a follower still needs.
 func (n *node) compact(applied uint64) error {
 	if applied < n.compacted+2*trailing {
 		return nil

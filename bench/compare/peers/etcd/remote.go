@@ -10,15 +10,15 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A remote is a process with one node. It says its address, is told those of all nodes,
-// and answers every word with a report.
+// A remote is a node in a child process. The child sends its address, receives the addresses of all nodes, and then
+// answers every message with a report.
 type remote struct {
 	id      uint64
 	address string
 	child   *load.Child
 }
 
-// startRemote starts a process with the node id of a cluster of so many.
+// startRemote starts a child process for the node id, in a cluster with the given number of members.
 func startRemote(dir string, id, members uint64) (*remote, error) {
 	child, err := load.StartChild(dir, strconv.FormatUint(id, 10), strconv.FormatUint(members, 10))
 	if err != nil {
@@ -49,7 +49,7 @@ func (r *remote) Report() (report load.Report, err error) {
 	return report, nil
 }
 
-// stop ends the process and waits for that.
+// stop makes the child exit, and waits until it has.
 func (r *remote) stop() error {
 	if err := r.child.Stop(); err != nil {
 		return fmt.Errorf("process of node %d: %w", r.id, err)
@@ -57,18 +57,18 @@ func (r *remote) stop() error {
 	return nil
 }
 
-// runMember is the other side of a remote.
+// runMember runs the node of a child process.
 func runMember(args []string, stdin io.Reader, stdout io.Writer) (err error) {
 	if len(args) != 3 {
-		return fmt.Errorf("%d arguments, not directory, node and members", len(args))
+		return fmt.Errorf("the child got %d arguments, but needs a directory, a node ID and the number of members", len(args))
 	}
 	id, err := strconv.ParseUint(args[1], 10, 64)
 	if err != nil {
-		return fmt.Errorf("node: %w", err)
+		return fmt.Errorf("parsing the node ID: %w", err)
 	}
 	members, err := strconv.ParseUint(args[2], 10, 64)
 	if err != nil {
-		return fmt.Errorf("members: %w", err)
+		return fmt.Errorf("parsing the number of members: %w", err)
 	}
 	n, err := newNode(args[0], id, members)
 	if err != nil {
@@ -78,7 +78,7 @@ func runMember(args []string, stdin io.Reader, stdout io.Writer) (err error) {
 	return n.serve(json.NewDecoder(stdin), json.NewEncoder(stdout))
 }
 
-// serve runs the node and answers the process that measures, until that ends.
+// serve starts the node, and answers the parent until the parent closes the connection.
 func (n *node) serve(in *json.Decoder, out *json.Encoder) error {
 	if err := out.Encode(n.address()); err != nil {
 		return fmt.Errorf("node %d: %w", n.id, err)
@@ -109,10 +109,5 @@ func (n *node) serve(in *json.Decoder, out *json.Encoder) error {
 }
 
 func (n *node) report() (load.Report, error) {
-	usage, err := load.Self()
-	if err != nil {
-		return load.Report{}, err
-	}
-	usage.Flushes = n.disk.flushes.Load()
-	return load.Report{State: n.machine.State(), Usage: usage}, nil
+	return load.Report{State: n.machine.State(), Usage: load.Usage{Flushes: n.disk.flushes.Load()}}.WithProcess()
 }

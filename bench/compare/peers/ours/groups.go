@@ -21,7 +21,7 @@ import (
 type host struct {
 	addresses []string
 	groups    *raftgroups.Host
-	nodes     []*raftnode.Node // by group
+	nodes     []*raftnode.Node // Each group has one node.
 }
 
 func openHost(spec hosts.Spec) (hosts.Host, error) {
@@ -53,6 +53,8 @@ func (h *host) Transfer(group, to int) {
 func (h *host) Propose(group int, command []byte) error {
 	return h.nodes[group].Apply(command, 0).Error()
 }
+
+func (h *host) Flushes() uint64 { return h.groups.Status().Disk.Syncs }
 
 // Close leaves no time to transfer leaderships, because the other hosts are closing too.
 func (h *host) Close() error {

@@ -10,7 +10,7 @@ import (
 
 func init() { stores["lmdb"] = openLMDB }
 
-// lmdbStore counts two flushes for each transaction, as LMDB writes as bbolt does.
+// An lmdbStore counts two flushes for each transaction, because LMDB commits in the same way as bbolt.
 type lmdbStore struct {
 	hashi.Counting
 	lmdbMethods
@@ -29,7 +29,7 @@ func openLMDB(dir string, flushes *hashi.Flushes) (hashi.Store, error) {
 	return &lmdbStore{hashi.NewCounting(s, flushes, hashi.BoltCosts), lmdbMethods{s}}, err
 }
 
-// ReadsLogsOf says that what MDBStore reads is what this reads.
+// ReadsLogsOf implements [raft.RangeLogStore], so that the library reads ranges through this wrapper.
 func (s *lmdbStore) ReadsLogsOf() raft.LogStore { return s }
 
 // SetAll implements [raft.BatchStableStore].

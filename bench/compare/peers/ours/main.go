@@ -1,18 +1,14 @@
-// The peer with the library of this repository, and its stores.
+// Command ours is the peer that measures the library of this repository with its stores.
 package main
 
 import (
 	"context"
-	"crypto/tls"
 	"net"
 	"runtime"
-	"sync"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/bench/compare/hashi"
-	"github.com/hashicorp/raft/internal/testkit/certs"
 	"github.com/hashicorp/raft/raftgrpc"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -30,28 +26,8 @@ func main() {
 	})
 }
 
-// stores are those of this repository. Built with the tag lmdb there is one more.
+// stores holds the stores of this repository. The build tag lmdb adds raftmdb.
 var stores = map[string]hashi.OpenStore{"bolt": openBolt, "wal": openWAL}
-
-// authority certifies the servers of this process.
-var authority = sync.OnceValues(func() (*certs.Authority, error) { return certs.NewAuthority("comparison") })
-
-func openTLS(s raft.Server, logger hclog.Logger) (raft.Transport, func() error, error) {
-	trans, err := raft.NewTCPTransportWithConfig(string(s.Address), nil, &raft.NetworkTransportConfig{
-		MaxPool: 3, Timeout: 10 * time.Second, Logger: logger,
-		TLS: &raft.TransportTLS{Config: sync.OnceValues(func() (*tls.Config, error) {
-			a, err := authority()
-			if err != nil {
-				return nil, err
-			}
-			return a.Config(string(s.ID))
-		})},
-	})
-	if err != nil {
-		return nil, nil, err
-	}
-	return trans, trans.Close, nil
-}
 
 func openGRPC(s raft.Server, logger hclog.Logger) (raft.Transport, func() error, error) {
 	listener, err := net.Listen("tcp", string(s.Address))
@@ -69,8 +45,7 @@ func openGRPC(s raft.Server, logger hclog.Logger) (raft.Transport, func() error,
 	}, nil
 }
 
-// leaseRead yields after each read: clients that never wait for anything would keep the
-// nodes from running.
+// leaseRead yields after each read, because clients that never block would starve the nodes of CPU time.
 func leaseRead(r *raft.Raft) error {
 	defer runtime.Gosched()
 	return readIndex(r)

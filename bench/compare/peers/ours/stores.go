@@ -28,7 +28,7 @@ func openBolt(dir string, flushes *hashi.Flushes) (hashi.Store, error) {
 	return &boltStore{hashi.NewCounting(s, flushes, hashi.BoltCosts), boltMethods{s}}, err
 }
 
-// ReadsLogsOf says that what BoltStore reads is what this reads.
+// ReadsLogsOf implements [raft.RangeLogStore], so that the library reads ranges through this wrapper.
 func (s *boltStore) ReadsLogsOf() raft.LogStore { return s }
 
 // SetAll implements [raft.BatchStableStore].
@@ -37,8 +37,8 @@ func (s *boltStore) SetAll(values []raft.StableValue) error {
 	return s.BoltStore.SetAll(values)
 }
 
-// walStore counts a flush for each call that writes. To delete a prefix costs none, but
-// nothing here is compacted.
+// A walStore counts one flush for each call that writes. Deleting a prefix of the log needs no flush, but no workload
+// compacts the log.
 type walStore struct {
 	hashi.Counting
 	walMethods
@@ -59,7 +59,7 @@ func openWAL(dir string, flushes *hashi.Flushes) (hashi.Store, error) {
 	return &walStore{hashi.NewCounting(s, flushes, costs), walMethods{s}}, err
 }
 
-// ReadsLogsOf says that what Store reads is what this reads.
+// ReadsLogsOf implements [raft.RangeLogStore], so that the library reads ranges through this wrapper.
 func (s *walStore) ReadsLogsOf() raft.LogStore { return s }
 
 // SetAll implements [raft.BatchStableStore].

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft/bench/compare/hashi"
 )
 
-// Every call that writes is counted, once.
+// Each store counts the expected number of flushes for every method that writes.
 func TestCounting(t *testing.T) {
 	for name, tt := range map[string]struct {
 		open                     hashi.OpenStore
@@ -19,7 +19,7 @@ func TestCounting(t *testing.T) {
 		"raft-wal": {hashi.OpenRaftWAL, 1, 2, 2},
 	} {
 		if tt.open == nil {
-			continue // not built in
+			continue // The store lmdb needs a build tag.
 		}
 		t.Run(name, func(t *testing.T) {
 			var flushes hashi.Flushes
@@ -46,12 +46,12 @@ func TestCounting(t *testing.T) {
 	}
 }
 
-// The library reads ranges from the stores of this repository although they are wrapped.
+// The counting wrappers still implement RangeLogStore, so the library reads ranges from them.
 func TestRanges(t *testing.T) {
 	for name, opener := range stores {
 		s := open(t, opener, new(hashi.Flushes))
 		if ranges, ok := s.(raft.RangeLogStore); !ok || ranges.ReadsLogsOf() != s {
-			t.Errorf("%s: not read in ranges", name)
+			t.Errorf("the library would not read ranges from the store %s", name)
 		}
 	}
 }
@@ -72,7 +72,7 @@ func open(t *testing.T, opener hashi.OpenStore, flushes *hashi.Flushes) hashi.St
 
 func entry(index uint64) *raft.Log { return &raft.Log{Index: index, Term: 1, Data: []byte("x")} }
 
-// setAll sets a value as the library does.
+// setAll sets a value with SetAll if the store has that method, as the library does.
 func setAll(s hashi.Store, v raft.StableValue) error {
 	if b, ok := s.(raft.BatchStableStore); ok {
 		return b.SetAll([]raft.StableValue{v})

@@ -1,17 +1,27 @@
-// The peer with hashicorp/raft v1.8.0, and its stores.
+// Command upstream is the peer that measures hashicorp/raft v1.8.0. It must be built with -modfile upstream.mod.
 package main
 
 import (
+	"log"
 	"path/filepath"
+	"runtime/debug"
+	"slices"
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"github.com/hashicorp/raft/bench/compare/hashi"
 )
 
 func main() {
+	if info, ok := debug.ReadBuildInfo(); ok && slices.ContainsFunc(info.Deps, isReplacedRaft) {
+		log.Fatal("this program was built with the library of this repository instead of hashicorp/raft; build it with -modfile upstream.mod")
+	}
 	hashi.Main(hashi.Library{
-		Stores: map[string]hashi.OpenStore{"bolt": openBolt, "wal": hashi.OpenRaftWAL},
+		Stores: map[string]hashi.OpenStore{"bolt": openBolt},
 	})
+}
+
+func isReplacedRaft(m *debug.Module) bool {
+	return m.Path == "github.com/hashicorp/raft" && m.Replace != nil
 }
 
 // boltStore counts two flushes for each transaction.

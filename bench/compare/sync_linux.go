@@ -2,13 +2,9 @@ package main
 
 import (
 	"os"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
-
-// datasync waits until what was written to file is on its disk.
-func datasync(file *os.File) error { return syscall.Fdatasync(int(file.Fd())) }
 
 // syncFileSystem writes out the dirty data of the file system that holds dir. sync(2) would wait for every mount
 // of the machine, and never return if one of them is stuck.

@@ -12,21 +12,20 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// past is what a cluster has seen before it is measured: nodes find it in their stores
-// when they start.
-type past struct {
-	Servers []raft.Server // the first entry of the log
-	Entries int           // commands that follow it
-	Size    int           // of each in bytes
+// A seed is the data that a node finds in its stores at its first start.
+type seed struct {
+	Servers []raft.Server // The first entry of the log is a configuration of these servers.
+	Entries int           // This many commands follow the configuration.
+	Size    int           // Each command has this many bytes.
 
-	// Snapshot says that the log was compacted away. The commands are in the snapshot.
+	// If Snapshot is true, the commands are in a snapshot and the log is empty.
 	Snapshot bool
 }
 
 const (
-	pastTerm = 1
+	seedTerm = 1
 
-	// A batch that is stored has so many entries at most, and about so many bytes.
+	// The seed is stored in batches of at most this many entries and about this many bytes.
 	batchEntries = 4096
 	batchBytes   = 4 << 20
 
@@ -34,9 +33,9 @@ const (
 	snapshotPiece = 64 << 10
 )
 
-// write puts the past into empty stores.
-func (p past) write(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) error {
-	if err := stable.SetUint64([]byte("CurrentTerm"), pastTerm); err != nil {
+// write writes the seed into empty stores.
+func (p seed) write(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) error {
+	if err := stable.SetUint64([]byte("CurrentTerm"), seedTerm); err != nil {
 		return fmt.Errorf("setting the term: %w", err)
 	}
 	if p.Snapshot {
@@ -45,7 +44,7 @@ func (p past) write(logs raft.LogStore, stable raft.StableStore, snaps raft.Snap
 	return p.writeLog(logs)
 }
 
-func (p past) writeLog(logs raft.LogStore) error {
+func (p seed) writeLog(logs raft.LogStore) error {
 	batch := []*raft.Log{p.entry(1, raft.LogConfiguration, raft.EncodeConfiguration(p.configuration()))}
 	size := 0
 	c := newCommands(p.Size)
@@ -54,7 +53,7 @@ func (p past) writeLog(logs raft.LogStore) error {
 			if err := logs.StoreLogs(batch); err != nil {
 				return fmt.Errorf("filling the log: %w", err)
 			}
-			batch, size = nil, 0 // a store in memory keeps what it gets
+			batch, size = nil, 0 // The slice is not reused, because a store in memory may keep it.
 		}
 		batch = append(batch, p.entry(uint64(i+2), raft.LogCommand, c.next()))
 		size += p.Size
@@ -65,15 +64,15 @@ func (p past) writeLog(logs raft.LogStore) error {
 	return nil
 }
 
-func (p past) entry(index uint64, t raft.LogType, data []byte) *raft.Log {
-	return &raft.Log{Index: index, Term: pastTerm, Type: t, Data: data, AppendedAt: time.Now()}
+func (p seed) entry(index uint64, t raft.LogType, data []byte) *raft.Log {
+	return &raft.Log{Index: index, Term: seedTerm, Type: t, Data: data, AppendedAt: time.Now()}
 }
 
-func (p past) configuration() raft.Configuration { return raft.Configuration{Servers: p.Servers} }
+func (p seed) configuration() raft.Configuration { return raft.Configuration{Servers: p.Servers} }
 
-func (p past) writeSnapshot(snaps raft.SnapshotStore) error {
-	_, encoder := raft.NewInmemTransport("") // Create asks a transport how peers are encoded
-	sink, err := snaps.Create(1, uint64(p.Entries)+1, pastTerm, p.configuration(), 1, encoder)
+func (p seed) writeSnapshot(snaps raft.SnapshotStore) error {
+	_, encoder := raft.NewInmemTransport("") // Create needs a transport to encode the peers.
+	sink, err := snaps.Create(1, uint64(p.Entries)+1, seedTerm, p.configuration(), 1, encoder)
 	if err != nil {
 		return fmt.Errorf("making a snapshot: %w", err)
 	}
@@ -86,7 +85,7 @@ func (p past) writeSnapshot(snaps raft.SnapshotStore) error {
 	return nil
 }
 
-func (p past) copyTo(w io.Writer) error {
+func (p seed) copyTo(w io.Writer) error {
 	c := newCommands(p.Size)
 	for range p.Entries {
 		if _, err := w.Write(c.next()); err != nil {
@@ -96,8 +95,8 @@ func (p past) copyTo(w io.Writer) error {
 	return nil
 }
 
-// machine returns a machine that has applied it all.
-func (p past) machine() *load.Machine {
+// machine returns a machine that has applied all commands of the seed.
+func (p seed) machine() *load.Machine {
 	m := load.NewMachine()
 	c := newCommands(p.Size)
 	for range p.Entries {
@@ -106,7 +105,7 @@ func (p past) machine() *load.Machine {
 	return m
 }
 
-// commands makes commands of one size that all differ.
+// A commands value makes distinct commands of one size.
 type commands struct {
 	template []byte
 	number   uint64
@@ -114,7 +113,7 @@ type commands struct {
 
 func newCommands(size int) *commands {
 	c := &commands{template: make([]byte, size)}
-	rand.New(rand.NewSource(2)).Read(c.template) // a disk or file system may compress
+	rand.New(rand.NewSource(2)).Read(c.template) // Random bytes defeat a disk or file system that compresses.
 	return c
 }
 

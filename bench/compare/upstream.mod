@@ -1,10 +1,15 @@
-module github.com/hashicorp/raft/bench/compare/peers/upstream
+// This file replaces go.mod for peers/upstream, so that the peer gets hashicorp/raft itself:
+//
+//	go build -modfile upstream.mod ./peers/upstream
+module github.com/hashicorp/raft/bench/compare
 
 go 1.25.0
 
 require (
+	github.com/hashicorp/go-hclog v1.6.3
+	github.com/hashicorp/raft v1.8.0
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
-	github.com/hashicorp/raft/bench/compare/hashi v0.0.0
+	github.com/hashicorp/raft-wal v0.4.0
 )
 
 require (
@@ -15,14 +20,10 @@ require (
 	github.com/coreos/go-systemd v0.0.0-20191104093116-d3cd4ed1dbcf // indirect
 	github.com/coreos/pkg v0.0.0-20220810130054-c7d1c02cb6cf // indirect
 	github.com/fatih/color v1.13.0 // indirect
-	github.com/hashicorp/go-hclog v1.6.3 // indirect
 	github.com/hashicorp/go-immutable-radix v1.3.1 // indirect
 	github.com/hashicorp/go-metrics v0.7.0 // indirect
 	github.com/hashicorp/go-msgpack/v2 v2.1.5 // indirect
 	github.com/hashicorp/golang-lru v1.0.2 // indirect
-	github.com/hashicorp/raft v1.8.0 // indirect
-	github.com/hashicorp/raft-wal v0.4.0 // indirect
-	github.com/hashicorp/raft/bench/compare v0.0.0 // indirect
 	github.com/mattn/go-colorable v0.1.12 // indirect
 	github.com/mattn/go-isatty v0.0.14 // indirect
 	go.etcd.io/bbolt v1.4.3 // indirect
@@ -30,9 +31,5 @@ require (
 	golang.org/x/sys v0.47.0 // indirect
 )
 
-replace (
-	// raft v1.8.0 and raft-boltdb v2.3.1 do not build together with v0.7.0.
-	github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
-	github.com/hashicorp/raft/bench/compare => ../..
-	github.com/hashicorp/raft/bench/compare/hashi => ../../hashi
-)
+// raft v1.8.0 and raft-boltdb v2.3.1 do not build together with go-metrics v0.7.0.
+replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1

@@ -12,10 +12,10 @@ import (
 
 var servers = []raft.Server{{ID: "n1", Address: "a1"}, {ID: "n2", Address: "a2"}}
 
-// batches is a store that remembers how large the batches were that it got.
+// A batches store records the size of the largest batch that it has stored.
 type batches struct {
 	*raft.InmemStore
-	most, largest int // entries and bytes of a batch
+	most, largest int // These are the highest number of entries and of bytes in one batch.
 }
 
 func (b *batches) StoreLogs(logs []*raft.Log) error {
@@ -27,10 +27,9 @@ func (b *batches) StoreLogs(logs []*raft.Log) error {
 	return b.InmemStore.StoreLogs(logs)
 }
 
-// A log begins with the configuration, has the commands in order behind it, and was
-// stored in batches.
-func TestPastLog(t *testing.T) {
-	for _, p := range []past{
+// A seeded log has the configuration and then the commands in order, and is stored in batches of limited size.
+func TestSeedLog(t *testing.T) {
+	for _, p := range []seed{
 		{Servers: servers, Entries: 0, Size: 8},
 		{Servers: servers, Entries: 2*batchEntries + 1, Size: 8},
 		{Servers: servers, Entries: 200, Size: 64 << 10},
@@ -40,13 +39,13 @@ func TestPastLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		if last, _ := store.LastIndex(); last != uint64(p.Entries+1) {
-			t.Fatalf("%d commands: the log ends with %d", p.Entries, last)
+			t.Fatalf("with %d commands the last index is %d, want one more for the configuration", p.Entries, last)
 		}
 		if store.most > batchEntries || store.largest > batchBytes+p.Size {
-			t.Errorf("%d commands: a batch of %d entries, and one of %d bytes", p.Entries, store.most, store.largest)
+			t.Errorf("with %d commands the batches had up to %d entries and %d bytes, which exceeds a limit", p.Entries, store.most, store.largest)
 		}
-		if term, err := store.GetUint64([]byte("CurrentTerm")); err != nil || term != pastTerm {
-			t.Errorf("the term is %d: %v", term, err)
+		if term, err := store.GetUint64([]byte("CurrentTerm")); err != nil || term != seedTerm {
+			t.Errorf("the stored term is %d, want seedTerm (error: %v)", term, err)
 		}
 		applied := load.NewMachine()
 		var previous []byte
@@ -56,14 +55,14 @@ func TestPastLog(t *testing.T) {
 				t.Fatal(err)
 			}
 			switch {
-			case e.Term != pastTerm || e.AppendedAt.IsZero():
-				t.Fatalf("entry %d is of term %d, appended at %v", i, e.Term, e.AppendedAt)
+			case e.Term != seedTerm || e.AppendedAt.IsZero():
+				t.Fatalf("entry %d has the term %d and the time %v, want seedTerm and a time", i, e.Term, e.AppendedAt)
 			case i == 1:
 				if c := raft.DecodeConfiguration(e.Data); e.Type != raft.LogConfiguration || len(c.Servers) != len(servers) {
-					t.Fatalf("entry 1 is a %v of %v", e.Type, c.Servers)
+					t.Fatalf("entry 1 is a %v with the servers %v, want the configuration", e.Type, c.Servers)
 				}
 			case e.Type != raft.LogCommand || len(e.Data) != p.Size:
-				t.Fatalf("entry %d is a %v of %d bytes", i, e.Type, len(e.Data))
+				t.Fatalf("entry %d is a %v of %d bytes, want a command of the seed's size", i, e.Type, len(e.Data))
 			case bytes.Equal(e.Data, previous):
 				t.Fatalf("entry %d is the same as the one before", i)
 			default:
@@ -77,19 +76,20 @@ func TestPastLog(t *testing.T) {
 	}
 }
 
-// A snapshot restores to the state that its commands lead to, a damaged one to another.
-func TestPastSnapshot(t *testing.T) {
+// Restoring a seeded snapshot gives the same state as applying its commands. A truncated or changed snapshot gives a
+// different state.
+func TestSeedSnapshot(t *testing.T) {
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(t.TempDir(), 1, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := past{Servers: servers, Entries: 3, Size: snapshotPiece, Snapshot: true}
+	p := seed{Servers: servers, Entries: 3, Size: snapshotPiece, Snapshot: true}
 	if err := p.write(nil, raft.NewInmemStore(), snaps); err != nil {
 		t.Fatal(err)
 	}
 	list, err := snaps.List()
 	if err != nil || len(list) != 1 || list[0].Index != 4 || len(list[0].Configuration.Servers) != len(servers) {
-		t.Fatalf("the snapshots are %v: %v", list, err)
+		t.Fatalf("the snapshots are %v, want one at index 4 with all servers (error: %v)", list, err)
 	}
 	_, rc, err := snaps.Open(list[0].ID)
 	if err != nil {
@@ -108,11 +108,11 @@ func TestPastSnapshot(t *testing.T) {
 		t.Error("a snapshot that lacks a byte restores to the same state")
 	}
 	if got := restored(t, content[:10]); got.Count != 1 {
-		t.Errorf("a snapshot of a few bytes restores to %v", got)
+		t.Errorf("a snapshot shorter than one piece restores to %v, want a count of 1", got)
 	}
 	content[2*snapshotPiece]++
 	if got := restored(t, content); got == want {
-		t.Error("a snapshot with another byte restores to the same state")
+		t.Error("a snapshot with a changed byte restores to the same state")
 	}
 }
 

@@ -1,0 +1,80 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// A table is printed as Markdown. Its first row holds the headings.
+type table struct {
+	labels int // This many columns at the left hold text. The others hold numbers, and are aligned right.
+	rows   [][]string
+}
+
+func (t *table) add(cells ...string) { t.rows = append(t.rows, cells) }
+
+func (t table) isEmpty() bool { return len(t.rows) == 1 }
+
+// withoutEmptyColumns removes the columns of numbers that have only a heading.
+func (t table) withoutEmptyColumns() table {
+	for column := len(t.rows[0]) - 1; column >= t.labels; column-- {
+		if !slices.ContainsFunc(t.rows[1:], func(row []string) bool { return row[column] != "" }) {
+			for i, row := range t.rows {
+				t.rows[i] = slices.Delete(row, column, column+1)
+			}
+		}
+	}
+	return t
+}
+
+// String returns the table as Markdown. Cells are padded, so that the table is also readable in a terminal.
+func (t table) String() string {
+	widths := make([]int, len(t.rows[0]))
+	for _, row := range t.rows {
+		for i, cell := range row {
+			widths[i] = max(widths[i], utf8.RuneCountInString(cell), 4)
+		}
+	}
+	rule := make([]string, len(widths))
+	for i, width := range widths {
+		if rule[i] = strings.Repeat("-", width); i >= t.labels {
+			rule[i] = rule[i][1:] + ":"
+		}
+	}
+	var b strings.Builder
+	for _, row := range slices.Insert(slices.Clone(t.rows), 1, rule) {
+		for i, cell := range row {
+			if i < t.labels {
+				fmt.Fprintf(&b, "| %-*s ", widths[i], cell)
+			} else {
+				fmt.Fprintf(&b, "| %*s ", widths[i], cell)
+			}
+		}
+		b.WriteString("|\n")
+	}
+	return b.String()
+}
+
+// figure rounds a number that is not negative to the given number of significant digits, and formats it.
+func figure(v float64, digits int) string {
+	if v == 0 {
+		return "0"
+	}
+	v, _ = strconv.ParseFloat(strconv.FormatFloat(v, 'e', digits-1, 64), 64)
+	if decimals := digits - 1 - int(math.Floor(math.Log10(v)+1e-9)); decimals > 0 {
+		return strconv.FormatFloat(v, 'f', decimals, 64)
+	}
+	return withCommas(strconv.FormatFloat(v, 'f', 0, 64))
+}
+
+// withCommas separates the thousands of a whole number.
+func withCommas(digits string) string {
+	for i := len(digits) - 3; i > 0; i -= 3 {
+		digits = digits[:i] + "," + digits[i:]
+	}
+	return digits
+}

@@ -1,0 +1,79 @@
+// Command limit is the peer that shows how fast the machine can replicate a log at all. It does only the work that
+// no replicated log can avoid.
+//
+// For each batch of commands the leader computes a checksum, sends one frame to each of two followers over TCP, and
+// flushes the frame to its own disk. When a follower has flushed the frame too, the leader applies the commands and
+// wakes their clients. A batch of reads takes one round trip to one follower.
+//
+// The program is not Raft: it has no terms, no timeouts and no log in memory, and a follower applies commands without
+// waiting for a commit index. It also has two advantages over a library. It knows the number of clients, so every
+// batch has the best size, and it overwrites a file of fixed size, so no flush has to allocate space.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"log"
+
+	"github.com/hashicorp/raft/bench/compare/load"
+)
+
+func main() {
+	if load.IsChild() {
+		if err := serveParent(); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
+	load.Main(map[string]func(load.Flags) (load.Metrics, error){"write": measure, "read": measure})
+}
+
+// measure runs the workload write or read. It ignores -store and -method.
+func measure(f load.Flags) (_ load.Metrics, err error) {
+	switch {
+	case f.Nodes != 3 || f.Processes != 1 && f.Processes != 3:
+		return nil, fmt.Errorf("%d nodes in %d processes: %w", f.Nodes, f.Processes, load.ErrUnsupported)
+	case f.Transport != "" || f.Entries != 0 || f.Writers != 0 || f.Flush != 0 || f.Memory != 0:
+		return nil, fmt.Errorf("-transport, -entries, -writers, -flush and -memory: %w", load.ErrUnsupported)
+	case f.Clients < 1 || f.Size < 0 || f.Groups < 0:
+		return nil, errors.New("-clients must be positive, and -size and -groups must not be negative")
+	}
+	c := new(cluster)
+	defer func() { err = errors.Join(err, c.stop()) }()
+	if err := c.start(newSpec(f), f.Processes); err != nil {
+		return nil, err
+	}
+	if f.Workload == "read" {
+		return load.Read(c, f.Options(), func(int) error { return c.leader.propose(nil) })
+	}
+	return load.Write(c, f.Options())
+}
+
+// A spec holds the settings of one node. The parent sends it to a child as JSON.
+type spec struct {
+	Dir    string
+	Index  int    // The leader has the index 0.
+	Leader string // A follower connects to this address.
+	Groups int
+
+	Reads     bool // The run consists of reads, so frames carry no commands and are not stored.
+	BatchSize int  // A full batch has this many calls.
+	FrameSize int  // The frame of a full batch has this many bytes.
+	Direct    bool // Writes bypass the page cache.
+}
+
+// newSpec returns the leader's spec, with the settings that are fastest for the workload.
+func newSpec(f load.Flags) spec {
+	s := spec{Dir: f.Dir, Groups: max(f.Groups, 1), Reads: f.Workload == "read", BatchSize: f.Clients, FrameSize: frameHeader}
+	if s.Reads {
+		return s
+	}
+	// With little data the latency of the flush dominates, so all clients share one direct write. With much data
+	// the CPU matters too, so one half of the clients prepares a batch while the other half's batch is flushed.
+	const muchData = 128 << 10
+	if s.Direct = f.Clients*f.Size < muchData; !s.Direct {
+		s.BatchSize = max(f.Clients/2, 1)
+	}
+	s.FrameSize += s.BatchSize * (commandHeader + f.Size)
+	return s
+}
