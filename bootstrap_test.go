@@ -772,7 +772,7 @@ func TestRecoverTwoServers(t *testing.T) {
 func TestRecoverClusterWithoutFSMByItsNotes(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1, "(a b c)", "x")
-	if err := (&admission{Number: 5, Since: 100, Servers: []ServerAddress{"A"}}).save(d); err != nil {
+	if err := saveAdmission(d, &admission{Number: 5, Since: 100, Servers: []string{"A"}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, members("a b")); err == nil {
@@ -781,7 +781,7 @@ func TestRecoverClusterWithoutFSMByItsNotes(t *testing.T) {
 	if err := RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, members("a")); err != nil {
 		t.Fatal(err)
 	}
-	if a, err := loadAdmission(d); err != nil || !a.isComplete(3) {
+	if a, err := loadAdmission(d); err != nil || !a.MayVote(3) {
 		t.Errorf("the recovered server still may not vote: %+v, %v", a, err)
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/again"
 	"github.com/hashicorp/raft/internal/compare"
+	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
 // This file schedules the comparisons of states, and marks a server whose state has diverged.
@@ -72,7 +73,7 @@ func loadComparisons(n *node) error {
 	if atStart.index > 1 {
 		n.fsm.digests.Discard()
 	}
-	value, refusal, err := openAdded(n.stable, keyDiverged, []byte("null"))
+	value, refusal, err := keysOf(n.stable).OpenAdded(stablekeys.Diverged, []byte("null"))
 	var mark *Comparison
 	if err == nil && len(value) > 0 {
 		err = json.Unmarshal(value, &mark)
@@ -159,7 +160,7 @@ func (c *comparisons) setMark(n *node, by *Comparison) {
 	}
 	if c.keepsMark {
 		text, _ := json.Marshal(by) // this type always encodes
-		n.writer.pending.diverged = &StableValue{Key: keyDiverged, Bytes: text}
+		n.writer.pending.diverged = &StableValue{Key: stablekeys.Diverged, Bytes: text}
 	}
 }
 

@@ -1,6 +1,10 @@
 package raft
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/hashicorp/raft/internal/stablekeys"
+)
 
 // switchover replaces a tentative base by a leader's snapshot that sorts below it (R39, rule 5).
 //
@@ -43,8 +47,7 @@ var errSwitchover = errors.New("this server returns to its own snapshot, since t
 
 // maySwitch reports whether this server can take the current leader's snapshot although it sorts below the base.
 func (f *forks) maySwitch() bool {
-	_, dropsMarks := f.stable.(threeKeyStore)
-	return f.isTentative && !dropsMarks && f.hard.term > f.log.snap.term && f.marks.from.index == 0 &&
+	return f.isTentative && !stablekeys.DiscardsAdded(f.stable) && f.hard.term > f.log.snap.term && f.marks.from.index == 0 &&
 		f.work.restore == nil && len(f.work.closing) == 0
 }
 

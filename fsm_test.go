@@ -707,3 +707,7 @@ func TestFSMOwnsItsEntries(t *testing.T) {
 		}
 	}
 }
+
+func (r resumption) String() string {
+	return [...]string{"goes on", "restores", "is ahead", "is foreign", "gap"}[r]
+}

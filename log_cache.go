@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"sync"
+
+	"github.com/hashicorp/raft/internal/ring"
 )
 
 // cacheBytes limits the total size of the entries in a LogCache, as measured by logSize.
@@ -24,7 +26,7 @@ type LogCache struct {
 	writing sync.Mutex
 
 	mu     sync.RWMutex
-	recent entryRing
+	recent ring.Ring[Log]
 }
 
 // NewLogCache returns a cache of up to capacity entries above store. A capacity
@@ -37,7 +39,7 @@ func NewLogCache(capacity int, store LogStore) (*LogCache, error) {
 	return &LogCache{
 		store:     store,
 		monotonic: ok && m.IsMonotonic(),
-		recent:    entryRing{slots: make([]*Log, capacity), maxBytes: cacheBytes},
+		recent:    ring.New(capacity, cacheBytes, logSize),
 	}, nil
 }
 
@@ -55,7 +57,7 @@ func (c *LogCache) LastIndex() (uint64, error) { return c.store.LastIndex() }
 // entry's Data may be shared with other callers: it must not be modified.
 func (c *LogCache) GetLog(index uint64, log *Log) error {
 	c.mu.RLock()
-	e := c.recent.get(index)
+	e := c.recent.Get(index)
 	c.mu.RUnlock()
 	if e == nil {
 		return c.store.GetLog(index, log)
@@ -91,9 +93,9 @@ func (c *LogCache) ReadLogs(first, last uint64, visit func(*Log) bool) error {
 func (c *LogCache) lookup(first, last uint64) (e *Log, missing uint64) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	e = c.recent.get(first)
-	if c.recent.n > 0 && first < c.recent.first {
-		last = min(last, c.recent.first-1)
+	e = c.recent.Get(first)
+	if oldest, n, _ := c.recent.Contents(); n > 0 && first < oldest {
+		last = min(last, oldest-1)
 	}
 	return e, last
 }
@@ -127,7 +129,7 @@ func (c *LogCache) StoreLogs(logs []*Log) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, l := range copyEntries(logs) {
-		c.recent.add(l)
+		c.recent.Add(l.Index, l)
 	}
 	return nil
 }
@@ -144,7 +146,7 @@ func (c *LogCache) DeleteRange(min, max uint64) error {
 func (c *LogCache) drop(min, max uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.recent.drop(min, max)
+	c.recent.Drop(min, max)
 }
 
 // A cachedStoreError is a failure of the store under a LogCache.
@@ -185,72 +187,3 @@ func (c *trackingLogCache) StageCommitIndex(index uint64) error {
 }
 
 func (c *trackingLogCache) GetCommitIndex() (uint64, error) { return c.tracker.GetCommitIndex() }
-
-// entryRing is a ring buffer that caches the newest consecutive log entries.
-type entryRing struct {
-	slots    []*Log // the entry of index i is at i % len(slots)
-	first, n uint64 // the ring holds n entries, starting at index first
-	bytes    int
-	maxBytes int
-}
-
-func (r *entryRing) last() uint64 { return r.first + r.n - 1 }
-
-func (r *entryRing) slot(index uint64) **Log { return &r.slots[index%uint64(len(r.slots))] }
-
-// get returns the cached entry at index, or nil.
-func (r *entryRing) get(index uint64) *Log {
-	if index < r.first || index-r.first >= r.n {
-		return nil
-	}
-	return *r.slot(index)
-}
-
-// add appends e, evicting the oldest entries as needed. If e does not directly follow the cached entries, all
-// of them are evicted.
-func (r *entryRing) add(e *Log) {
-	if e.Index != r.first+r.n {
-		r.dropOldest(r.n)
-		r.first = e.Index
-	}
-	if r.n == uint64(len(r.slots)) {
-		r.dropOldest(1)
-	}
-	*r.slot(e.Index) = e
-	r.n++
-	r.bytes += logSize(e)
-	for r.bytes > r.maxBytes {
-		r.dropOldest(1)
-	}
-}
-
-// drop evicts the entries min to max. Unless that range is a prefix it evicts all later entries too, so that
-// the rest stay consecutive.
-func (r *entryRing) drop(min, max uint64) {
-	if min > max || r.n == 0 || max < r.first || min > r.last() {
-		return
-	}
-	if min <= r.first && max < r.last() {
-		r.dropOldest(max - r.first + 1)
-		return
-	}
-	for r.n > 0 && r.last() >= min {
-		r.release(r.last())
-		r.n--
-	}
-}
-
-// dropOldest evicts the k oldest entries.
-func (r *entryRing) dropOldest(k uint64) {
-	for ; k > 0; k-- {
-		r.release(r.first)
-		r.first++
-		r.n--
-	}
-}
-
-func (r *entryRing) release(index uint64) {
-	p := r.slot(index)
-	r.bytes -= logSize(*p)
-	*p = nil
-}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/ring"
 )
 
 // rangeStores returns stores that hold the same entries: with ReadLogs, without it, and with a LogCache above each
@@ -287,10 +289,11 @@ func newTestCache(t *testing.T, capacity int, store LogStore) *LogCache {
 
 // cached formats the range of indexes that the cache holds.
 func cached(c *LogCache) string {
-	if c.recent.n == 0 {
+	first, n, _ := c.recent.Contents()
+	if n == 0 {
 		return "none"
 	}
-	return fmt.Sprintf("%d..%d", c.recent.first, c.recent.last())
+	return fmt.Sprintf("%d..%d", first, first+n-1)
 }
 
 func TestNewLogCacheCapacity(t *testing.T) {
@@ -354,7 +357,7 @@ func TestLogCacheHolds(t *testing.T) {
 // LogCache limits its size in bytes too, so that a few large entries cannot use much memory.
 func TestLogCacheIsBoundedByBytes(t *testing.T) {
 	c := newTestCache(t, 100, NewInmemStore())
-	c.recent.maxBytes = 1000
+	c.recent = ring.New(100, 1000, logSize)
 	for i := uint64(1); i <= 20; i++ {
 		if err := c.StoreLog(&Log{Index: i, Data: make([]byte, 200-64), Extensions: make([]byte, 10)}); err != nil {
 			t.Fatal(err)
@@ -366,8 +369,9 @@ func TestLogCacheIsBoundedByBytes(t *testing.T) {
 	if err := c.StoreLog(&Log{Index: 21, Data: make([]byte, 1000)}); err != nil {
 		t.Fatal(err)
 	}
-	if got := cached(c); got != "none" || c.recent.bytes != 0 {
-		t.Errorf("the cache holds %s and counts %d bytes, want nothing: the last entry alone exceeds the limit", got, c.recent.bytes)
+	_, _, size := c.recent.Contents()
+	if got := cached(c); got != "none" || size != 0 {
+		t.Errorf("the cache holds %s and counts %d bytes, want nothing: the last entry alone exceeds the limit", got, size)
 	}
 }
 
@@ -479,7 +483,7 @@ func TestLogCacheAgreesWithStore(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	store := NewInmemStore()
 	c := newTestCache(t, 5, store)
-	c.recent.maxBytes = 300
+	c.recent = ring.New(5, 300, logSize)
 	for step := range 5000 {
 		lo := rng.Uint64N(18) + 1
 		hi := lo + rng.Uint64N(4)
@@ -495,8 +499,8 @@ func TestLogCacheAgreesWithStore(t *testing.T) {
 		if got, want := contents(t, c), contents(t, store); got != want {
 			t.Fatalf("step %d: got %s, want %s", step, got, want)
 		}
-		if c.recent.bytes > 300 || c.recent.n > 5 {
-			t.Fatalf("step %d: the cache exceeds its limits with %d entries of %d bytes", step, c.recent.n, c.recent.bytes)
+		if _, n, size := c.recent.Contents(); size > 300 || n > 5 {
+			t.Fatalf("step %d: the cache exceeds its limits with %d entries of %d bytes", step, n, size)
 		}
 	}
 }

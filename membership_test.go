@@ -2,108 +2,15 @@ package raft
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/landmark"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
-
-// A server without a log chooses its next step from the answers of all servers in two rounds. Each answer is a letter:
-// "." has no log, "L" has a log, "l" has a log but no leader, "S" leads a cluster of its own, "x" does not answer, "F"
-// has a log and knows that the cluster was founded with the disks 1, 2 and 3, "f" knows that but has no log, "w" has no
-// log and a new disk, "1" has the first server's ID, "o" was started with another list of servers, and "p" without a
-// list. Server 12 is the second server with a new disk.
-func TestFoundingStep(t *testing.T) {
-	list := []ServerAddress{"a1", "a2", "a3", "a4"}
-	introduce := func(letters string) (all []introduction) {
-		for i, letter := range letters {
-			s := introduction{id: ServerID(fmt.Sprint("n", i+1)), number: uint64(i + 1), list: listSum(list[:len(letters)])}
-			switch letter {
-			case 'L', 'F':
-				s.hasLog, s.leader = true, "n9"
-			case 'l':
-				s.hasLog = true
-			case 'S':
-				s.hasLog, s.leader = true, s.id // The server leads a cluster of its own.
-			case 'x':
-				s = introduction{err: errors.New("a3: silence")}
-			case 'o':
-				s.list++
-			case 'p':
-				s.number, s.list = 0, 0
-			case 'w':
-				s.number += 10 // The server has a different disk than before.
-			case '1':
-				s.id = "n1"
-			}
-			if letter == 'F' || letter == 'f' {
-				s.founders = []uint64{1, 2, 3}
-			}
-			all = append(all, s)
-		}
-		return all
-	}
-	for _, tt := range []struct {
-		self        int
-		before, now string
-		since       uint64
-		want        string
-	}{
-		{1, "", "...", 0, "wait for all servers to say once more that they have no log"},
-		{1, "...", "...", 0, "found n1 n2 n3"},
-		{2, "...", "...", 0, "wait for a1, the first on the list, to found the cluster"},
-		{1, "..w", "...", 0, "wait for all servers to say once more that they have no log"}, // The third server may have voted with its earlier disk.
-		{1, "..L", "...", 0, "wait for all servers to say once more that they have no log"},
-		{1, "..x", "...", 0, "wait for all servers to say once more that they have no log"},
-		{1, "..x", "..x", 0, "wait for an answer from a3: silence"},
-		{1, "..o", "..o", 0, "wait for a3, which was started with another list of servers than this one"},
-		{1, "..p", "..p", 0, "wait for a3, which was started without the list of servers"},
-		{1, ".1.", ".1.", 0, "wait for another ID for one of a1 and a2, which both have n1"},
-		{1, "..L", "..L", 0, "ask a3"}, // Server a3 may have the data of an existing cluster.
-		{1, ".xL", ".xL", 0, "ask a3"},
-		{4, "SLL.", "SLL.", 0, "ask a2"},
-		{4, "LlL.", "LlL.", 0, "ask a1"},
-		{3, "SL.", "SL.", 0, "wait for most of the servers that have a log to follow one leader"},
-		{3, "ll.", "ll.", 0, "wait for most of the servers that have a log to follow one leader"},
-		{2, "F.x", "F.x", 0, "enter 1 2 3"},
-		{2, "x.F", "x.F", 0, "enter 1 2 3"}, // The founding server need not be up.
-		{12, "Fwx", "Fwx", 0, "ask a1"},     // The server was a founder, but has lost its disk.
-		{2, "Ff.", "Ff.", 0, "wait for the leader"},
-		{2, "LL.", "L..", 7, "wait for the leader"},
-		{1, "f..", "f..", 0, "found n1 n2 n3"},      // The server crashed while it was founding the cluster.
-		{1, "ff.", "f.F", 0, "wait for the leader"}, // The founder crashed, but another server already has the log.
-	} {
-		servers := list[:len(tt.now)]
-		a := &admission{Number: uint64(tt.self), Servers: servers, Since: tt.since}
-		self := (tt.self - 1) % 10
-		now := introduce(tt.now)
-		a.Founders = now[self].founders
-		if got := a.nextStep(servers[self], introduce(tt.before), now, 0).String(); !strings.HasPrefix(got, tt.want) {
-			t.Errorf("server %d got the answers %q and %q, and chose %s, want %s", tt.self, tt.before, tt.now, got, tt.want)
-		}
-	}
-}
-
-func (s foundingStep) String() string {
-	switch {
-	case s.found != nil:
-		var ids []string
-		for _, server := range s.found.Servers {
-			ids = append(ids, string(server.ID))
-		}
-		return "found " + strings.Join(ids, " ")
-	case s.enter != nil:
-		return "enter " + strings.Trim(fmt.Sprint(s.enter), "[]")
-	case s.ask != "":
-		return "ask " + string(s.ask)
-	default:
-		return "wait for " + s.wait
-	}
-}
 
 // A server that may have lost its disk refuses entries until a cluster admits it, and refuses votes until it has caught
 // up (R31).
@@ -125,7 +32,7 @@ func TestAdmission(t *testing.T) {
 		{"it has caught up", &admission{Number: 1, Since: 7}, 7, nil},
 	} {
 		for _, request := range all {
-			if err := tt.admission.objection(request, tt.configuration); (err != nil) != slices.Contains(tt.refused, request) {
+			if err := checkAdmitted(tt.admission, request, tt.configuration); (err != nil) != slices.Contains(tt.refused, request) {
 				t.Errorf("%s: %T %+v got the unexpected result %v", tt.what, request, request, err)
 			}
 		}
@@ -140,7 +47,7 @@ func TestAdmissionIsOverruled(t *testing.T) {
 		waits   bool
 	}{{0, true}, {2, false}} {
 		store := NewInmemStore()
-		must(t, (&admission{Number: 7}).save(store))
+		must(t, saveAdmission(store, &admission{Number: 7}))
 		for i := range tt.entries {
 			must(t, store.StoreLog(&Log{Index: uint64(i + 1), Term: 1, Type: LogNoop}))
 		}
@@ -155,40 +62,6 @@ func TestAdmissionIsOverruled(t *testing.T) {
 	}
 }
 
-// A Staging server passes its trial once it has kept up with the log for a whole timeout (R30).
-func TestTrial(t *testing.T) {
-	const timeout = 10
-	type look struct {
-		at, match, last int
-		live            bool
-	}
-	for _, tt := range []struct {
-		what  string
-		looks []look
-		want  int // the time at which the server passes, or -1 for never
-	}{
-		{"idle", []look{{1, 5, 5, true}, {2, 5, 5, true}, {11, 5, 5, true}, {12, 5, 5, true}}, 12},
-		{"has nothing yet", []look{{1, 0, 5, true}, {9, 0, 5, true}, {20, 0, 5, true}, {30, 0, 5, true}}, -1},
-		{"always a little behind", []look{{1, 4, 5, true}, {5, 6, 8, true}, {9, 8, 9, true}, {14, 9, 11, true}, {15, 10, 12, true}}, 15},
-		{"falls back", []look{{1, 5, 5, true}, {2, 5, 50, true}, {5, 5, 60, true}, {12, 20, 70, true}, {13, 20, 80, true}, {22, 70, 90, true}}, -1},
-		{"is silent", []look{{1, 5, 5, true}, {2, 5, 5, true}, {12, 5, 5, false}, {13, 5, 5, true}, {22, 5, 5, true}, {23, 5, 5, true}}, 23},
-		{"has never answered", []look{{100, 5, 5, false}, {101, 5, 5, false}, {111, 5, 5, false}}, -1},
-	} {
-		at := func(n int) time.Time { return time.Time{}.Add(time.Duration(n)) }
-		var trial trial
-		got := -1
-		for _, l := range tt.looks {
-			trial.look(at(l.at), timeout, uint64(l.match), uint64(l.last), l.live)
-			if got < 0 && trial.passed(at(l.at), timeout) {
-				got = l.at
-			}
-		}
-		if got != tt.want {
-			t.Errorf("%s: passes at %d, want %d", tt.what, got, tt.want)
-		}
-	}
-}
-
 // The sample of entries by which a server identifies its log is bounded (R33). The sample has the last entries and ever
 // sparser earlier ones, or only a few last entries if they are large.
 func TestHistory(t *testing.T) {
@@ -199,11 +72,11 @@ func TestHistory(t *testing.T) {
 		name    string
 		entries uint64
 		size    int
-		want    []uint64 // the expected indexes apart from the last closeLandmarks entries
+		want    []uint64 // the expected indexes apart from the last landmark.Dense entries
 	}{
 		{"short", 20, 1, nil},
 		{"long", 1000, 1, []uint64{968, 936, 872, 744, 488}},
-		{"large entries", 1000, landmarkBytes / 4, nil},
+		{"large entries", 1000, landmark.MaxBytes / 4, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			n.disk.entries = nil
@@ -212,19 +85,19 @@ func TestHistory(t *testing.T) {
 			}
 			n.raft.log.last = entryID{tt.entries, 1}
 			n.raft.publish()
-			marks := landmarksOf(n.raft.history())
+			marks := landmark.Parse(n.raft.history())
 			if c := marks[0]; c != landmarkOfConfiguration(n.raft.configs.latest()) {
 				t.Errorf("the first landmark is %v, not the configuration", c)
 			}
 			var before []uint64
 			for i, m := range marks[1:] {
-				if ours, ok := n.raft.landmark(m.id.index); !ok || ours != m {
+				if ours, _, ok := n.raft.readLandmark(m.Index); !ok || ours != m {
 					t.Errorf("%v is not in the log", m)
 				}
-				if i >= closeLandmarks {
-					before = append(before, m.id.index)
-				} else if m.id.index != tt.entries-uint64(i) {
-					t.Errorf("landmark %d is at %d", i, m.id.index)
+				if i >= landmark.Dense {
+					before = append(before, m.Index)
+				} else if m.Index != tt.entries-uint64(i) {
+					t.Errorf("landmark %d is at %d", i, m.Index)
 				}
 			}
 			if !slices.Equal(before, tt.want) {
@@ -241,7 +114,7 @@ func TestHistory(t *testing.T) {
 // entry.
 func TestLandmarkOfFirstEntry(t *testing.T) {
 	a, b := Server{Voter, "a", "1"}, Server{Voter, "b", "2"}
-	entry := func(index uint64, servers ...Server) landmark {
+	entry := func(index uint64, servers ...Server) landmark.Mark {
 		return landmarkOf(&Log{Index: index, Term: 1, Type: LogConfiguration, Data: EncodeConfiguration(Configuration{servers})})
 	}
 	if entry(1, a, b) != entry(1, b, a) || entry(1, a) == entry(1, b) || entry(2, a, b) == entry(2, b, a) {
@@ -277,7 +150,7 @@ func TestAdmissionIsAskedForAgain(t *testing.T) {
 	addr, trans := NewInmemTransport("")
 	for entries, want := range []uint64{0, 9} {
 		store := NewInmemStore()
-		must(t, (&admission{Number: 7, Since: 9, Servers: []ServerAddress{addr}}).save(store))
+		must(t, saveAdmission(store, &admission{Number: 7, Since: 9, Servers: []string{string(addr)}}))
 		must(t, store.SetUint64(keyCurrentTerm, 5))
 		for i := range entries {
 			must(t, store.StoreLog(&Log{Index: uint64(i + 1), Term: 1, Type: LogNoop}))

@@ -11,6 +11,7 @@ import (
 	"time"
 	"weak"
 
+	"github.com/hashicorp/raft/internal/notify"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -49,11 +50,11 @@ func TestNotifierLeadership(t *testing.T) {
 		race.Synctest(t, func(t *testing.T) {
 			notify := make(chan bool, room)
 			n := newNotifier(notify)
-			defer n.stop()
+			defer n.Stop()
 			for _, leads := range []bool{true, false, true} {
-				n.leadership(leads)
+				n.Leadership(leads)
 			}
-			if got := drain(n.leaderCh()); !slices.Equal(got, []bool{true}) {
+			if got := drain(n.LeaderCh()); !slices.Equal(got, []bool{true}) {
 				t.Errorf("room %d: LeaderCh has %v", room, got)
 			}
 			var got []bool
@@ -65,8 +66,8 @@ func TestNotifierLeadership(t *testing.T) {
 				t.Errorf("room %d: NotifyCh has %v", room, got)
 			}
 			synctest.Wait()
-			n.leadership(false)
-			if got := drain(n.leaderCh()); !slices.Equal(got, []bool{false}) {
+			n.Leadership(false)
+			if got := drain(n.LeaderCh()); !slices.Equal(got, []bool{false}) {
 				t.Errorf("room %d: LeaderCh has %v", room, got)
 			}
 			if v := <-notify; v {
@@ -80,8 +81,8 @@ func TestNotifierLeadership(t *testing.T) {
 func TestNotifierDeliversAtOnce(t *testing.T) {
 	notify := make(chan bool, 2)
 	n := newNotifier(notify)
-	n.leadership(true)
-	n.leadership(false)
+	n.Leadership(true)
+	n.Leadership(false)
 	if got := drain(notify); !slices.Equal(got, []bool{true, false}) {
 		t.Errorf("NotifyCh has %v", got)
 	}
@@ -89,11 +90,11 @@ func TestNotifierDeliversAtOnce(t *testing.T) {
 
 func TestNotifierWithoutListeners(t *testing.T) {
 	n := newNotifier(nil)
-	n.leadership(true)
-	n.observe(number(1))
-	n.deregister(NewObserver(nil, false, nil))
-	n.stop()
-	n.leadership(false)
+	n.Leadership(true)
+	n.Observe(number(1))
+	n.Deregister(NewObserver(nil, false, nil))
+	n.Stop()
+	n.Leadership(false)
 }
 
 func TestNotifierObservers(t *testing.T) {
@@ -130,7 +131,7 @@ func TestNotifierObservers(t *testing.T) {
 				}
 			}
 			for i := 1; i <= 6; i++ {
-				n.observe(number(i))
+				n.Observe(number(i))
 				if !tt.late {
 					read()
 				}
@@ -143,7 +144,7 @@ func TestNotifierObservers(t *testing.T) {
 				t.Errorf("%s: observed %d, dropped %d, want %d, %d", tt.name,
 					or.GetNumObserved(), or.GetNumDropped(), tt.observed, tt.dropped)
 			}
-			n.stop()
+			n.Stop()
 		})
 	}
 }
@@ -159,9 +160,9 @@ func TestNotifierFilterOnly(t *testing.T) {
 		n := newNotifier(nil)
 		n.register(or)
 		for i := 1; i <= 3; i++ {
-			n.observe(number(i))
+			n.Observe(number(i))
 		}
-		n.stop()
+		n.Stop()
 		if !slices.Equal(seen, count1to(3)) {
 			t.Errorf("filter saw %v", seen)
 		}
@@ -178,18 +179,18 @@ func TestNotifierStuckObserver(t *testing.T) {
 		stuck := NewObserver(make(chan Observation), true, nil)
 		never := make(chan struct{})
 		inFilter := NewObserver(nil, false, func(*Observation) bool { <-never; return false })
-		ch := make(chan Observation, 2*maxObservations)
+		ch := make(chan Observation, 2*notify.MaxQueued)
 		healthy := NewObserver(ch, false, nil)
 		n := newNotifier(nil)
 		for _, or := range []*Observer{stuck, inFilter, healthy} {
 			n.register(or)
 		}
 		const extra = 10
-		for i := 1; i <= maxObservations+extra; i++ {
-			n.observe(number(i))
+		for i := 1; i <= notify.MaxQueued+extra; i++ {
+			n.Observe(number(i))
 			synctest.Wait()
 		}
-		if got := numbers(drain(ch)); !slices.Equal(got, count1to(maxObservations+extra)) {
+		if got := numbers(drain(ch)); !slices.Equal(got, count1to(notify.MaxQueued+extra)) {
 			t.Errorf("the healthy observer got %d", len(got))
 		}
 		// The observer's goroutine holds one observation outside the queue.
@@ -197,7 +198,7 @@ func TestNotifierStuckObserver(t *testing.T) {
 			t.Errorf("dropped %d, want %d", got, extra-1)
 		}
 		close(never)
-		n.stop()
+		n.Stop()
 	})
 }
 
@@ -223,19 +224,19 @@ func TestNotifierDeregister(t *testing.T) {
 			or := NewObserver(ch, tt.blocking, filter)
 			n := newNotifier(nil)
 			n.register(or)
-			n.observe(number(1))
-			n.observe(number(2))
+			n.Observe(number(1))
+			n.Observe(number(2))
 			synctest.Wait()
 			n.register(or) // Registering an observer twice has no further effect.
 			start := time.Now()
-			n.deregister(or)
-			n.deregister(or)
+			n.Deregister(or)
+			n.Deregister(or)
 			close(ch)
 			if d := time.Since(start); d != 0 {
 				t.Errorf("%s: deregister took %v", tt.name, d)
 			}
 			close(leave)
-			n.observe(number(3))
+			n.Observe(number(3))
 			synctest.Wait()
 			if got := or.GetNumObserved(); got != 0 || filtered > 1 {
 				t.Errorf("%s: observed %d, filtered %d", tt.name, got, filtered)
@@ -251,11 +252,11 @@ func TestNotifierDeregisterFromFilter(t *testing.T) {
 		ch := make(chan Observation, 1)
 		var or *Observer
 		or = NewObserver(ch, false, func(*Observation) bool {
-			n.deregister(or)
+			n.Deregister(or)
 			return true
 		})
 		n.register(or)
-		n.observe(number(1))
+		n.Observe(number(1))
 		synctest.Wait()
 		if got := drain(ch); len(got) != 0 {
 			t.Errorf("a deregistered observer got %v", got)
@@ -275,12 +276,12 @@ func TestNotifierStop(t *testing.T) {
 		n.register(withRoom)
 		n.register(stuck)
 		for i := 1; i <= 5; i++ {
-			n.leadership(i%2 == 1)
-			n.observe(number(i))
+			n.Leadership(i%2 == 1)
+			n.Observe(number(i))
 		}
 		synctest.Wait()
 		start := time.Now()
-		n.stop()
+		n.Stop()
 		close(notify)
 		if got := numbers(drain(roomy)); !slices.Equal(got, count1to(5)) {
 			t.Errorf("the observer with room got %v, want 1 to 5", got)
@@ -293,10 +294,10 @@ func TestNotifierStop(t *testing.T) {
 		}
 		close(roomy)
 		n.register(withRoom)
-		n.observe(number(6))
-		n.leadership(true)
-		n.deregister(withRoom)
-		n.stop()
+		n.Observe(number(6))
+		n.Leadership(true)
+		n.Deregister(withRoom)
+		n.Stop()
 	})
 }
 
@@ -309,10 +310,10 @@ func TestNotifierStopWithStuckFilter(t *testing.T) {
 		for range 2 {
 			n.register(NewObserver(ch, true, func(*Observation) bool { <-leave; return true }))
 		}
-		n.observe(number(1))
+		n.Observe(number(1))
 		start := time.Now()
-		n.stop()
-		if d := time.Since(start); d != notifierTimeout {
+		n.Stop()
+		if d := time.Since(start); d != notify.StopTimeout {
 			t.Errorf("stop took %v", d)
 		}
 		close(ch)
@@ -327,7 +328,7 @@ func TestNotifierConcurrency(t *testing.T) {
 	for range 2 {
 		wg.Go(func() {
 			for i := range 2000 {
-				n.observe(number(i))
+				n.Observe(number(i))
 			}
 		})
 		wg.Go(func() {
@@ -336,22 +337,22 @@ func TestNotifierConcurrency(t *testing.T) {
 				or := NewObserver(ch, i%2 == 0, func(o *Observation) bool { return o.Data.(int)%2 == i%3%2 })
 				n.register(or)
 				<-time.After(10 * time.Microsecond)
-				n.deregister(or)
+				n.Deregister(or)
 				close(ch)
 			}
 		})
 	}
 	wg.Wait()
-	n.stop()
+	n.Stop()
 }
 
 // Observations reach an observer in order, even if its channel is full at times.
 func TestNotifierKeepsOrder(t *testing.T) {
-	const total = maxObservations // With more observations than this, some could be dropped.
+	const total = notify.MaxQueued // With more observations than this, some could be dropped.
 	ch := make(chan Observation, 3)
 	n := newNotifier(nil)
 	n.register(NewObserver(ch, true, nil))
-	defer n.stop()
+	defer n.Stop()
 	read := make(chan error)
 	go func() {
 		for i := range total {
@@ -363,7 +364,7 @@ func TestNotifierKeepsOrder(t *testing.T) {
 		read <- nil
 	}()
 	for i := range total {
-		n.observe(number(i))
+		n.Observe(number(i))
 	}
 	if err := <-read; err != nil {
 		t.Error(err)
@@ -375,9 +376,9 @@ func TestWatchedNodeIsForgotten(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	w := new(leaderWatch)
-	c := w.receive(ctx)
-	w.end()
-	if late := w.receive(ctx); len(drainClosed(c)) != 1 || len(drainClosed(late)) != 1 {
+	c := w.Subscribe(ctx)
+	w.End()
+	if late := w.Subscribe(ctx); len(drainClosed(c)) != 1 || len(drainClosed(late)) != 1 {
 		t.Error("a receiver has not got the newest value before its channel was closed")
 	}
 	p := weak.Make(w)

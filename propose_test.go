@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"weak"
+
+	"github.com/hashicorp/raft/internal/undecided"
 )
 
 // awaitedEntries determines the outcome of a forwarded command from its index and term. In each story, "3@2" applies
@@ -21,8 +23,8 @@ func TestAwaitedEntries(t *testing.T) {
 		{"2@2 await:3@2 3@3", errOverwritten},
 		{"2@2 await:5@2 3@3", errOverwritten}, // A log that has 3@3 cannot have 5@2.
 		{"owe 2@2 3@3 await:5@2 settle", errOverwritten},
-		{"2@2 await:3@2 snapshot:3@2", errCovered}, // The snapshot may come from a user's Restore, for instance.
-		{"2@2 await:3@2 snapshot:5@3", errCovered},
+		{"2@2 await:3@2 snapshot:3@2", undecided.ErrCovered}, // The snapshot may come from a user's Restore, for instance.
+		{"2@2 await:3@2 snapshot:5@3", undecided.ErrCovered},
 		{"2@2 await:7@2 snapshot:5@3", errOverwritten},
 		{"2@2 await:3@2", errPending},
 		{"2@2 await:4@2 3@2", errPending},
@@ -30,9 +32,9 @@ func TestAwaitedEntries(t *testing.T) {
 		// In these stories the leader's answer arrives after the entry has been applied.
 		{"owe 2@2 3@2 4@2 await:3@2 settle", nil},
 		{"owe 2@2 3@3 4@3 await:3@2 settle", errOverwritten},
-		{"owe 2@2 3@2 snapshot:4@2 await:3@2 settle", errCovered},
-		{"owe 2@2 3@2 many await:3@2 settle", errCovered},
-		{"owe 2@2 3@2 settle await:3@2", errCovered},
+		{"owe 2@2 3@2 snapshot:4@2 await:3@2 settle", undecided.ErrCovered},
+		{"owe 2@2 3@2 many await:3@2 settle", undecided.ErrCovered},
+		{"owe 2@2 3@2 settle await:3@2", undecided.ErrCovered},
 		{"2@2 await:3@2 close", ErrRaftShutdown},
 		{"2@2 close await:3@2", ErrRaftShutdown},
 	} {
@@ -42,13 +44,13 @@ func TestAwaitedEntries(t *testing.T) {
 			what, at, _ := strings.Cut(step, ":")
 			switch what {
 			case "owe":
-				w.owe()
+				w.BeginBatch()
 			case "settle":
-				w.settle()
+				w.EndBatch()
 			case "close":
-				w.close(ErrRaftShutdown)
+				w.Close(ErrRaftShutdown)
 			case "many":
-				for i := range uint64(maxRecent) {
+				for i := range uint64(undecided.MaxRecent) {
 					w.applied(appliedEntry{id: entryID{4 + i, 2}})
 				}
 			case "await":
@@ -56,7 +58,8 @@ func TestAwaitedEntries(t *testing.T) {
 				f.log.Index, f.log.Term = id.index, id.term
 				w.await(f)
 			case "snapshot":
-				w.restored(parseID(t, at))
+				id := parseID(t, at)
+				w.Restored(id.index, id.term)
 			default:
 				w.applied(appliedEntry{id: parseID(t, what), response: what})
 			}
@@ -68,8 +71,8 @@ func TestAwaitedEntries(t *testing.T) {
 		if !errors.Is(err, tt.want) || err == nil && f.response != "3@2" {
 			t.Errorf("%s: %v, response %v, want %v", tt.story, err, f.response, tt.want)
 		}
-		if n := w.active.Load(); done && n != 0 {
-			t.Errorf("%s: the FSM runner still reports entries for %d waiters", tt.story, n)
+		if done && w.IsActive() {
+			t.Errorf("%s: the FSM runner still reports entries after the command has ended", tt.story)
 		}
 	}
 }
@@ -159,29 +162,5 @@ func TestStrangersAreNotRemembered(t *testing.T) {
 	}
 	if n := len(r.received.last); n > 0 {
 		t.Errorf("%d strangers are remembered", n)
-	}
-}
-
-// Propose calls whose callers have given up do not pile up while the FSM hangs.
-func TestLeftProposalsAreForgotten(t *testing.T) {
-	var w awaitedEntries
-	propose := func(index uint64) *logFuture {
-		f := newLogFuture(Log{Index: index, Term: 1})
-		f.claim.Store(taken)
-		return f
-	}
-	stays := propose(1)
-	w.await(stays)
-	for i := range uint64(20_000) {
-		f := propose(i + 2)
-		w.await(f)
-		f.giveUp(errPending, nil)
-	}
-	if n := len(w.waiting); n > 2*minSweep || int(w.active.Load()) != n {
-		t.Errorf("%d calls are still kept and %d count as active, want equal and few", n, w.active.Load())
-	}
-	w.applied(appliedEntry{id: entryID{1, 1}})
-	if done, err := stays.completed(); !done || err != nil {
-		t.Errorf("the call that was not given up is done: %t, error %v; want success", done, err)
 	}
 }

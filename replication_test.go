@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/notify"
 	"github.com/hashicorp/raft/internal/progress"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
@@ -461,7 +462,7 @@ func TestHeartbeatWhileObserversEnd(t *testing.T) {
 		r, _ := newWatchedNode(t, func() {}, func(*node) {})
 		seen := false
 		r.api.RegisterObserver(NewObserver(make(chan Observation, 10), false, func(*Observation) bool {
-			time.Sleep(notifierTimeout / 2) // The sleep lets the main loop reach its wait for this observer.
+			time.Sleep(notify.StopTimeout / 2) // The sleep lets the main loop reach its wait for this observer.
 			seen = true
 			if !r.mu.TryLock() {
 				t.Error("a heartbeat would wait for this observer")

@@ -5,7 +5,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 )
@@ -689,56 +688,30 @@ func TestIndexOfASnapshot(t *testing.T) {
 	}
 }
 
-// A server is recognized as a member by the entries that its log shares with ours, and is rejected if any entry with
-// the same index and term differs (R33).
-func TestRecognize(t *testing.T) {
-	marks := func(text string) (all []landmark) { // Each word is INDEX@TERM:DATA, or INDEX:CONFIGURATION.
-		for word := range strings.FieldsSeq(text) {
-			id, data, _ := strings.Cut(word, ":")
-			index, term, _ := strings.Cut(id, "@")
-			m := landmark{sum: uint64(data[0])}
-			m.id.index, _ = strconv.ParseUint(index, 10, 64)
-			m.id.term, _ = strconv.ParseUint(term, 10, 64)
-			all = append(all, m)
-		}
-		return all
+func (p appendPlan) String() string {
+	switch p.verdict {
+	case mismatch:
+		return "mismatch"
+	case contradiction:
+		return "contradiction"
 	}
-	for _, tt := range []struct {
-		name, theirs, ours, configurations string
-		want                               string
-	}{
-		{"the same log", "1:c 3@2:x 2@2:a 1@1:f", "1@1:f 2@2:a 3@2:x", "1:c", ""},
-		{"a shorter one", "1:c 2@2:a 1@1:f", "1@1:f 2@2:a 3@2:x", "1:c", ""},
-		{"a longer one, of a leader that nobody heard", "1:c 4@2:z 3@2:y 2@2:a 1@1:f", "1@1:f 2@2:a 3@3:x", "1:c", ""},
-		{"another cluster's, bootstrapped alike", "1:c 3@2:y 2@2:a 1@1:f", "1@1:f 2@2:a 3@2:x", "1:c", errForeignLog.Error() + ": entry 3@2 is another one than here"},
-		{"another cluster's, which has elected in other terms", "1:c 3@5:y 2@5:a 1@1:f", "1@1:f 2@2:a 3@2:x", "1:c", "its log has nothing in common with this cluster's, or is too old for that to be seen"},
-		{"another founder's", "1:d 2@2:a 1@1:g", "1@1:f 2@2:a 3@2:x", "1:c", errForeignLog.Error() + ": entry 1@1 is another one than here"},
-		{"no log", "", "1@1:f 2@2:a 3@2:x", "1:c", "its log is empty"},
-		{"a new one, bootstrapped alike", "1:c 1@1:f", "1@1:f 2@2:a 3@2:x", "1:c", "its log is empty"},
-		{"a new one, and ours is new as well", "1:c 1@1:f", "1@1:f", "1:c", ""},
-		{"a new one, and ours is compacted", "1:c 1@1:f", "8@2:x", "1:c", "its log is empty"},
-		{"an old one, and ours is compacted", "1:c 5@2:b 4@2:a", "8@2:x", "1:c", ""},
-		{"an old one with an older configuration that is known here", "1:c 5@2:b", "8@2:x", "1:c 7:d", ""},
-		{"an old one with an older configuration", "1:c 5@2:b", "8@2:x", "7:d", "its log has nothing in common with this cluster's, or is too old for that to be seen"},
-		{"nothing but a snapshot", "7:d", "8@2:x", "7:d", ""},
-		{"nothing but a snapshot, and no configuration", "0:-", "8@2:x", "0:- 7:d", "its log is empty"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			ours := marks(tt.ours)
-			entry := func(index uint64) (landmark, bool) {
-				i := slices.IndexFunc(ours, func(m landmark) bool { return m.id.index == index })
-				if i < 0 {
-					return landmark{}, false
-				}
-				return ours[i], true
-			}
-			got := ""
-			if err := recognize(marks(tt.theirs), entry, marks(tt.configurations), ours[len(ours)-1].id.index); err != nil {
-				got = err.Error()
-			}
-			if got != tt.want {
-				t.Errorf("recognize returned %q, want %q", got, tt.want)
-			}
-		})
+	s := ""
+	if p.truncate > 0 {
+		s += fmt.Sprintf("truncate %d ", p.truncate)
 	}
+	if n := len(p.entries); n > 0 {
+		s += fmt.Sprintf("append %d..%d ", p.entries[0].Index, p.entries[n-1].Index)
+	}
+	return s + fmt.Sprintf("match %d commit %d", p.match, p.commit)
+}
+
+func (b ballot) String() string {
+	s := b.reason
+	if b.granted {
+		s = "granted"
+	}
+	if b.adopt {
+		s += ", term adopted"
+	}
+	return s
 }

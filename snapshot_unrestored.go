@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/hashicorp/raft/internal/stablekeys"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -113,15 +114,15 @@ func (u *unrestored) save(s StableStore) error {
 	if rec == "" {
 		rec = "\n" // some stores reject empty values
 	}
-	if err := s.Set(keyUnrestored, []byte(rec)); err != nil {
-		return fmt.Errorf("%s: %w", keyUnrestored, err)
+	if err := s.Set(stablekeys.Unrestored, []byte(rec)); err != nil {
+		return fmt.Errorf("%s: %w", stablekeys.Unrestored, err)
 	}
 	return nil
 }
 
 // loadUnrestored reads from the StableStore which snapshots the FSM has not restored.
 func loadUnrestored(s StableStore) (unrestored, error) {
-	rec, err := stableBytes(s, keyUnrestored)
+	rec, err := keysOf(s).Bytes(stablekeys.Unrestored)
 	if err != nil {
 		return unrestored{}, fmt.Errorf("failed to load which snapshots are not restored: %w", err)
 	}

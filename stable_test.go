@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/clusterid"
+	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
 // plainStable is a StableStore without SetAll that fails after a given number of writes.
@@ -475,9 +476,9 @@ func TestFailureIsNoRefusalOfKeys(t *testing.T) {
 		if tt.readErr != nil {
 			s = failingStable{store, string(tt.has), tt.readErr}
 		}
-		own, refusal, _ := checkKeys(s)
-		if _, hides := own.(threeKeyStore); hides != tt.refuses || (refusal != nil) != tt.refuses {
-			t.Errorf("%s: checkKeys returned a %T and the refusal %v", tt.name, own, refusal)
+		own, refusal, _ := keysOf(s).Check()
+		if hides := stablekeys.DiscardsAdded(own); hides != tt.refuses || (refusal != nil) != tt.refuses {
+			t.Errorf("%s: Check returned a %T and the refusal %v", tt.name, own, refusal)
 		}
 		if rec, _ := store.Get(tt.has); tt.has != nil && string(rec) != "kept" {
 			t.Errorf("%s: the probe has left %q", tt.name, rec)
@@ -503,12 +504,12 @@ func (s *lateStable) Get(key []byte) ([]byte, error) {
 func TestFailureIsNoMissingKey(t *testing.T) {
 	store := NewInmemStore()
 	must(t, saveHardState(store, hardState{3, serverRef{"a", "A"}}))
-	s, err := inPlainWords(&lateStable{failingStable{store, "LastVoteCand", errInjected}, "NoSuchKey"})
+	s, err := keysOf(&lateStable{failingStable{store, "LastVoteCand", errInjected}, "NoSuchKey"}).TranslateNotFound()
 	must(t, err)
 	if h, err := loadHardState(s); !errors.Is(err, errInjected) {
 		t.Errorf("loaded %s with error %v, want the injected error", stateText(h), err)
 	}
-	s, _, err = checkKeys(&lateStable{store, "LastVoteID"})
+	s, _, err = keysOf(&lateStable{store, "LastVoteID"}).Check()
 	must(t, err)
 	if h, err := loadHardState(s); err != nil || h.vote.id != "a" {
 		t.Errorf("after the probe: %s, %v", stateText(h), err)
@@ -557,7 +558,7 @@ func TestOutageAtStartHidesNoKey(t *testing.T) {
 		for length := range 20 {
 			w := newWorld(t, 1)
 			n, store := w.add("n1"), NewInmemStore()
-			must(t, (&admission{Number: 1, Since: 5}).save(store))
+			must(t, saveAdmission(store, &admission{Number: 1, Since: 5}))
 			must(t, store.Set(keyCluster, clusterid.Record{Tag: id.Binding()}.Encode()))
 			n.stable = &outageStable{StableStore: store, from: from, length: length}
 			if err := n.start(); err != nil {
@@ -570,3 +571,15 @@ func TestOutageAtStartHidesNoKey(t *testing.T) {
 		}
 	}
 }
+
+// The tests spell out the keys of the StableStore, so they fail if a key is renamed.
+var (
+	keyCurrentTerm  = []byte("CurrentTerm")
+	keyLastVoteCand = []byte("LastVoteCand")
+	keyLastVoteTerm = []byte("LastVoteTerm")
+	keyLastVoteID   = []byte("LastVoteID")
+	keyLeasePromise = []byte("LeasePromise")
+	keyAdmission    = []byte("Admission")
+	keyCluster      = []byte("Cluster")
+	keyUnrestored   = []byte("UnrestoredSnapshot")
+)

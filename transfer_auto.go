@@ -171,8 +171,8 @@ func (o *autoTransfer) drawbacks() Capabilities {
 // HeartbeatTimeout.
 func (o *autoTransfer) keepsUp(p *peer) bool {
 	timeout := o.conf().HeartbeatTimeout
-	p.trial.look(o.now, timeout, p.progress.Match, o.log.last.index, p.isLive(o.now, timeout))
-	return p.trial.passed(o.now, timeout)
+	p.catchUp.Observe(o.now, timeout, p.progress.Match, o.log.last.index, p.isLive(o.now, timeout))
+	return p.catchUp.HasKeptUp(o.now, timeout)
 }
 
 // wantsToYield reports whether this leader should transfer leadership if it can: it has AvoidLeadership set,

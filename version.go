@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
 // This file keeps servers whose state machines are too old away from commands that they do not understand.
@@ -41,7 +43,7 @@ func encodeVersions(floor, required uint64) []byte {
 
 // readVersions reads the stored floor and required version, and fails if conf is below them.
 func readVersions(s StableStore, conf *Config) (floor, required uint64, err error) {
-	value, _, err := readAdded(s, keyVersion)
+	value, _, err := keysOf(s).ReadAdded(stablekeys.RequiredVersion)
 	switch {
 	case err != nil:
 		return 0, 0, fmt.Errorf("failed to load the required version: %w", err)
@@ -64,7 +66,7 @@ func (v *versions) load(e *environment) error {
 	}
 	v.floor.Store(floor)
 	v.required.Store(required)
-	_, refusal, err := openAdded(e.stable, keyVersion, encodeVersions(0, 0))
+	_, refusal, err := keysOf(e.stable).OpenAdded(stablekeys.RequiredVersion, encodeVersions(0, 0))
 	if refusal != nil {
 		e.logger.Warn("this server counts as version 0, since it could not remember a required version", "error", refusal)
 	} else {
@@ -80,7 +82,7 @@ func (v *versions) raise(w *writer, floor, required uint64) {
 	if floor > v.floor.Load() || required > v.required.Load() {
 		v.floor.Store(floor)
 		v.required.Store(required)
-		w.pending.version = &StableValue{Key: keyVersion, Bytes: encodeVersions(floor, required)}
+		w.pending.version = &StableValue{Key: stablekeys.RequiredVersion, Bytes: encodeVersions(floor, required)}
 	}
 }
 

@@ -1,0 +1,108 @@
+package founding
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// The next step of a server without a log follows from the listed servers' responses in two rounds. In the table each
+// letter is one server's response:
+//
+//	.  has no log
+//	L  has a log, and follows the leader n9
+//	l  has a log, and no leader
+//	S  has a log, and is its own leader
+//	F  is like L, and knows that the cluster was founded with the disks 1, 2 and 3
+//	f  knows the same founders, and has no log
+//	x  does not respond
+//	w  has no log, and another disk than before
+//	1  has the first server's ID
+//	o  was started with another list of servers
+//	p  was started without a list
+//
+// The server numbered 12 is the second server with another disk.
+func TestFoundingStep(t *testing.T) {
+	list := []string{"a1", "a2", "a3", "a4"}
+	introduce := func(letters string) (all []Introduction) {
+		for i, letter := range letters {
+			s := Introduction{ID: fmt.Sprint("n", i+1), Number: uint64(i + 1), List: listSum(list[:len(letters)])}
+			switch letter {
+			case 'L', 'F':
+				s.HasLog, s.Leader = true, "n9"
+			case 'l':
+				s.HasLog = true
+			case 'S':
+				s.HasLog, s.Leader = true, s.ID // the server leads a cluster of its own
+			case 'x':
+				s = Introduction{Err: errors.New("a3: silence")}
+			case 'o':
+				s.List++
+			case 'p':
+				s.Number, s.List = 0, 0
+			case 'w':
+				s.Number += 10 // the server has a new disk
+			case '1':
+				s.ID = "n1"
+			}
+			if letter == 'F' || letter == 'f' {
+				s.Founders = []uint64{1, 2, 3}
+			}
+			all = append(all, s)
+		}
+		return all
+	}
+	for _, tt := range []struct {
+		self        int
+		before, now string
+		since       uint64
+		want        string
+	}{
+		{1, "", "...", 0, "wait for all servers to say once more that they have no log"},
+		{1, "...", "...", 0, "found"},
+		{2, "...", "...", 0, "wait for a1, the first on the list, to found the cluster"},
+		{1, "..w", "...", 0, "wait for all servers to say once more that they have no log"}, // a3 may have voted between the rounds
+		{1, "..L", "...", 0, "wait for all servers to say once more that they have no log"},
+		{1, "..x", "...", 0, "wait for all servers to say once more that they have no log"},
+		{1, "..x", "..x", 0, "wait for an answer from a3: silence"},
+		{1, "..o", "..o", 0, "wait for a3, which was started with another list of servers than this one"},
+		{1, "..p", "..p", 0, "wait for a3, which was started without the list of servers"},
+		{1, ".1.", ".1.", 0, "wait for another ID for one of a1 and a2, which both have n1"},
+		{1, "..L", "..L", 0, "ask a3"}, // a3 may have the data of a cluster
+		{1, ".xL", ".xL", 0, "ask a3"},
+		{4, "SLL.", "SLL.", 0, "ask a2"},
+		{4, "LlL.", "LlL.", 0, "ask a1"},
+		{3, "SL.", "SL.", 0, "wait for most of the servers that have a log to follow one leader"},
+		{3, "ll.", "ll.", 0, "wait for most of the servers that have a log to follow one leader"},
+		{2, "F.x", "F.x", 0, "enter 1 2 3"},
+		{2, "x.F", "x.F", 0, "enter 1 2 3"}, // the founding server need not be up
+		{12, "Fwx", "Fwx", 0, "ask a1"},     // a founder has lost its disk
+		{2, "Ff.", "Ff.", 0, "wait for the leader"},
+		{2, "LL.", "L..", 7, "wait for the leader"},
+		{1, "f..", "f..", 0, "found"},               // the server crashed while it founded the cluster
+		{1, "ff.", "f.F", 0, "wait for the leader"}, // another server has the log despite that crash
+	} {
+		servers := list[:len(tt.now)]
+		a := &Admission{Number: uint64(tt.self), Servers: servers, Since: tt.since}
+		self := (tt.self - 1) % 10
+		now := introduce(tt.now)
+		a.Founders = now[self].Founders
+		if got := a.NextStep(servers[self], introduce(tt.before), now, 0).String(); !strings.HasPrefix(got, tt.want) {
+			t.Errorf("server %d with the responses %q and then %q: step %q, want %q", tt.self, tt.before, tt.now, got, tt.want)
+		}
+	}
+}
+
+func (s Step) String() string {
+	switch {
+	case s.Found:
+		return "found"
+	case s.Enter != nil:
+		return "enter " + strings.Trim(fmt.Sprint(s.Enter), "[]")
+	case s.Ask != "":
+		return "ask " + s.Ask
+	default:
+		return "wait for " + s.Wait
+	}
+}

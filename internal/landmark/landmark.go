@@ -1,0 +1,95 @@
+// Package landmark tells whether two servers' logs belong to the same cluster, by comparing the checksums of a sample of
+// their entries (R33). The comparison needs no cluster ID, so it also works with servers of earlier releases.
+package landmark
+
+import (
+	"errors"
+	"fmt"
+	"hash/crc64"
+	"slices"
+)
+
+// Mark holds the index, term and checksum of a log entry. With term 0 it holds the index and checksum of a configuration.
+type Mark struct{ Index, Term, Sum uint64 }
+
+var table = crc64.MakeTable(crc64.ECMA)
+
+// Of returns the mark of an entry or a configuration with the given data.
+func Of(index, term uint64, data []byte) Mark { return Mark{index, term, crc64.Checksum(data, table)} }
+
+const (
+	// Dense is how many of the newest entries are all in a sample. Before those, the distance from the end of the log
+	// doubles with each sampled entry.
+	Dense = 32
+
+	// MaxBytes limits how many bytes of entries are read for one sample.
+	MaxBytes = 1 << 20
+)
+
+// Sample returns the mark of a configuration and those of some entries up to last, newest first, as one flat list. read
+// returns the mark and the size of the entry at an index, or false if that entry is missing or unreadable.
+func Sample(configuration Mark, last uint64, read func(index uint64) (m Mark, size int, ok bool)) []uint64 {
+	numbers := []uint64{configuration.Index, configuration.Term, configuration.Sum}
+	total := 0
+	for back := uint64(0); back < last && total < MaxBytes; {
+		if m, size, ok := read(last - back); ok {
+			numbers = append(numbers, m.Index, m.Term, m.Sum)
+			total += size
+		}
+		if back < Dense {
+			back++
+		} else {
+			back *= 2
+		}
+	}
+	return numbers
+}
+
+// Parse splits the result of Sample into marks. It ignores an incomplete mark at the end.
+func Parse(numbers []uint64) (marks []Mark) {
+	for n := range slices.Chunk(numbers, 3) {
+		if len(n) == 3 {
+			marks = append(marks, Mark{n[0], n[1], n[2]})
+		}
+	}
+	return marks
+}
+
+// ErrForeignLog reports a log with an entry that has the index and term of a local one, and other data.
+var ErrForeignLog = errors.New("its log is that of another cluster")
+
+// Recognize returns an error unless theirs, the indexes, terms and checksums of some of another server's
+// entries, shows that its log belongs to this cluster (R33). entry looks up the local log, last is its last
+// index, and configurations are the locally known ones.
+//
+// Within a cluster, index and term identify an entry, and logs that share an entry are equal up to it. The
+// first entry proves nothing, since any server can be bootstrapped the same way. If all entries that could be
+// compared have been compacted locally, an equal configuration suffices.
+func Recognize(theirs []Mark, entry func(index uint64) (m Mark, size int, ok bool), configurations []Mark, last uint64) error {
+	shared, compared, configured := false, false, false
+	newest := uint64(0)
+	for _, mark := range theirs {
+		if mark.Term == 0 {
+			configured = mark.Index > 0 && slices.Contains(configurations, mark)
+			continue
+		}
+		newest = max(newest, mark.Index)
+		ours, _, ok := entry(mark.Index)
+		compared = compared || ok
+		if !ok || ours.Term != mark.Term || ours.Index != mark.Index {
+			continue
+		}
+		if ours.Sum != mark.Sum {
+			return fmt.Errorf("%w: entry %d@%d is another one than here", ErrForeignLog, mark.Index, mark.Term)
+		}
+		shared = shared || mark.Index > 1 || last <= 1
+	}
+	switch {
+	case shared || !compared && configured && newest != 1:
+		return nil
+	case newest <= 1:
+		return errors.New("its log is empty")
+	default:
+		return errors.New("its log has nothing in common with this cluster's, or is too old for that to be seen")
+	}
+}

@@ -1,0 +1,160 @@
+// Package partial keeps a partly received snapshot, so that the leader can resume the transfer after a broken
+// connection (R32).
+//
+// Only the original sender can resume a transfer: it knows the random delivery number, and sends the same bytes.
+package partial
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Sink holds the bytes of a snapshot that have arrived.
+type Sink interface{ Cancel() error }
+
+// Stream identifies one request that carries a snapshot, or the rest of one. It is safe for concurrent use.
+type Stream struct{ cancelled atomic.Bool }
+
+// Cancel asks the goroutine that reads the stream to stop.
+func (s *Stream) Cancel() { s.cancelled.Store(true) }
+
+// IsCancelled reports whether Cancel has been called.
+func (s *Stream) IsCancelled() bool { return s.cancelled.Load() }
+
+// Snapshot tracks the progress of a follower's latest snapshot transfer. It is safe for concurrent use, and its zero
+// value tracks no transfer.
+type Snapshot struct {
+	mu       sync.Mutex
+	delivery uint64    // identifies the transfer; 0 if it cannot be resumed
+	stream   *Stream   // the request that is writing to the sink; nil after its stream has ended
+	arrived  int64     // the bytes that had arrived when the stream ended
+	sink     Sink      // the sink of an interrupted transfer; nil while receiving and when complete
+	refusal  error     // why the complete snapshot could not be installed, or nil
+	expires  time.Time // when the sink is discarded
+	expiry   *time.Timer
+}
+
+// ErrCannotResume reports a request that does not continue the interrupted transfer.
+var ErrCannotResume = errors.New("cannot resume the snapshot: the request does not continue the bytes that this server has received")
+
+// Begin starts to track a new transfer, and discards the sink of an interrupted one.
+func (s *Snapshot) Begin(stream *Stream, delivery uint64) {
+	s.mu.Lock()
+	old := s.forget()
+	s.delivery, s.stream, s.refusal = delivery, stream, nil
+	s.mu.Unlock()
+	discard(old)
+}
+
+// Resume returns the retained sink, if the stream continues exactly where the transfer was interrupted.
+func (s *Snapshot) Resume(stream *Stream, delivery uint64, offset int64) (Sink, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.delivery != delivery || s.arrived != offset || s.stream != nil {
+		return nil, ErrCannotResume
+	}
+	if s.sink == nil { // the snapshot was complete, and its install failed
+		s.delivery = 0
+		return nil, ErrCannotResume
+	}
+	sink := s.sink
+	s.stream, s.sink = stream, nil
+	s.expiry.Stop()
+	return sink, nil
+}
+
+// Keep retains the sink of an interrupted stream for lifetime. It returns false if the transfer cannot be resumed, and
+// the caller must then cancel the sink.
+func (s *Snapshot) Keep(stream *Stream, sink Sink, arrived int64, lifetime time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stream != stream || s.delivery == 0 {
+		return false
+	}
+	s.stream, s.sink, s.arrived = nil, sink, arrived
+	s.expires = time.Now().Add(lifetime)
+	s.expiry = time.AfterFunc(lifetime, s.expire)
+	return true
+}
+
+// GiveUp forgets the progress of a transfer that has failed, so that it cannot be resumed.
+func (s *Snapshot) GiveUp(stream *Stream) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stream == stream {
+		s.forget() // returns no sink: the receiving goroutine has it
+	}
+}
+
+// Complete marks a transfer as fully received, in case the leader asks how many bytes have arrived.
+func (s *Snapshot) Complete(stream *Stream, size int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stream == stream {
+		s.stream, s.arrived = nil, size
+	}
+}
+
+// Refuse remembers the error with which a fully received snapshot has failed to install. The leader asks for the reason
+// if the connection breaks before the response reaches it.
+func (s *Snapshot) Refuse(delivery uint64, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.delivery != 0 && s.delivery == delivery {
+		s.refusal = err
+	}
+}
+
+// Arrived returns how many bytes of a transfer have arrived, which is 0 for an unknown transfer, or the error that was
+// passed to Refuse. If a stream is still writing, Arrived cancels that stream and sets isWriting.
+func (s *Snapshot) Arrived(delivery uint64) (bytes int64, isWriting bool, refusal error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case delivery == 0 || delivery != s.delivery:
+		return 0, false, nil
+	case s.stream != nil:
+		s.stream.Cancel()
+		return 0, true, nil
+	default:
+		return s.arrived, false, s.refusal
+	}
+}
+
+// expire discards the retained sink if its transfer was not resumed in time.
+func (s *Snapshot) expire() {
+	s.mu.Lock()
+	var old Sink
+	if s.sink != nil && !time.Now().Before(s.expires) {
+		old = s.forget()
+	}
+	s.mu.Unlock()
+	discard(old)
+}
+
+// Drop discards the retained sink, if there is one.
+func (s *Snapshot) Drop() {
+	s.mu.Lock()
+	old := s.forget()
+	s.mu.Unlock()
+	discard(old)
+}
+
+// forget clears the record of the transfer, and returns the retained sink, or nil. The caller holds s.mu, and must unlock
+// before it discards the sink: the disk may hang, and Arrived must not wait for it.
+func (s *Snapshot) forget() Sink {
+	old := s.sink
+	if old != nil {
+		s.expiry.Stop()
+	}
+	s.delivery, s.stream, s.sink = 0, nil, nil
+	return old
+}
+
+func discard(sink Sink) {
+	if sink != nil {
+		_ = sink.Cancel() // the store retries a failed removal by itself
+	}
+}

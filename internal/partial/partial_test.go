@@ -1,0 +1,46 @@
+package partial
+
+import (
+	"testing"
+	"time"
+)
+
+type sink struct{ isCancelled bool }
+
+func (s *sink) Cancel() error {
+	s.isCancelled = true
+	return nil
+}
+
+// interrupted returns transfer 7 after it has been interrupted at byte 100, and the sink that it has retained.
+func interrupted(t *testing.T) (*Snapshot, *sink) {
+	s, stream, kept := new(Snapshot), new(Stream), new(sink)
+	t.Cleanup(s.Drop)
+	s.Begin(stream, 7)
+	if !s.Keep(stream, kept, 100, time.Hour) {
+		t.Fatal("Keep has refused the sink of the current transfer")
+	}
+	return s, kept
+}
+
+// Only the same transfer resumes, and only at the offset where it was interrupted (R32).
+func TestResume(t *testing.T) {
+	s, kept := interrupted(t)
+	if _, err := s.Resume(new(Stream), 8, 100); err != ErrCannotResume {
+		t.Errorf("resuming another transfer: %v, want %v", err, ErrCannotResume)
+	}
+	if _, err := s.Resume(new(Stream), 7, 101); err != ErrCannotResume {
+		t.Errorf("resuming at another offset: %v, want %v", err, ErrCannotResume)
+	}
+	if got, err := s.Resume(new(Stream), 7, 100); got != kept || err != nil {
+		t.Errorf("resuming at the right offset: sink %p and error %v, want the retained sink %p", got, err, kept)
+	}
+}
+
+// A new transfer discards the retained sink, so that two partial snapshots never share the disk.
+func TestBeginDiscardsRetainedSink(t *testing.T) {
+	s, kept := interrupted(t)
+	if s.Begin(new(Stream), 8); !kept.isCancelled {
+		t.Error("the sink of the interrupted transfer is still open")
+	}
+}

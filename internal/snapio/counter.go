@@ -1,0 +1,67 @@
+// Package snapio has the readers through which the data of snapshots and backups passes. They count bytes, check the
+// size, and end with a context.
+package snapio
+
+import (
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+)
+
+// Counter is a reader that counts the bytes read from it.
+type Counter struct {
+	source io.Reader
+	count  atomic.Int64
+}
+
+// NewCounter returns a reader that counts the bytes read from source.
+func NewCounter(source io.Reader) *Counter { return &Counter{source: source} }
+
+// SetCount sets the count to the offset at which a transfer resumes.
+func (c *Counter) SetCount(offset int64) { c.count.Store(offset) }
+
+func (c *Counter) Read(p []byte) (int, error) {
+	n, err := c.source.Read(p)
+	c.count.Add(int64(n))
+	return n, err
+}
+
+// Count returns the number of bytes read so far. Any goroutine may call it.
+func (c *Counter) Count() int64 { return c.count.Load() }
+
+// progressInterval is how often a long transfer or restore is logged.
+const progressInterval = 10 * time.Second
+
+// LogProgress logs how many of size bytes have been read from r, periodically and once more when stop is
+// called. stop waits for the logging goroutine to exit.
+func LogProgress(logger hclog.Logger, text string, r *Counter, size int64) (stop func()) {
+	stopping, ended := make(chan struct{}), make(chan struct{})
+	report := func() {
+		read, percent := r.Count(), 100.0
+		if size > 0 {
+			percent = 100 * float64(read) / float64(size)
+		}
+		logger.Info(text, "read-bytes", read, "percent-complete", fmt.Sprintf("%.2f%%", percent))
+	}
+	go func() {
+		defer close(ended)
+		ticker := time.NewTicker(progressInterval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ticker.C:
+				report()
+			case <-stopping:
+				report()
+				return
+			}
+		}
+	}()
+	return func() {
+		close(stopping)
+		<-ended
+	}
+}

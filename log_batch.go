@@ -1,0 +1,198 @@
+package raft
+
+import (
+	"bytes"
+	"errors"
+	"reflect"
+	"slices"
+
+	"github.com/hashicorp/raft/internal/given"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file moves runs of entries between the node and user code: it reads them from a LogStore, stores them, and copies
+// them. Reads use ReadLogs if the store is a RangeLogStore, and otherwise get one entry at a time.
+//
+// User code may modify the memory that it is given, so it never shares entries with the node:
+//   - A command is copied when Apply is called, and again for the FSM, which may modify and keep its copy.
+//   - The entries of a request are copied if the transport may reuse their memory (sharesEntries).
+//   - A LogStore that may modify entries gets copies, because the originals are being replicated concurrently.
+//     Its modifications then go into the in-memory log (takeEdited), and from then on the leader replicates
+//     only entries that it has stored.
+//
+// Methods of user code that look like getters, such as Transport.Consumer, are called only once.
+
+// rangesOf returns logs as a RangeLogStore if it implements that interface itself, not merely by embedding.
+// Otherwise ok is false.
+func rangesOf(logs LogStore) (ranges RangeLogStore, ok bool) {
+	ranges, ok = logs.(RangeLogStore)
+	if !ok || !reflect.ValueOf(logs).Comparable() || ranges.ReadsLogsOf() != logs {
+		return nil, false
+	}
+	return ranges, true
+}
+
+// ReadLogs calls visit with the entries first to last of any log store, as described for [RangeLogStore]. It
+// uses the store's ReadLogs if available, and GetLog otherwise. A store that wraps another can use it to
+// implement its own ReadLogs.
+func ReadLogs(logs LogStore, first, last uint64, visit func(*Log) bool) error {
+	if ranges, ok := rangesOf(logs); ok {
+		return ranges.ReadLogs(first, last, visit)
+	}
+	return getLogs(logs, first, last, visit)
+}
+
+// getLogs calls visit with a range of entries, reading them from the store one at a time. Each entry is newly
+// allocated, so visit may keep it.
+func getLogs(logs LogStore, first, last uint64, visit func(*Log) bool) error {
+	for index := first; index <= last; index++ {
+		e := new(Log)
+		if err := logs.GetLog(index, e); err != nil {
+			return err
+		}
+		if !visit(e) {
+			break
+		}
+	}
+	return nil
+}
+
+// errOutOfOrder means that a store reported success without returning the requested entry.
+var errOutOfOrder = errors.New("the store returned another entry or none")
+
+// readEntries reads up to n entries starting at lo, and at least one. It stops early once their size reaches
+// maxBytes, or at a missing entry after the first.
+func readEntries(logs LogStore, lo uint64, n, maxBytes int) ([]*Log, error) {
+	b := entryBatch{next: lo, left: n, room: maxBytes}
+	var err error
+	if ranges, ok := rangesOf(logs); ok {
+		err = ranges.ReadLogs(lo, lo+uint64(n)-1, b.addCopy)
+	} else {
+		err = getLogs(logs, lo, lo+uint64(n)-1, b.add)
+	}
+	switch {
+	case isNotFound(err) && len(b.entries) > 0:
+		err = nil
+	case err == nil && (b.wrong || len(b.entries) == 0):
+		err = errOutOfOrder
+	}
+	if err != nil {
+		return nil, &StoreError{"get", b.next, err}
+	}
+	return b.entries, nil
+}
+
+// entryBatch collects consecutive entries from a store, up to a count and a size.
+type entryBatch struct {
+	entries []*Log
+	next    uint64 // the index expected next
+	left    int    // how many more entries may be added
+	room    int    // how many more bytes may be added
+	wrong   bool   // the store returned an unexpected index
+	copier  entryCopier
+}
+
+// add appends a log entry to the batch, and reports whether reading should continue: the entry was the expected
+// one, and no limit is reached.
+func (b *entryBatch) add(e *Log) bool {
+	if e.Index != b.next {
+		b.wrong = true
+		return false
+	}
+	b.entries = append(b.entries, e)
+	b.next++
+	b.left--
+	b.room -= logSize(e)
+	return b.left > 0 && b.room > 0
+}
+
+// addCopy appends a deep copy of a store's log entry to the batch, and reports whether reading should continue.
+func (b *entryBatch) addCopy(e *Log) bool { return b.add(b.copier.copy(e, b.left)) }
+
+// fewEntries is a number of log entries that every store accepts in one write, because it is the default
+// maximum of hashicorp/raft.
+const fewEntries = 64
+
+// storeLogs stores entries in one call and, if that fails, retries in small batches. Some databases limit the
+// size of a transaction, and would never accept a batch that has grown under load. restore is called before the
+// retry, to undo the store's modifications of the entries.
+func storeLogs(logs LogStore, entries []*Log, restore func()) error {
+	err := logs.StoreLogs(entries)
+	_, tracks := logs.(CommitTrackingLogStore) // a staged commit index is valid only for the whole batch
+	if err == nil || len(entries) <= fewEntries || vfs.IsBroken(err) || tracks {
+		return err
+	}
+	// Delete any entries that the failed call did store.
+	last, e := logs.LastIndex()
+	if e == nil && last >= entries[0].Index {
+		e = logs.DeleteRange(entries[0].Index, last)
+	}
+	if e != nil {
+		return err
+	}
+	restore()
+	for few := range slices.Chunk(entries, fewEntries) {
+		if err := logs.StoreLogs(few); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// entryCopier makes deep copies of a run of entries. It allocates in chunks, so that many copies need few
+// allocations, while a retained entry keeps only its own chunk alive.
+type entryCopier struct {
+	logs []Log
+	data []byte
+}
+
+const (
+	logsPiece = 64
+	dataPiece = 16 << 10
+)
+
+// copy returns a deep copy of e. left is the number of entries still to copy, including e, and sizes the next
+// chunk.
+func (c *entryCopier) copy(e *Log, left int) *Log {
+	if len(c.logs) == cap(c.logs) {
+		c.logs = make([]Log, 0, min(left, logsPiece))
+	}
+	c.logs = append(c.logs, *e)
+	own := &c.logs[len(c.logs)-1]
+	own.Data, own.Extensions = c.bytes(e.Data, left), c.bytes(e.Extensions, left)
+	return own
+}
+
+// bytes copies p into the current chunk, or into an allocation of its own if p is large.
+func (c *entryCopier) bytes(p []byte, left int) []byte {
+	if len(p) == 0 || len(p) > dataPiece/4 {
+		return bytes.Clone(p)
+	}
+	if len(p) > cap(c.data)-len(c.data) {
+		c.data = make([]byte, 0, min(dataPiece, left*len(p))) // assume that the remaining entries have a similar size
+	}
+	at := len(c.data)
+	c.data = append(c.data, p...)
+	return c.data[at:len(c.data):len(c.data)]
+}
+
+// copyEntries returns deep copies of entries, which the receiver may modify.
+func copyEntries(entries []*Log) []*Log {
+	var c entryCopier
+	own := make([]*Log, len(entries))
+	for i, e := range entries {
+		own[i] = c.copy(e, len(entries)-i)
+	}
+	return own
+}
+
+// sharesEntries reports whether the entries in a transport's requests may be shared with other code. An
+// InmemTransport passes on the leader's own entries. An unknown transport, even a wrapper around one of this
+// library's, may reuse a request's memory after the response.
+func sharesEntries(trans Transport) bool {
+	switch trans.(type) {
+	case *NetworkTransport, *GroupTransport:
+		return false
+	}
+	return !given.PassesOwnership(trans)
+}

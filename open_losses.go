@@ -1,0 +1,70 @@
+package raft
+
+import (
+	"fmt"
+	"slices"
+)
+
+// This file detects lost data at the start, by comparing a node's snapshots with its other stores. The node refuses to
+// start if its cluster relies on that data.
+//
+// A snapshot is stored only after its term is durable in the StableStore, and its entries are compacted only
+// after that. So if a snapshot's term exceeds the stored term, the snapshot is damaged or from another cluster,
+// or the StableStore was replaced. And a log that ends before the newest snapshot has lost entries, unless that
+// snapshot came from a leader.
+
+// provenHistory records how far this server's log once reached, as shown by its snapshots, including unusable
+// ones.
+type provenHistory struct {
+	newest *SnapshotMeta // the newest snapshot; nil if there is none
+	base   string        // the ID of the last received snapshot that became the base of the log
+}
+
+// historyFromSnapshots finds the newest snapshot among the listed and the damaged ones. It skips snapshots that
+// the FSM never restored, since the log need not reach those.
+func historyFromSnapshots(snaps SnapshotStore, listed []*SnapshotMeta, lacking unrestored) provenHistory {
+	p := provenHistory{base: lacking.base}
+	if s, ok := snaps.(damageLister); ok {
+		listed = slices.Concat(listed, s.damaged())
+	}
+	for _, meta := range listed {
+		if !lacking.has(meta) && (p.newest == nil || newerSnapshot(meta, p.newest) > 0) {
+			p.newest = meta
+		}
+	}
+	return p
+}
+
+// checkTerm returns an error if a stored snapshot's term is higher than this server's current term. With an
+// empty StableStore, term 0, nothing is known, and any term passes.
+func (n *node) checkTerm(meta *SnapshotMeta) error {
+	if n.hard.term == 0 || meta.Term <= n.hard.term {
+		return nil
+	}
+	return fmt.Errorf("it is of term %d, and this server has seen terms up to %d only: its metadata is damaged, or it is another server's",
+		meta.Term, n.hard.term)
+}
+
+const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy" +
+	", or keep them and see what raftctl recover can save"
+
+// checkLosses detects stores that have lost data. It returns an error if the newest state existed only in a
+// damaged snapshot, because other servers rely on the entries that this one acknowledged. A lost StableStore or
+// log is only logged, since some services deliberately keep those in memory.
+func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
+	switch {
+	case n.hard.term == 0 && log.last.index > 0:
+		n.logger.Error("the StableStore has forgotten this server's term and vote, and perhaps entries: there are snapshots or entries "+
+			"of an earlier life; unless the store is in memory on purpose, "+remedy, "last-index", log.last.index, "last-term", log.last.term)
+	case p.newest == nil && p.base != "" && log.last.index == 0:
+		n.logger.Error("the SnapshotStore has lost the snapshot that stood for this server's log; unless the store is in memory on purpose, "+remedy,
+			"snapshot", p.base)
+	case p.newest == nil:
+	case !log.last.atLeast(entryID{p.newest.Index, min(p.newest.Term, n.hard.term)}):
+		return fmt.Errorf("snapshot %s can't be used, and what it has is nowhere else: the log ends at %d; %s", p.newest.ID, log.last.index, remedy)
+	case log.stored < p.newest.Index && p.newest.ID != p.base && n.conf().TrailingLogs > 0:
+		n.logger.Error("the LogStore has lost entries: it ends before the newest snapshot; unless the store is in memory on purpose, "+
+			"or hashicorp/raft had just received that snapshot, or a recovery or a snapshot with TrailingLogs 0 has just emptied the log, "+remedy, "last-index", log.stored, "snapshot", p.newest.ID)
+	}
+	return nil
+}
