@@ -769,7 +769,7 @@ func TestRecoverTwoServers(t *testing.T) {
 
 // Recovery without an FSM gives the vote back to a server that was waiting for it after losing its disk. Such a
 // recovery is refused for more than one member, and if the FSM has not restored the newest snapshot.
-func TestRecoverClusterWithoutFSMByItsNotes(t *testing.T) {
+func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1, "(a b c)", "x")
 	if err := saveAdmission(d, &admission{Number: 5, Since: 100, Servers: []string{"A"}}); err != nil {

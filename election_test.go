@@ -43,7 +43,7 @@ func TestVoteOfAnEarlierCampaign(t *testing.T) {
 
 // The election timeout starts when the vote requests are sent. Otherwise a candidate whose disk needs longer than the
 // timeout to store its own vote could never win.
-func TestElectionTimeBeginsWithTheQuestion(t *testing.T) {
+func TestElectionTimeoutBeginsWithTheRequests(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
 	do("cluster", "3")
@@ -110,7 +110,7 @@ func TestSender(t *testing.T) {
 
 // A leader that crashes after appending its own removal still campaigns, without counting its own vote. Its log may be
 // the only one that can win an election (§4.2.2 of the Raft dissertation).
-func TestLeaderThatRemovesItselfStillStands(t *testing.T) {
+func TestLeaderThatRemovesItselfStillCampaigns(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
 	do("cluster", "2")
@@ -414,7 +414,7 @@ func (o *staleConnection) preVote(to Server, req *RequestPreVoteRequest, c *camp
 
 // A voter that refused a pre-vote because it still followed the dead leader gets no objection when it campaigns itself.
 // That voter may run hashicorp/raft, and is not asked a second time.
-func TestLoyalVoterMayStand(t *testing.T) {
+func TestLoyalVoterMayCampaign(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1", "lost n2 n1"} {
 		s.do(strings.Fields(line))
@@ -435,7 +435,7 @@ func TestLoyalVoterMayStand(t *testing.T) {
 }
 
 // Rejecting a candidate with a shorter log does not delay the voter's own campaign.
-func TestRefusedVotePutsNobodyOff(t *testing.T) {
+func TestRefusedVoteDelaysNoCampaign(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 3", "lead n1", "crash n1"} {
 		s.do(strings.Fields(line))

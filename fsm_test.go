@@ -141,6 +141,7 @@ func (f *flakyFSM) Restore(rc io.ReadCloser) error {
 	return f.journal.Restore(rc)
 }
 
+// A server retries a restore that its FSM has failed, and does not lead with a broken FSM.
 func TestBrokenFSMDoesNotLead(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }

@@ -260,7 +260,7 @@ func TestWriteTimes(t *testing.T) {
 
 // A server with AvoidLeadership lets one election timeout pass without campaigning. It does not wait again if the other
 // servers fail to elect a leader.
-func TestStandsLast(t *testing.T) {
+func TestAvoidingServerCampaignsLast(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
 	s.do([]string{"cluster", "3"})

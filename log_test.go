@@ -204,7 +204,7 @@ func TestStoreLogsOfASmallStore(t *testing.T) {
 		{"few", 100, 0, tooMany, []int{100}, 100},
 		{"many", 150, 0, tooMany, []int{150, 64, 64, 22}, 150},
 		{"some of them stored before the error", 150, 120, tooMany, []int{150, 64, 64, 22}, 150},
-		{"an I/O error is none of their number", 150, 0, syscall.EIO, []int{150}, 0},
+		{"an I/O error is not retried in smaller writes", 150, 0, syscall.EIO, []int{150}, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := &smallStore{partly: tt.partly, err: tt.err}
@@ -235,7 +235,7 @@ func (s *checksummingStore) StoreLogs(entries []*Log) error {
 
 // When a write is retried in smaller parts, the store gets the entries without the changes that it made in the first
 // attempt.
-func TestStoreLogsAgainAsTheyWere(t *testing.T) {
+func TestRetriedWriteGetsUnmodifiedEntries(t *testing.T) {
 	s := &checksummingStore{smallStore{err: errors.New("too many entries for a transaction")}}
 	w := newWriter(s, NewInmemStore(), nil)
 	b := new(batch)
@@ -314,19 +314,19 @@ func TestLogCacheHolds(t *testing.T) {
 		{"single entries", func(c *LogCache) error {
 			return errors.Join(c.StoreLog(&Log{Index: 1}), c.StoreLog(&Log{Index: 2}))
 		}, "1..2"},
-		{"what follows an overwritten entry no more", func(c *LogCache) error {
+		{"nothing after an overwritten entry", func(c *LogCache) error {
 			return errors.Join(c.StoreLogs(entriesFrom(1, 4, 1)), c.StoreLogs(entriesFrom(2, 2, 2)))
 		}, "1..2"},
-		{"what lies behind a gap", func(c *LogCache) error {
+		{"only the entries after a gap", func(c *LogCache) error {
 			return errors.Join(c.StoreLogs(entriesFrom(1, 3, 1)), c.StoreLogs(entriesFrom(8, 9, 1)))
 		}, "8..9"},
-		{"what lies below all others", func(c *LogCache) error {
+		{"only new entries below all others", func(c *LogCache) error {
 			return errors.Join(c.StoreLogs(entriesFrom(8, 9, 1)), c.StoreLogs(entriesFrom(1, 2, 1)))
 		}, "1..2"},
-		{"a prefix no more", func(c *LogCache) error {
+		{"no deleted prefix", func(c *LogCache) error {
 			return errors.Join(c.StoreLogs(entriesFrom(1, 4, 1)), c.DeleteRange(0, 2))
 		}, "3..4"},
-		{"a suffix no more", func(c *LogCache) error {
+		{"no deleted suffix", func(c *LogCache) error {
 			return errors.Join(c.StoreLogs(entriesFrom(1, 4, 1)), c.DeleteRange(3, math.MaxUint64))
 		}, "1..2"},
 		{"nothing at all", func(c *LogCache) error {

@@ -111,7 +111,7 @@ func TestProposalQueueWakes(t *testing.T) {
 }
 
 // Appending to a slice that take has returned does not overwrite the proposals that are still queued.
-func TestProposalQueueTakenIsOurs(t *testing.T) {
+func TestProposalQueueTakeDoesNotAlias(t *testing.T) {
 	q := newTestQueue()
 	q.put(proposal("a", 100), 0)
 	q.put(proposal("b", 100), 0)

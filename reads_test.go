@@ -234,7 +234,7 @@ func TestPromiseOfAPeerIsBounded(t *testing.T) {
 
 // A lease promise is counted from the time when the heartbeat was sent, because the voter may have made it long before
 // its answer arrives (R6).
-func TestPromiseCountsFromTheQuestion(t *testing.T) {
+func TestPromiseCountsFromTheHeartbeat(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n1").raft
 	r.beginStep(s.now.Add(5 * time.Second))
@@ -293,7 +293,7 @@ func TestPromiseIsKept(t *testing.T) {
 
 // A leader publishes its commit index for lease reads before it tells the followers. Otherwise a client could see an
 // entry on a follower and then miss it in a lease read.
-func TestLeaseReadsWhatOthersAreTold(t *testing.T) {
+func TestCommitIsPublishedBeforeFollowersLearnIt(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	n1 := s.node("n1")
 	n1.apply("x")

@@ -94,6 +94,7 @@ func TestNothingIsDueBeforeASlowFollowerAnswers(t *testing.T) {
 // countInstalls returns how many snapshots were sent to n3.
 func countInstalls(s *stage) int { return strings.Count(s.log.String(), "→n3 snapshot term") }
 
+// The leader detects and repairs a follower that has lost its disk, with or without a snapshot.
 func TestWipedFollowerIsRepaired(t *testing.T) {
 	for _, snapshot := range []bool{false, true} {
 		s := newStage(t)
@@ -127,6 +128,7 @@ func TestWipedFollowerIsRepaired(t *testing.T) {
 	}
 }
 
+// The leader backs off from resending a snapshot that is too old to help the follower.
 func TestOldSnapshotBelowFloor(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -619,7 +621,7 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 
 // After two slow snapshot transfers have failed, the leader waits before the next one. The wait ends when a silent
 // follower answers again.
-func TestVainSnapshotsBecomeRare(t *testing.T) {
+func TestFailedSnapshotsBackOff(t *testing.T) {
 	l := staged(t, "cluster 3").node("n1").raft.leading
 	p := l.peers[0]
 	for _, least := range []time.Duration{0, time.Minute} {

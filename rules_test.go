@@ -446,7 +446,7 @@ func TestCheckAppend(t *testing.T) {
 }
 
 // planAppend rejects a request whose previous index is the largest uint64, without overflowing.
-func TestPlanAppendAtTheEndOfNumbers(t *testing.T) {
+func TestPlanAppendAtTheLargestIndex(t *testing.T) {
 	const most = ^uint64(0)
 	for _, entries := range [][]*Log{nil, {{Index: 0, Term: 1}}} {
 		req := &AppendEntriesRequest{Term: most, PrevLogEntry: most, PrevLogTerm: 1, LeaderCommitIndex: most, Entries: entries}
@@ -540,7 +540,7 @@ func parseUint(t *testing.T, s string) (n uint64) {
 }
 
 // A non-zero PrevLogTerm for index 0 does not count as a contradiction.
-func TestPlanAppendPrevTermOfNothing(t *testing.T) {
+func TestPlanAppendIgnoresTermOfIndexZero(t *testing.T) {
 	req := &AppendEntriesRequest{Term: 5, PrevLogEntry: 0, PrevLogTerm: 3, Entries: parseEntries(t, "1@1")}
 	if err := checkAppend(req); err != nil {
 		return // Rejecting the request is also correct.
@@ -615,7 +615,7 @@ func TestGrowthLimit(t *testing.T) {
 
 // A server that one request has raised to the highest plausible term can still raise its term further and be accepted
 // by the others.
-func TestLeapsLeaveRoom(t *testing.T) {
+func TestTermCanGrowBeyondMaxPlausible(t *testing.T) {
 	var c growthLimit
 	if !c.allows(maxPlausible, maxPlausible+termStep, termStep) || !isStep(maxAnswered, maxPlausible+termStep+1, termStep) {
 		t.Error("terms just above maxPlausible are rejected")

@@ -275,7 +275,7 @@ func TestNewOutageMakesRoomAtOnce(t *testing.T) {
 
 // If the log fills the disk before a snapshot is due, the server takes one early and compacts even the entries that
 // followers might need. If that does not help it backs off, because snapshots can be slow.
-func TestFullDiskIsMadeRoomOn(t *testing.T) {
+func TestFullDiskTriggersASnapshot(t *testing.T) {
 	for _, tt := range []struct {
 		room      int // number of entries for which the full disk has room
 		want      RaftState
@@ -309,7 +309,7 @@ func TestFullDiskIsMadeRoomOn(t *testing.T) {
 }
 
 // A compaction that fails after a snapshot is repeated later, or after a restart.
-func TestCompactionIsMadeUpFor(t *testing.T) {
+func TestFailedCompactionIsRetried(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		s := newStage(t)
 		s.do([]string{"option", "trailing=2"})

@@ -1013,7 +1013,7 @@ func TestWriterVoteDoesNotWaitForAllEntries(t *testing.T) {
 
 // Compaction uses few, large chunks if small ones are no faster, as with stores that rewrite whole files on every
 // delete.
-func TestWriterCompactsAtOnceWhereThatCostsNoMore(t *testing.T) {
+func TestWriterCompactsInLargeChunksIfAsFast(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
 		must(t, r.store.InmemStore.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, 20_000))))
