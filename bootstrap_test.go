@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
-// offline holds the stores of a node that is not running. Each store operation first calls the hook before, which may
-// fail it.
+// offline holds the stores of a node that is not running. Each store operation first calls a hook, which may make it
+// fail.
 type offline struct {
 	*InmemStore
 	files  *crashtest.Disk

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// coordinated gives each simulated node a Coordinator of its own, whose ticks and batches are events of the world.
+// coordinated is a simulated world in which each node has its own Coordinator. The Coordinators' ticks and heartbeat
+// batches are simulated events.
 type coordinated struct {
 	*world
 	isCrowded func() bool // reports whether other groups take all free election turns at this tick; may be nil

@@ -54,7 +54,7 @@ type nodeTable struct {
 	live    map[int32]*exploredNode // for some states, a node that is in that state and can step without a replay
 }
 
-// nodeState is a state of one node, with the last step of a shortest history that leads there.
+// nodeState is one state of a node. It records the last move of a shortest history that reaches this state.
 type nodeState struct {
 	parent              int32
 	via                 move
@@ -70,7 +70,7 @@ type nodeStep struct {
 	breach        error
 }
 
-// step returns the result of a move on node i in state at, from the cache if possible.
+// step returns the result of a move on a node in the given state, from the cache if possible.
 func (x *explorer) step(i int, at int32, m move) *nodeStep {
 	t := x.tables[i]
 	from := t.states[at]
@@ -122,7 +122,7 @@ func (n *exploredNode) carryOut(m move) (st *nodeStep) {
 	return &nodeStep{sent: slices.Sorted(slices.Values(n.sent)), committed: n.committed}
 }
 
-// enter returns the number of the state in which a node is now.
+// enter returns the number of a node's current state, and adds the state to the table if it is new.
 func (x *explorer) enter(n *exploredNode, parent int32, via move) int32 {
 	t, key := x.tables[n.i], n.key()
 	at, ok := t.numbers[key]
@@ -318,7 +318,7 @@ func (n *exploredNode) start() {
 	n.book.boot(n.view())
 }
 
-// do carries out a move.
+// do makes the node handle one move, and runs all work that follows from it.
 func (n *exploredNode) do(m move) {
 	n.move, n.sent, n.committed = m, nil, -1
 	switch {
@@ -416,7 +416,7 @@ func (n *exploredNode) ask(Server, *RequestPreVoteRequest, *joinCall) {
 	breakf("%s adds a server", n.id)
 }
 
-// request sends a request, whose answer becomes an event.
+// request sends a request, and keeps the event that will deliver its answer to the node.
 func (n *exploredNode) request(to ServerID, cmd, event interface{}) {
 	n.check.sends(n.id, cmd)
 	m := message{from: n.i, to: int(to[1] - '1'), cmd: cmd}

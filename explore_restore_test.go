@@ -38,7 +38,7 @@ type restoreHistory struct {
 	step      int    // The fault strikes after this many steps of the restore.
 	fault     string // a key of restoreFaults
 	absent    int    // the server that is down afterwards
-	crashAt   int    // the step of a switchover after which that server crashes; 0 for none
+	crashAt   int    // The switching server crashes after this many steps of its switchover; 0 means never.
 }
 
 var restoreFaults = map[string]func(s *sim){
@@ -53,8 +53,7 @@ var restoreFaults = map[string]func(s *sim){
 	"n2 or n3 is elected, briefly": func(s *sim) { s.takeOver(false) },
 }
 
-// takeOver partitions n1 until another server is the leader. If commits is set, the partition lasts until the new
-// leader has committed an entry.
+// takeOver partitions n1 until another server is the leader, and optionally until that leader has committed an entry.
 func (s *sim) takeOver(commits bool) {
 	for _, other := range []ServerID{"n2", "n3"} {
 		s.cut[link{"n1", other}], s.cut[link{other, "n1"}] = true, true

@@ -163,7 +163,7 @@ func newExplorer(t testing.TB, b bounds, hidden string) *explorer {
 	return x
 }
 
-// members is how many servers the cluster begins with.
+// members returns the number of servers in the initial configuration.
 func (x *explorer) members() int { return x.nodes - x.spares }
 
 // run explores all reachable states, breadth first.
@@ -411,7 +411,7 @@ func (x *explorer) checkEnds() error {
 		reaches := make([]bool, len(x.parents))
 		for found := true; found; {
 			found = false
-			at, next := len(reaches)-1, false // next is true if a successor of state at can reach the goal.
+			at, next := len(reaches)-1, false // The flag records whether any successor of the current state can reach the goal.
 			for _, g := range slices.Backward(x.graph) {
 				if g >= 0 {
 					next = next || reaches[g]
@@ -475,7 +475,7 @@ func (x *explorer) wayTo(to int32) (moves []nodeMove, s []int32) {
 	return moves, s
 }
 
-// trace returns a script of a shortest path to a state, followed by the moves in further.
+// trace returns a script of a shortest path to a state, followed by any further moves.
 func (x *explorer) trace(to int32, further ...nodeMove) string {
 	moves, _ := x.wayTo(to)
 	return x.opening() + x.commands(append(moves, further...))

@@ -401,7 +401,7 @@ func TestFSMThatCannotTell(t *testing.T) {
 	}
 }
 
-// durableStage is a cluster of three whose n3 has a DurableFSM.
+// durableStage returns a cluster of three in which n3 has a DurableFSM.
 func durableStage(t *testing.T) (s *stage, n3 *simNode, fsm *diskFSM) {
 	s, fsm = newStage(t), &diskFSM{}
 	s.newFSM = func(n *simNode) FSM {
@@ -425,7 +425,7 @@ func (s *stage) same(fsm *diskFSM) {
 	}
 }
 
-// write has n1 write commands that all servers apply.
+// write applies commands on the leader n1, and waits until all servers have applied them.
 func (s *stage) write(cmds ...string) {
 	for _, c := range cmds {
 		s.node("n1").apply(c)

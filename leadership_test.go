@@ -155,7 +155,7 @@ func TestBestSuccessor(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		peers []*peer
-		want  ServerID // "" for none
+		want  ServerID // the expected successor, or "" for none
 	}{
 		{"the longest log", []*peer{voter("a", 3), voter("b", 7), voter("c", 5)}, "b"},
 		{"the first of equals", []*peer{voter("a", 3), voter("b", 3)}, "a"},
@@ -361,8 +361,7 @@ func newDisks(t *testing.T, size int) *disks {
 	return d
 }
 
-// hiccup makes a server's disk stall once per period, for the duration long. The stalls of different servers are
-// staggered.
+// hiccup makes a server's disk stall for the given time once per period. The stalls of different servers are staggered.
 func (d *disks) hiccup(id ServerID, period, long time.Duration) {
 	first := d.now.Add(time.Duration(1+slices.Index(d.ids, id)) * period / time.Duration(len(d.ids)+1))
 	d.still[id] = func() time.Duration {
@@ -373,13 +372,13 @@ func (d *disks) hiccup(id ServerID, period, long time.Duration) {
 	}
 }
 
-// hang makes the leader's disk stall for the duration long, starting now.
+// hang makes the leader's disk stall for the given time, starting now.
 func (d *disks) hang(long time.Duration) {
 	until := d.now.Add(long)
 	d.still[d.led] = func() time.Duration { return until.Sub(d.now) }
 }
 
-// live runs the cluster for the duration long. It returns the number of leader changes, and the longest time without a
+// live runs the cluster for the given time. It returns the number of leader changes, and the longest time without a
 // successful write.
 func (d *disks) live(long time.Duration) (moves int, pause time.Duration) {
 	var calls []*logFuture

@@ -175,7 +175,7 @@ func TestReadLogsIsChecked(t *testing.T) {
 	}
 }
 
-// smallStore fails any write of more than 100 entries, after storing the first few (the field partly says how many).
+// smallStore fails any write of more than 100 entries, optionally after storing some of them.
 type smallStore struct {
 	InmemStore
 	partly int

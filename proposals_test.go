@@ -62,7 +62,7 @@ func TestProposalQueueOrder(t *testing.T) {
 }
 
 // The queue wakes the main loop, and hands out proposals, only when it has the requested number of them or a full batch
-// of bytes. With the threshold never, it does neither.
+// of bytes. It does neither if the threshold is "never".
 func TestProposalQueueEnough(t *testing.T) {
 	q := newTestQueue()
 	q.wakeAt(2)

@@ -263,7 +263,7 @@ func TestRaftLogAsserts(t *testing.T) {
 	}
 }
 
-// countingStore counts reads, and fails those of one entry.
+// countingStore counts calls of GetLog, and fails them for one index.
 type countingStore struct {
 	InmemStore
 	gets   int

@@ -162,7 +162,7 @@ func TestOldSnapshotBelowFloor(t *testing.T) {
 	}
 }
 
-// hangingTransport answers heartbeats only after hang has passed.
+// hangingTransport is a transport that delays the answer to each heartbeat by a fixed time.
 type hangingTransport struct {
 	simTransport
 	hang  time.Duration
@@ -380,8 +380,8 @@ func (f writerFunc) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// newWatchedNode returns a node that has no configuration and is not started. The node calls out for each line that it
-// logs, and calls consumed whenever it asks for the transport's channel.
+// newWatchedNode returns a node that has no configuration and is not started. The first callback runs for each line
+// that the node logs, and the second whenever it asks for the transport's channel.
 func newWatchedNode(t *testing.T, out func(), consumed func(*node)) (*node, *watchedTransport) {
 	conf := DefaultConfig()
 	conf.LocalID = "a"
@@ -598,7 +598,7 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 			opened := 0
 			l.raft.out = silentReplicators{l.raft.out.(simOutbound), &tt.dead, &opened}
 			if tt.dead >= 0 {
-				l.replicators = nil // what they are given from now on never arrives
+				l.replicators = nil // Requests on the open sessions are dropped from now on.
 			}
 			for _, id := range d.ids {
 				if id != d.led {

@@ -456,7 +456,7 @@ func TestPlanAppendAtTheLargestIndex(t *testing.T) {
 	}
 }
 
-// logWithTerms returns a durable log, see TestPlanAppend for the notation.
+// logWithTerms returns a durable log, parsed from the notation of TestPlanAppend.
 func logWithTerms(t *testing.T, s string) *raftLog {
 	t.Helper()
 	below, above, compacted := strings.Cut(strings.TrimPrefix(s, "["), "]")
@@ -477,14 +477,14 @@ func logOf(entries []*Log) *raftLog {
 	return log
 }
 
-// requestWithTerms returns an AppendEntries request, see TestPlanAppend.
+// requestWithTerms returns an AppendEntries request, parsed from the notation of TestPlanAppend.
 func requestWithTerms(t *testing.T, s string, commit uint64) *AppendEntriesRequest {
 	t.Helper()
 	prev, next, _ := strings.Cut(s, "/")
 	return appendRequest(termEntries(t, prev+" "+next), len(strings.Fields(prev)), commit)
 }
 
-// appendRequest returns a request with the leader's entries after the first prev.
+// appendRequest returns a request that skips the given number of the leader's entries and carries the rest.
 func appendRequest(leader []*Log, prev int, commit uint64) *AppendEntriesRequest {
 	req := &AppendEntriesRequest{Term: 99, Entries: leader[prev:], LeaderCommitIndex: commit}
 	if prev > 0 {
@@ -493,7 +493,7 @@ func appendRequest(leader []*Log, prev int, commit uint64) *AppendEntriesRequest
 	return req
 }
 
-// termEntries parses terms, "1 1 2", into a log from index 1 on.
+// termEntries parses a list of terms, such as "1 1 2", into entries with indexes from 1.
 func termEntries(t *testing.T, s string) []*Log {
 	t.Helper()
 	var terms []uint64

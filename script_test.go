@@ -114,7 +114,7 @@ func play(t *testing.T, script string) string {
 	return out.String()
 }
 
-// stage is a world whose every move is made by the script.
+// stage is a simulated cluster that acts only on the commands of a script or a test.
 type stage struct {
 	*world
 	log     strings.Builder

@@ -27,7 +27,7 @@ type checker struct {
 	restores     map[entryID]restoreFact // the restores, keyed by the last entry of their snapshots
 }
 
-// fact is an entry with the term of its predecessor.
+// fact is a log entry that the checker has seen, with the term of the entry before it.
 type fact struct {
 	entry *Log
 	prev  uint64
@@ -163,7 +163,7 @@ func (c *checker) last() uint64 { return uint64(len(c.committed)) - 1 }
 // termOf is the term of a committed entry.
 func (c *checker) termOf(index uint64) uint64 { return c.committed[index].entry.Term }
 
-// view is what the checker sees of a server.
+// view is the part of a server's state that the checker examines.
 type view struct {
 	id      ServerID
 	state   RaftState
@@ -592,7 +592,7 @@ func (c *checker) done(cmd string, id entryID, err error) {
 	}
 }
 
-// read checks that a successful read is linearizable. since is the commit index at the time when the read began.
+// read checks that a successful read is linearizable: it must see all entries that were committed when it began.
 func (c *checker) read(server ServerID, index, since, applied uint64) {
 	if index < since || applied < index {
 		breakf("%s answered a read at %d, applied %d, when %d was committed", server, index, applied, since)

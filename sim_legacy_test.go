@@ -170,7 +170,7 @@ func (p *legacyPeer) header() RPCHeader {
 	return RPCHeader{3, []byte(p.id), []byte(addrOf(p.id))}
 }
 
-// Roles and elections.
+// The following methods handle role changes and elections.
 
 func (p *legacyPeer) setTerm(term uint64) {
 	_ = p.disk.SetUint64(keyCurrentTerm, term)
@@ -280,8 +280,8 @@ func (p *legacyPeer) elect() {
 	}
 }
 
-// ask sends a request to all other voters once the current disk write is done. The callback answered runs on the main
-// loop.
+// ask sends a request to all other voters once the current disk write is done. The callback gets each answer on the
+// main loop.
 func (p *legacyPeer) ask(req interface{}, answered func(interface{}, error)) {
 	p.replies = append(p.replies, func() {
 		for _, s := range p.newest.config.Servers {
@@ -532,7 +532,7 @@ func (p *legacyPeer) handleInstall(req *InstallSnapshotRequest, payload []byte, 
 	answer(resp, nil)
 }
 
-// takeSnapshot does what the snapshot goroutine does when its timer fires.
+// takeSnapshot takes a snapshot and compacts the log, if enough entries have been applied since the last snapshot.
 func (p *legacyPeer) takeSnapshot() {
 	if p.handled.index == 0 || p.end.index < p.snap.index+p.conf.SnapshotThreshold ||
 		p.handled.index < p.committed.index || p.handled.index <= p.snap.index {
@@ -828,7 +828,7 @@ func (p *legacyPeer) advance() {
 	}
 }
 
-// Replication.
+// The following methods replicate the leader's log.
 
 func (p *legacyPeer) beatLoop(f *legacyFollower) {
 	if f.dead {
@@ -878,7 +878,8 @@ func (p *legacyPeer) replicate(f *legacyFollower) {
 	}
 }
 
-// request builds an AppendEntries request that starts at index next. It returns nil if the log lacks a required entry.
+// request builds an AppendEntries request that starts at the given index. It returns nil if the log lacks a required
+// entry.
 func (p *legacyPeer) request(f *legacyFollower, next uint64) *AppendEntriesRequest {
 	req := &AppendEntriesRequest{RPCHeader: p.header(), Term: f.lead.term, Leader: []byte(addrOf(p.id)),
 		PrevLogEntry: next - 1, Entries: []*Log{}, LeaderCommitIndex: p.commit}

@@ -126,7 +126,7 @@ func (c *checker) extendByRestore(id entryID, term uint64) {
 	if c.refused[r.name] {
 		breakf("%q was refused, and is committed at %d", r.name, id.index)
 	}
-	for c.last() < id.index { // no server may commit or apply an entry in the gap
+	for c.last() < id.index { // The restore skips these indexes, so they get placeholders that no server may commit or apply.
 		c.committed, c.counted, c.chain = append(c.committed, fact{entry: &Log{}}), append(c.counted, term), append(c.chain, 2)
 	}
 	c.committed[id.index].entry.Term, c.chain[id.index], c.commands[r.name] = id.term, r.sum, id.index
@@ -155,7 +155,7 @@ func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
 		if listed, _, isVoid = u.inForce(listed, d.numbers[string(keyCurrentTerm)]); len(listed) > 0 {
 			meta = listed[0]
 		}
-	} else if len(d.snaps) > 0 { // the usual case, which must be fast
+	} else if len(d.snaps) > 0 { // This is the usual case, and it avoids the slow parsing above.
 		meta = &d.snaps[len(d.snaps)-1].meta
 	}
 	if meta == nil {

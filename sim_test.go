@@ -830,9 +830,9 @@ func (s *sim) returnMoved() {
 	}
 }
 
-// stuckByLegacy reports whether the cluster may be stuck because a server of
-// hashicorp/raft does not know the latest configuration: it refuses candidates that are
-// not in its own, and does not campaign if an uncommitted one takes its vote away.
+// stuckByLegacy reports whether the cluster may be stuck because a hashicorp/raft server lacks the latest
+// configuration. Such a server refuses candidates that are not in its own configuration, and does not campaign if an
+// uncommitted configuration has demoted it.
 func (s *sim) stuckByLegacy() bool {
 	config := s.bestLog().config.index
 	for _, sv := range s.servers {
@@ -1172,7 +1172,7 @@ func (s *sim) pollCalls(sv *simServer) {
 	}
 }
 
-// write has a client apply a new, unique command, and passes the result to then.
+// write has a client apply a new, unique command, and passes the result to the callback.
 func (s *sim) write(sv *simServer, then func(error)) *simCall {
 	if !s.up(sv) {
 		return nil
@@ -1406,7 +1406,7 @@ func (s *sim) changed(c membershipChange, id entryID) {
 	}
 }
 
-// memberAgain reports whether any server has a configuration after the index since that contains sv.
+// memberAgain reports whether any server's configuration has added sv again since its removal at the given index.
 func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 	for _, o := range s.servers {
 		var latest configEntry
@@ -1493,8 +1493,7 @@ func (s *sim) snapshot(sv *simServer) {
 	sv.node.step(&snapshotCall{f})
 }
 
-// forgetTail has a node forget the entries that it keeps in memory, as it would if
-// they were large.
+// forgetTail drops a node's cached entries, so that the node must read them from its store.
 func (s *sim) forgetTail(sv *simServer) {
 	if sv.peer != nil {
 		return
@@ -1598,7 +1597,7 @@ func (s *sim) move(sv *simServer) {
 	s.restartIn(sv, s.while())
 }
 
-// addrOf returns where a server is now.
+// addrOf returns a server's current address.
 func (s *sim) addrOf(id ServerID) ServerAddress {
 	if n := s.nodes[id]; n != nil {
 		return n.addr

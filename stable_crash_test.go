@@ -79,8 +79,8 @@ func hardStateIn(path string, i crashtest.Image) (string, error) {
 	return state, errors.Join(err, s.Close())
 }
 
-// hardStateCrashes changes the term and vote a few times in the store that wrap returns, and checks each file that a
-// crash could leave. It returns the first problem.
+// hardStateCrashes changes the term and vote a few times in a wrapped bolt store, and checks each file that a crash
+// could leave. It returns the first problem.
 func hardStateCrashes(t *testing.T, seed uint64, tally crashtest.Tally, wrap func(*tapedBolt) raft.StableStore) error {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")

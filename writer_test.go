@@ -998,7 +998,7 @@ func TestWriterDoesNotCompactBeforeReset(t *testing.T) {
 	})
 }
 
-// A vote never waits behind more than one batch.
+// A vote is stored with the next batch, however many entries are waiting to be written.
 func TestWriterVoteDoesNotWaitForAllEntries(t *testing.T) {
 	r := newWriterRig(t, "", false)
 	for i := range uint64(12) {
