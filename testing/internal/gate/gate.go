@@ -1,13 +1,13 @@
-// Package gate holds up goroutines of tests.
+// Package gate lets a test block goroutines at a chosen point, and release them later.
 package gate
 
 import "sync"
 
-// Gate holds up whoever passes it while it is shut. Its zero value is open. It is
-// safe for any goroutine.
+// Gate blocks the goroutines that call Pass while it is shut. Its zero value is open. It is
+// safe for concurrent use.
 type Gate struct {
 	mu   sync.Mutex
-	shut chan struct{} // nil: open
+	shut chan struct{} // nil while the gate is open
 }
 
 // Hold shuts the gate.
@@ -19,7 +19,7 @@ func (g *Gate) Hold() {
 	}
 }
 
-// Release opens it.
+// Release opens the gate, and unblocks all waiting goroutines.
 func (g *Gate) Release() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

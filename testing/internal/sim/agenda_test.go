@@ -23,11 +23,11 @@ func TestAgenda(t *testing.T) {
 		a.In(time.Minute, do("d"))
 		a.Until(start.Add(3*time.Second), func() bool { return false })
 		if got, want := strings.Join(did, " "), "a1s b1s c2s"; got != want || time.Since(start) != 3*time.Second {
-			t.Errorf("did %s by %v, want %s", got, time.Since(start), want)
+			t.Errorf("ran %s within %v, want %s within 3s", got, time.Since(start), want)
 		}
 		a.Until(start.Add(time.Hour), func() bool { return len(did) == 4 })
 		if time.Since(start) != time.Minute {
-			t.Errorf("stopped at %v, want when it was enough", time.Since(start))
+			t.Errorf("Until returned after %v, want it to return as soon as its condition held", time.Since(start))
 		}
 	})
 }

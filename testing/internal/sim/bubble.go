@@ -17,7 +17,7 @@ const hungAfter = 3 * time.Minute
 // goroutine, so that the caller can still produce a report.
 func RunBubble(t *testing.T, seed uint64, f func(*testing.T)) error {
 	defer time.AfterFunc(hungAfter, func() {
-		fmt.Fprintf(os.Stderr, "rafttest: the simulation of seed %d has taken %v; if it never ends, look for a lock that is not given back: virtual time waits for it\n",
+		fmt.Fprintf(os.Stderr, "rafttest: the simulation of seed %d has taken %v; if it never ends, look for a mutex that is never unlocked, which stops virtual time\n",
 			seed, hungAfter)
 	}).Stop()
 	err := errors.New("rafttest: the test has failed within the simulation, by FailNow or a data race: see above")
@@ -26,7 +26,7 @@ func RunBubble(t *testing.T, seed uint64, f func(*testing.T)) error {
 		defer close(done)
 		defer func() {
 			if v := recover(); v != nil {
-				err = fmt.Errorf("rafttest: goroutines are left behind, such as an Apply that never returns, or one that nobody ends: %v", v)
+				err = fmt.Errorf("rafttest: goroutines are left behind, for example an Apply that never returns or a goroutine that the FSM never stops: %v", v)
 			}
 		}()
 		race.Synctest(t, f)

@@ -43,7 +43,7 @@ func ListsApart[T any](a, b []T, equal func(a, b T) bool) string {
 		}
 	}
 	if len(a) != len(b) {
-		return fmt.Sprintf("there are %d and %d, equal as far as both go", len(a), len(b))
+		return fmt.Sprintf("the lists have %d and %d elements, and the shorter is a prefix of the longer", len(a), len(b))
 	}
 	return ""
 }

@@ -13,17 +13,18 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// What TestReleasedAPI looks at holds with this build tag, too, and the helpers for tests of hashicorp/raft v1.8.0 are
-// there. A list has an item a line. API beyond the lists is allowed.
+// The API of hashicorp/raft v1.8.0 is also complete with the build tag hashicorpmetrics, and
+// rafttest has that release's test helpers. Each list file has one item per line. Additional
+// API is allowed.
 //
-// The format is that of the api/*.txt files of Go's own repository, but: types of
-// packages outside the standard library carry their import path, types of the
-// package itself none; byte is uint8 and any is interface{}; an interface has a
-// line with the names of all its methods, so that one more is a difference.
+// The format is that of the api/*.txt files in Go's repository, with these differences. Types
+// from outside the standard library carry their import path, and the package's own types carry
+// none. byte is written uint8, and any is written interface{}. An interface has a line that
+// names all its methods, so that an added method counts as a difference.
 func TestAPI(t *testing.T) {
 	for _, tt := range []struct {
 		list, dir, tags string
-		rename          *strings.Replacer // from our API to the list's
+		rename          *strings.Replacer // maps our names to those in the list
 	}{
 		{list: "releases/hashicorp-raft-v1.8.0.txt", dir: ".", tags: "hashicorpmetrics"},
 		{list: "api-testing.txt", dir: "./testing/rafttest", rename: rafttestNames},
@@ -44,7 +45,8 @@ func TestAPI(t *testing.T) {
 	}
 }
 
-// The helpers are in package raft there, and the type of a cluster is unexported.
+// rafttestNames maps rafttest's names to hashicorp/raft's, where the helpers are in package
+// raft and the cluster type is unexported.
 var rafttestNames = strings.NewReplacer(
 	"pkg rafttest,", "pkg raft,",
 	"github.com/hashicorp/raft.", "",
@@ -68,11 +70,11 @@ func readList(t *testing.T, name string) []string {
 	return lines
 }
 
-// item is the part of a line that names what it is about.
+// item matches the start of an API line, up to the name that the line declares.
 var item = regexp.MustCompile(`^pkg \w+, (const|var|func|type|method \(\*?\w+\)) \w+( struct, \w+| interface, \w+| =)?`)
 
-// similar returns the lines about the same item, which tell a difference from a
-// gap.
+// similar returns the API lines that declare the same name as want. They show whether the item
+// has changed or is missing.
 func similar(have []string, want string) string {
 	var found string
 	for _, line := range have {
@@ -108,7 +110,7 @@ func exportedAPI(t *testing.T, dir, tags string) []string {
 	return a.lines
 }
 
-// apiLister writes down a package's API.
+// apiLister collects a package's API as lines of text.
 type apiLister struct {
 	pkg   *types.Package
 	lines []string
@@ -146,7 +148,7 @@ func (a *apiLister) typeName(obj *types.TypeName) {
 		a.structType(obj, u)
 	case *types.Interface:
 		a.interfaceType(name, u)
-		return // its methods are listed with it
+		return // interfaceType has already listed the methods
 	default:
 		a.add("type %s %s", name, a.typ(u))
 	}
@@ -192,7 +194,7 @@ func (a *apiLister) interfaceType(name string, i *types.Interface) {
 	a.add("type %s interface { %s }", name, strings.Join(methods, ", "))
 }
 
-// methods lists the exported methods of a method set that another has not.
+// methods lists the exported methods of set that are not in without.
 func (a *apiLister) methods(receiver string, set, without *types.MethodSet) {
 	for sel := range set.Methods() {
 		m := sel.Obj().(*types.Func)

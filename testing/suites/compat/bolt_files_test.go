@@ -10,8 +10,8 @@ import (
 	ours "github.com/hashicorp/raft/raftboltdb"
 )
 
-// A Bolt file can be opened by this library's store and by hashicorp's in turn. Each finds what the other has
-// written, whatever is in the file for this library alone.
+// This library's Bolt store and hashicorp's can open the same file in turn. Each reads what
+// the other has written, despite the extra data that only this library stores.
 func TestBoltFilesInTurn(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	opens := []func() (store, error){

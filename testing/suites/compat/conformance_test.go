@@ -8,12 +8,12 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// How the stores of hashicorp/raft's users deviate from the contracts that the
-// suites check. A deviation that is gone fails the test: take it off the list.
+// deviations lists the conformance checks that hashicorp's stores are known to fail. If a
+// store passes a listed check, the test fails: remove that check from the list.
 func deviations(t *testing.T, store string) []rafttest.CheckOption {
 	if store == "raft-boltdb" {
 		return []rafttest.CheckOption{
-			rafttest.Deviation("ReusedLogKeepsData", "GetLog decodes into the Data that the Log has; this library passes a new Log every time"),
+			rafttest.Deviation("ReusedLogKeepsData", "GetLog decodes into the Log's existing Data; this library passes a new Log every time"),
 		}
 	}
 	all := []rafttest.CheckOption{
@@ -31,13 +31,13 @@ func deviations(t *testing.T, store string) []rafttest.CheckOption {
 
 const (
 	// This library never reads below FirstIndex.
-	keptSegment = "raft-wal still returns the deleted entries of a prefix until their segment goes"
+	keptSegment = "raft-wal still returns the entries of a deleted prefix until their segment is removed"
 
-	// A leader that meets it sends the entry at the next attempt.
+	// A leader that gets this error sends the entry at its next attempt.
 	closedSegment = "raft-wal may close the segment that GetLog reads from when a prefix is deleted"
 
-	// A server that has removed a conflicting suffix must not be restarted with it
-	// before a snapshot or a full segment has replaced what is left.
+	// With that version, a server that has truncated a conflicting suffix must not be
+	// restarted until a snapshot or a full segment has replaced the truncated segment.
 	lostSegment = "v0.4.0 does not seal the segment that it cuts a suffix from, and after a restart can't read the rest of it"
 )
 

@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// TestGettingStarted does what docs/getting-started.md says, from an empty folder outside of the repository. What a
-// command prints is compared with its comment.
+// TestGettingStarted follows docs/getting-started.md in an empty folder outside the
+// repository. It compares each command's output with the command's "# prints" comment.
 func TestGettingStarted(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skipf("the guide asks its reader for curl: %v", err)
@@ -41,21 +41,21 @@ func TestGettingStarted(t *testing.T) {
 	bash.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=mod")
 	bash.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	bash.Cancel = func() error { return syscall.Kill(-bash.Process.Pid, syscall.SIGKILL) }
-	output, err := os.Create(filepath.Join(t.TempDir(), "output")) // no pipe: the servers would hold it
+	output, err := os.Create(filepath.Join(t.TempDir(), "output")) // a file, because the background servers would keep a pipe open
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer output.Close()
 	bash.Stdout, bash.Stderr = output, output
 	err = bash.Run()
-	_ = bash.Cancel() // whatever it has left running
+	_ = bash.Cancel() // kills the servers that the script has left running
 	if err != nil {
 		out, _ := os.ReadFile(output.Name())
 		t.Fatalf("%v\n%s", err, out)
 	}
 }
 
-// otherAddress returns a function that has a free address for each one of the guide.
+// otherAddress returns a function that maps each address in the guide to a free address.
 func otherAddress(t *testing.T) func(string) string {
 	addresses := map[string]string{}
 	return func(addr string) string {
@@ -76,8 +76,8 @@ var (
 	prints = regexp.MustCompile(`(?m)^(.*\S)\s+# prints (.*)$`)
 )
 
-// script is what the reader of a guide does: he runs what is for the shell, and writes Go code to the file that the
-// line before it names.
+// script turns a guide into a shell script that does what a reader would. The script runs the
+// shell blocks, and writes each Go block to the file that the preceding line names.
 func script(guide string) string {
 	var b strings.Builder
 	b.WriteString("set -x\n")

@@ -66,7 +66,8 @@ func raftctl(t *testing.T, args ...string) (exit int, text string) {
 	return exit, string(b)
 }
 
-// raftnode refuses the directory, and has every write once the advice of the error is followed.
+// raftnode refuses a directory of hashicorp/raft-wal. After raftwal.Move, which the error
+// recommends, it opens the directory with every write.
 func TestHashicorpWALIsTakenOver(t *testing.T) {
 	dir, commands := consulServer(t)
 	config, fsm := raftnode.Config{Dir: dir, ID: "n0", Logger: slog.New(slog.DiscardHandler)}, new(listFSM)
@@ -86,7 +87,8 @@ func TestHashicorpWALIsTakenOver(t *testing.T) {
 
 func TestHashicorpWALIsInspected(t *testing.T) {
 	intact, _ := consulServer(t)
-	// inSegment changes the file that has a text, and removes it if change returns nil.
+	// inSegment edits the segment file that contains text, or deletes the file if change
+	// returns nil.
 	inSegment := func(text string, change func(b []byte, at int) []byte) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			names, _ := filepath.Glob(filepath.Join(dir, "wal", "*.wal"))
@@ -160,7 +162,8 @@ func TestHashicorpWALIsInspected(t *testing.T) {
 	}
 }
 
-// recover compares such a log with others, and says how to go on if it has most.
+// raftctl recover compares a raft-wal log with the other logs. If that log is the most
+// complete, recover refuses and recommends raftwal.Move.
 func TestHashicorpWALIsNotRecovered(t *testing.T) {
 	svc := newService(t, 3, openConsulWAL)
 	svc.start(t)

@@ -8,7 +8,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// captureGlobal captures the metrics library to which raft-boltdb emits. A build tag chooses that for v2.3.1.
+// captureGlobal captures the metrics of the library to which raft-boltdb emits. For
+// raft-boltdb v2.3.1 a build tag selects that library.
 func captureGlobal(t *testing.T) func() []string {
 	if hasBuildTag("hashicorpmetrics") || isAtLeast(t, raftboltdb.New, "v2.4.2") {
 		return captureHashicorp(t)
@@ -30,7 +31,7 @@ func TestMetricsArriveInOneSink(t *testing.T) {
 	}
 }
 
-// What an operator's panels and alarms are made of arrives while a cluster just works.
+// A healthy cluster emits the metrics that operators' dashboards and alerts rely on.
 func TestMetricsOfACluster(t *testing.T) {
 	emitted := captureGlobal(t)
 	svc := newService(t, 3, stores["raft-boltdb"])

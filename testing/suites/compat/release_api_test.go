@@ -11,10 +11,11 @@ import (
 // releasedPackages are the folders of all packages that programs import.
 var releasedPackages = []string{".", "raftadmin", "raftboltdb", "raftgroups", "raftgrpc", "raftnode", "raftonce", "raftwal", "testing/rafttest", "testing/rafttest/hosttest"}
 
-// Everything that a release has exported is still there and has the same type, and an interface has no method more:
-// programs may implement it. Texts of log lines are there, too, and may go on behind what they were, and the names of
-// metrics. Each list has what its release has added to those before it; the first ones are those of hashicorp/raft and
-// raft-boltdb. What was judged to be right in spite of that is in testdata/gone.txt, with the reason.
+// Everything that a release has exported still exists with the same type, and no interface has
+// gained a method, because programs may implement it. The names of metrics and the texts of
+// log lines still exist too; a log text may have grown at its end. Each list file has what its
+// release added to the earlier ones, and the first lists are those of hashicorp/raft and
+// raft-boltdb. testdata/gone.txt lists the accepted removals, with their reasons.
 func TestReleasedAPI(t *testing.T) {
 	have := loggedTexts(t, "../../..")
 	for _, dir := range releasedPackages {
@@ -22,7 +23,7 @@ func TestReleasedAPI(t *testing.T) {
 	}
 	files, err := filepath.Glob("testdata/releases/*.txt")
 	must(t, err)
-	released := map[string]string{} // with the file of each line
+	released := map[string]string{} // maps each line to the file that lists it
 	for _, file := range files {
 		for _, line := range readList(t, "releases/"+filepath.Base(file)) {
 			released[line] = filepath.Base(file)
@@ -40,13 +41,13 @@ func TestReleasedAPI(t *testing.T) {
 	gone := readList(t, "gone.txt")
 	for line, file := range released {
 		if strings.HasPrefix(line, "pkg raftmdb,") && !slices.Contains(releasedPackages, "raftmdb") {
-			continue // it is not built here
+			continue // raftmdb needs the build tag lmdb
 		}
 		isThere := slices.ContainsFunc(have, func(h string) bool {
 			return h == line || strings.HasPrefix(line, "log, ") && strings.HasPrefix(h, line)
 		})
 		if !isThere && !slices.Contains(gone, line) {
-			t.Errorf("%s has, and programs use: %s%s\nBring it back, or see CONTRIBUTING.md, Releases", file, line, similar(have, line))
+			t.Errorf("%s lists this item, which programs may use but which is gone: %s%s\nBring it back, or see CONTRIBUTING.md, Releases", file, line, similar(have, line))
 		}
 	}
 }

@@ -21,11 +21,13 @@ import (
 	"github.com/hashicorp/raft/raftwal"
 )
 
-// release makes the tests write down what they compare later versions with. It is set by `make release`.
+// release makes the tests record the current API and data as a release, for later versions to
+// be compared with. `make release` sets it.
 var release = flag.String("release", "", "add the API and the data of a release with this name to testdata/releases")
 
-// layouts are the ways to keep a server's state in a directory. A file in testdata/releases has the name of the commit or
-// release that wrote it, and of its layout. See docs/formats.md for the formats.
+// layouts are the ways to keep a server's state in a directory. Each zip file in
+// testdata/releases is named after the release that wrote it and its layout. See
+// docs/formats.md for the formats.
 var layouts = map[string]func(dir string) (store, error){
 	"bolt": func(dir string) (store, error) { return raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db")) },
 	"wal": func(dir string) (store, error) {
@@ -33,10 +35,11 @@ var layouts = map[string]func(dir string) (store, error){
 	},
 }
 
-// Each server in testdata/releases has had so many words, half of them before its only snapshot.
+// releasedWords is the number of commands that each server in testdata/releases has applied.
+// Its only snapshot covers the first half.
 const releasedWords = 40
 
-// wordList is a state machine.
+// wordList is an FSM that keeps its commands as a list of words.
 type wordList struct {
 	mu    sync.Mutex
 	words []string
@@ -76,7 +79,7 @@ func (w frozenWords) Persist(sink raft.SnapshotSink) error {
 
 func (frozenWords) Release() {}
 
-// wordsTo returns the words up to a number.
+// wordsTo returns the state of a wordList after the first n commands.
 func wordsTo(n int) string {
 	var l wordList
 	for i := range n {
@@ -85,7 +88,8 @@ func wordsTo(n int) string {
 	return l.String()
 }
 
-// lead has the server in a directory lead until use returns. A server that is new is the only one of its cluster.
+// lead starts the server in a directory, waits until it leads, calls use, and shuts the server
+// down. A new server forms a cluster of one.
 func lead(t *testing.T, dir, layout string, use func(*raft.Raft, *wordList)) {
 	t.Helper()
 	stores, err := layouts[layout](dir)
@@ -116,8 +120,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// Servers that each format of the stores and of snapshots has been written by go on as leaders, with all that they had,
-// and so again with what this version has added.
+// This version opens the stores and snapshots that each release has written, and leads with
+// the full state. It does so again after it has written to them.
 func TestReleasedData(t *testing.T) {
 	if *release != "" {
 		for layout := range layouts {
@@ -126,7 +130,7 @@ func TestReleasedData(t *testing.T) {
 	}
 	files, err := filepath.Glob("testdata/releases/*.zip")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("%d files, error %v", len(files), err)
+		t.Fatalf("found %d release files, error %v", len(files), err)
 	}
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".zip")
@@ -149,7 +153,8 @@ func TestReleasedData(t *testing.T) {
 	}
 }
 
-// checkEntries reads the whole log. What a snapshot has, too, is not read when a server starts.
+// checkEntries reads the whole log, because a starting server skips the entries that its
+// snapshot covers.
 func checkEntries(t *testing.T, dir, layout string) {
 	t.Helper()
 	s, err := layouts[layout](dir)
@@ -171,7 +176,8 @@ func checkEntries(t *testing.T, dir, layout string) {
 	}
 }
 
-// addData writes what this version leaves of a server to a file.
+// addData runs a server of this version, and saves its directory as a zip file in
+// testdata/releases.
 func addData(t *testing.T, name, layout string) {
 	dir := t.TempDir()
 	lead(t, dir, layout, func(node *raft.Raft, _ *wordList) {

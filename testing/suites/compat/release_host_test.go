@@ -41,8 +41,9 @@ const (
 	hostTrailingLogs = 15
 )
 
-// The directory of a raftgroups.Host of each release has all its groups, entries, votes and snapshots. Every group
-// leads again with its whole state, and does so once more after this version has written to the shared log.
+// This version opens the directory of a raftgroups.Host from each release, and finds all
+// groups, entries, votes and snapshots. Every group leads with its whole state, and does so
+// again after this version has written to the shared log.
 func TestReleasedHost(t *testing.T) {
 	if *release != "" {
 		dir := t.TempDir()
@@ -51,7 +52,7 @@ func TestReleasedHost(t *testing.T) {
 	}
 	files, err := filepath.Glob("testdata/releases/hosts/*.zip")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("%d files, error %v", len(files), err)
+		t.Fatalf("found %d release files, error %v", len(files), err)
 	}
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".zip"), func(t *testing.T) {

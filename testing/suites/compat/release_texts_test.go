@@ -12,7 +12,8 @@ import (
 	"testing"
 )
 
-// notLibrary are the folders of this repository whose log lines and metrics no service has.
+// notLibrary lists the folders that are not part of the library. Their log lines and metrics
+// never appear in a service.
 var notLibrary = []string{"bench", "examples", "fuzzy", "testing", "tools"}
 
 // loggedTexts lists the texts of log lines and the names of metrics that are in the source of the library: alerts and
@@ -72,7 +73,8 @@ func textsOf(call *ast.CallExpr) (lines []string) {
 	return lines
 }
 
-// fixedStart returns the text with which a sum of strings always begins, and whether that text is the whole sum.
+// fixedStart returns the constant prefix of a string concatenation, and whether the whole
+// expression is constant.
 func fixedStart(e ast.Expr) (text string, isWhole bool) {
 	if sum, ok := e.(*ast.BinaryExpr); ok && sum.Op == token.ADD {
 		if text, isWhole = fixedStart(sum.X); !isWhole {
@@ -85,7 +87,8 @@ func fixedStart(e ast.Expr) (text string, isWhole bool) {
 	return strings.Join(values, ""), values != nil
 }
 
-// literals returns the values of strings, or nil if there is anything else.
+// literals returns the values of a list of string literals, or nil if any expression is not
+// one.
 func literals(list []ast.Expr) (values []string) {
 	for _, e := range list {
 		lit, ok := e.(*ast.BasicLit)

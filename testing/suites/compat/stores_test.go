@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft-wal/metadb"
 )
 
-// store is what both stores are: log and stable store in one, to be closed.
+// store is a log store and stable store in one, which must be closed.
 type store interface {
 	raft.LogStore
 	raft.StableStore
@@ -30,9 +30,8 @@ var stores = map[string]func(dir string) (store, error){
 	"raft-wal":    openWAL,
 }
 
-// walStore closes what raft-wal v0.4.0 leaves open: its metadata's database,
-// whose file lock would keep the directory from being opened again before the
-// process ends.
+// walStore wraps raft-wal so that Close also closes its metadata database. raft-wal v0.4.0
+// leaves that open, and its file lock would keep the process from reopening the directory.
 type walStore struct {
 	*wal.WAL
 	meta metadb.BoltMetaDB
@@ -48,9 +47,9 @@ func (w *walStore) Close() error {
 	return errors.Join(w.WAL.Close(), w.meta.Close())
 }
 
-// A service writes, restarts and reads back, alone and as a cluster of three, on
-// each of the stores that hashicorp/raft's users have. The entries arrive from the
-// log the first time and from a snapshot and the log the second.
+// A service writes, restarts and reads back on each of hashicorp's stores, alone and as a
+// cluster of three. The first restart replays the log, and the second restores a snapshot
+// first.
 func TestStores(t *testing.T) {
 	for name, open := range stores {
 		for _, size := range []int{1, 3} {
@@ -79,7 +78,8 @@ func TestStores(t *testing.T) {
 	}
 }
 
-// service is a user of the library: some nodes, each with a directory.
+// service stands for a program that uses the library: several nodes, each with its own
+// directory.
 type service struct {
 	nodes []*node
 	open  func(dir string) (store, error)
@@ -168,8 +168,8 @@ func (svc *service) stop(t *testing.T) {
 	}
 }
 
-// write applies a command on the leader. Only a refusal is tried again: the
-// commands must arrive once.
+// write applies a command on the leader. It retries only after ErrNotLeader, so that no
+// command is applied twice.
 func (svc *service) write(t *testing.T, cmd string) {
 	t.Helper()
 	waitFor(t, "a leader takes the command", func() bool {
@@ -192,12 +192,12 @@ func waitFor(t *testing.T, what string, condition func() bool) {
 	deadline := time.Now().Add(30 * time.Second)
 	for tick := time.NewTicker(2 * time.Millisecond); !condition(); <-tick.C {
 		if time.Now().After(deadline) {
-			t.Fatalf("not within 30 s: %s", what)
+			t.Fatalf("timed out after 30 s waiting until %s", what)
 		}
 	}
 }
 
-// listFSM is the list of all commands.
+// listFSM is an FSM that keeps a list of all commands.
 type listFSM struct {
 	mu       sync.Mutex
 	commands []string

@@ -12,10 +12,12 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// go.mod pins the stores of hashicorp/raft's users, and make newer runs the same tests with later versions.
+// go.mod pins the versions of hashicorp's stores. `make newer` runs the same tests with later
+// versions.
 
-// isAtLeast reports whether the module of a function has the given version, or a later one. A test program records its
-// modules only in the paths of their files.
+// isAtLeast reports whether the module that defines a function has at least the given version.
+// It reads the version from the function's file path, because a test binary records it nowhere
+// else.
 func isAtLeast(t *testing.T, function any, version string) bool {
 	at := reflect.ValueOf(function).Pointer()
 	file, _ := runtime.FuncForPC(at).FileLine(at)

@@ -67,7 +67,7 @@ func (c *cluster) failWithinMajority(victim, partner, absent *server) {
 	c.restart(partner)
 }
 
-// A cluster is three servers, and what their client knows.
+// A cluster is three servers, and a client's record of the commands that it has proposed.
 type cluster struct {
 	t       *testing.T
 	rng     *rand.Rand

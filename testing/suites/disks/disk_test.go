@@ -13,41 +13,43 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// A Disk is a file that FUSE serves, for a block device to lie on. As real ones do it keeps what is written in a cache until it
-// is told to flush, of which a power cut leaves some. Its reads, writes and flushes fail as told.
+// A Disk is a file, served by FUSE, that backs a loop device. Like a real disk it caches
+// writes until a flush, and a power cut loses a random part of the cache. A test can make its
+// reads, writes and flushes fail.
 type Disk struct {
 	fs.Inode
-	file *os.File // what survives
+	file *os.File // the disk's content
 
 	mu       sync.Mutex
-	cached   map[int64][]byte // by offset: what the sectors that were written since the last flush held before
-	recent   []int64          // where the last writes were
+	cached   map[int64][]byte // the old content of each unflushed sector, by offset
+	recent   []int64          // the offsets of the latest writes
 	faults   []*fault
 	failures int // calls that have failed
-	cutAfter int // so many more writes and flushes until the power goes, if not 0
+	cutAfter int // if not 0, the number of writes and flushes until a power cut
 	off      bool
 	rng      *rand.Rand
 }
 
-// A fault makes calls fail that touch a place.
+// A fault makes the calls fail that touch a range of the disk.
 type fault struct {
-	reads    bool // else writes; flushes as well if the place is the whole disk
+	reads    bool // reads fail; otherwise writes, and flushes if the range is the whole disk
 	from, to int64
 	number   syscall.Errno
-	after    int // so many calls that touch it still succeed
-	times    int // then so many fail
+	after    int // how many matching calls still succeed
+	times    int // how many matching calls fail after that
 }
 
 const (
-	sector    = 512 // what a disk writes whole or not at all
+	sector    = 512 // the unit that a disk writes atomically
 	recentMax = 100
 	forGood   = math.MaxInt
 )
 
-// errnos are what the block layer makes of the ways in which devices fail.
+// errnos are the errors with which the kernel's block layer reports device failures.
 var errnos = []syscall.Errno{syscall.EIO, syscall.EIO, syscall.ENODATA, syscall.EREMOTEIO, syscall.ETIMEDOUT, syscall.ENOLINK, syscall.ENOSPC}
 
-// Break lets something fail from now on: a place that was written lately, or everything, some times or until Repair.
+// Break adds a random fault. The fault covers a recently written range or the whole disk, and
+// lasts for a few calls or until Repair.
 func (d *Disk) Break(none, *none) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -64,7 +66,7 @@ func (d *Disk) Break(none, *none) error {
 	return nil
 }
 
-// FailNextWrite lets one write fail, wherever it goes.
+// FailNextWrite makes the next write fail, at whatever offset.
 func (d *Disk) FailNextWrite(none, *none) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -80,7 +82,7 @@ func (d *Disk) Repair(none, *none) error {
 	return nil
 }
 
-// DiskState is what has happened to a disk.
+// DiskState reports a disk's failures and whether it has power.
 type DiskState struct {
 	Failures int  // calls that have failed so far
 	PowerCut bool // the power is off, or CutPowerAfter has scheduled a cut
@@ -133,7 +135,7 @@ func (d *Disk) lose() {
 	clear(d.cached)
 }
 
-// fail returns the error of a call that touches a place, if it has one.
+// fail returns the injected error for a call that touches a range, or 0 if the call succeeds.
 func (d *Disk) fail(reads bool, from, to int64) syscall.Errno {
 	if !reads && d.cutAfter > 0 {
 		if d.cutAfter--; d.cutAfter == 0 {
@@ -213,12 +215,12 @@ func (d *Disk) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) sy
 	return 0
 }
 
-// Setattr changes nothing: a device has its size.
+// Setattr changes nothing, because a device has a fixed size.
 func (d *Disk) Setattr(ctx context.Context, f fs.FileHandle, _ *fuse.SetAttrIn, out *fuse.AttrOut) syscall.Errno {
 	return d.Getattr(ctx, f, out)
 }
 
-// A directory is the root of a file system that holds a disk alone.
+// A directory is the root of a FUSE file system whose only file is a Disk.
 type directory struct {
 	fs.Inode
 	disk *Disk

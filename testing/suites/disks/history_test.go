@@ -6,15 +6,16 @@ import (
 	"slices"
 )
 
-// A history is what was asked of a store, and what it may have by that. A call that fails may have been done all the same.
+// A history records the calls made to a store, and tracks which contents the store may have as
+// a result. A failed call may have taken effect nevertheless.
 type history struct {
 	rng   *rand.Rand
-	terms []uint64 // by index: of the entry that was stored there last, from 1
-	term  uint64   // of the last entry that was ever stored: no two have the same
-	first uint64   // the log begins here; what was deleted before may come back
-	low   uint64   // the last entry is this one
-	high  uint64   // or one up to here
-	votes []uint64 // the vote is one of these
+	terms []uint64 // the term of the entry last stored at each index, from index 1
+	term  uint64   // the term of the newest entry; every entry gets a new term
+	first uint64   // the first index; deleted entries before it may reappear
+	low   uint64   // the lowest acceptable last index
+	high  uint64   // the highest acceptable last index
+	votes []uint64 // the acceptable values of the stored vote
 	done  int      // calls that were acknowledged
 }
 
@@ -22,7 +23,7 @@ func newHistory(rng *rand.Rand) *history {
 	return &history{rng: rng, terms: []uint64{0}, first: 1, votes: []uint64{0}}
 }
 
-// act does something to a store.
+// act makes a random call to the store: a vote, a deletion or an append.
 func (h *history) act(p *process) error {
 	k := h.rng.IntN(10)
 	switch {
@@ -84,7 +85,8 @@ func (h *history) deleteEnd(p *process) error {
 	return err
 }
 
-// check compares what a store has with what it must have, and goes on from there.
+// check compares a store's content with the acceptable contents, and adopts it as the basis
+// for later calls.
 func (h *history) check(held Held) error {
 	switch {
 	case held.Last < h.low || held.Last > h.high:

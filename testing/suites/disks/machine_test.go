@@ -21,9 +21,10 @@ type machine struct {
 	process *process // nil if none runs
 }
 
-const diskSize = 320 << 20 // xfs wants 300 MiB
+const diskSize = 320 << 20 // xfs needs at least 300 MiB
 
-// fileSystems are the commands that make one in a file. Mounted anew ext4 goes on after an error as distributions set it up.
+// fileSystems has the command that creates each type of file system in a file. ext4 turns
+// read-only after an error, as distributions configure it, and works again after a new mount.
 var fileSystems = map[string][]string{
 	"ext4": {"mkfs.ext4", "-q", "-e", "remount-ro", "-E", "lazy_itable_init=0"},
 	"xfs":  {"mkfs.xfs", "-q"},
@@ -75,7 +76,8 @@ func (m *machine) halt() {
 	}
 }
 
-// reboot mounts the file system anew. It repairs the disk, and then the file system, only if the mount fails otherwise.
+// reboot unmounts and mounts the file system. If the mount fails, reboot repairs the disk, and
+// if that is not enough, the file system.
 func (m *machine) reboot() {
 	m.t.Helper()
 	m.halt()

@@ -65,7 +65,7 @@ func TestMain(m *testing.M) {
 			fmt.Println(err)
 			os.Exit(1)
 		} else if err != nil {
-			fmt.Println("skipped: disks that fail need root, FUSE and loop devices:", err)
+			fmt.Println("skipped: these tests need root, FUSE and loop devices:", err)
 		}
 	}
 }

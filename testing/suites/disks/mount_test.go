@@ -11,9 +11,10 @@ import (
 
 const loopControl = "/dev/loop-control"
 
-// FUSE splits a request that touches more pages of memory than maxFUSERequest has. If only a later part fails, the
-// loop device takes the short write for a success, which no disk does. Requests of maxRequest are never split, even if
-// each sector lies in another page.
+// FUSE splits a request that touches more memory pages than fit into maxFUSERequest. If only a
+// later part fails, the loop device mistakes the short write for a success, which no real disk
+// does. Requests of up to maxRequest bytes are never split, even if each sector is in a
+// different page.
 const maxFUSERequest = 1 << 20
 
 var maxRequest = maxFUSERequest / os.Getpagesize() * sector

@@ -39,7 +39,8 @@ type NewDisk struct {
 // none is the argument or reply of a call that has none.
 type none = struct{}
 
-// serveRack answers calls until the tests have ended, in whatever way, and then removes the disks that they have left.
+// serveRack answers calls until the test process has ended, cleanly or not, and then removes
+// the disks that it has left behind.
 func serveRack(conn io.ReadWriteCloser) {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGPIPE)
 	r := &Rack{calls: rpc.NewServer(), slots: map[string]slot{}}

@@ -13,16 +13,17 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// Zeros that a failed fsync has not stored read the same from the cache and from the disk, so only their extent shows the
-// failure. After Reload, later writes to their place survive a reboot, also on kernels that would lose them otherwise.
-// Random histories hardly ever fail on zeros alone.
+// If a failed fsync covered only zeros, the page cache and the disk read the same, and only
+// the file's extents show the failure. After Reload, later writes to that range survive a
+// reboot, even on kernels that would otherwise lose them. The random histories almost never
+// produce this case.
 func TestZerosAfterFailedSync(t *testing.T) {
 	m := newMachine(t, "ext4", 1)
 	name, want := filepath.Join(m.dir, "log"), bytes.Repeat([]byte("entry..."), 8<<10)
 	f, err := os.Create(name)
 	must(t, err)
 	defer f.Close()
-	_, err = f.Write(want) // the first allocation writes more than the data
+	_, err = f.Write(want) // allocates blocks first, so that the failing write is one of data
 	must(t, errors.Join(err, unix.Syncfs(int(f.Fd()))))
 	_, err = f.Write(make([]byte, len(want)))
 	must(t, err)
@@ -35,6 +36,6 @@ func TestZerosAfterFailedSync(t *testing.T) {
 	must(t, errors.Join(err, f.Sync(), f.Close()))
 	m.reboot()
 	if got, err := os.ReadFile(name); err != nil || !bytes.Equal(got, slices.Concat(want, want[:100], make([]byte, len(want)-100))) {
-		t.Errorf("after a reboot the file has %d bytes or other content, %v", len(got), err)
+		t.Errorf("after a reboot the file of %d bytes has the wrong size or content, error %v", len(got), err)
 	}
 }

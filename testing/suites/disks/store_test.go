@@ -25,7 +25,8 @@ type store interface {
 	io.Closer
 }
 
-// stores open each kind in a directory. With the build tag lmdb there is one more.
+// stores has a function that opens each kind of store in a directory. The build tag lmdb adds
+// raftmdb.
 var stores = map[string]func(dir string) (store, error){
 	"raftboltdb": func(dir string) (store, error) { return raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db")) },
 	"raftwal": func(dir string) (store, error) {
@@ -40,17 +41,17 @@ type Server struct {
 	ledger ledger
 }
 
-// Where says what to open.
+// Where names the kind of store to open, and its directory.
 type Where struct{ Kind, Dir string }
 
-// Held is what a store has.
+// Held is the content of a store: its entries and its vote.
 type Held struct {
 	First, Last uint64
-	Terms       []uint64 // of the entries
+	Terms       []uint64 // the term of each entry
 	Vote        uint64
 }
 
-// Range is a part of a log. The terms are those of entries to store.
+// Range is a range of log indexes. For an append, Terms has the term of each new entry.
 type Range struct {
 	First, Last uint64
 	Terms       []uint64
@@ -87,9 +88,10 @@ func (s *Server) Open(where Where, held *Held) (err error) {
 	return err
 }
 
-var errChanged = errors.New("is not what was stored")
+var errChanged = errors.New("the data differs from what was stored")
 
-// content is the command of an entry: of some hundred bytes, at times of more than a megabyte.
+// content returns the data of an entry. Its size is usually below 3 kB, and sometimes more
+// than a megabyte.
 func content(index, term uint64) []byte {
 	var seed [32]byte
 	binary.LittleEndian.PutUint64(seed[:], index)
@@ -117,7 +119,7 @@ func (s *Server) Append(r Range, _ *none) error {
 // Delete deletes entries.
 func (s *Server) Delete(r Range, _ *none) error { return s.store.DeleteRange(r.First, r.Last) }
 
-// Vote stores a number.
+// Vote stores a number in the stable store, standing in for a term or a vote.
 func (s *Server) Vote(n uint64, _ *none) error { return s.store.SetUint64(voteKey, n) }
 
 // Close closes the node and the store, if they are open.
@@ -179,9 +181,9 @@ func (p *process) call(method string, arg, reply any) error {
 	}
 }
 
-// kill ends the process, wherever it is.
+// kill kills the process at once, and waits for it.
 func (p *process) kill() {
-	_ = p.Process.Kill() // fails only if it is gone
+	_ = p.Process.Kill() // fails only if the process has already exited
 	_ = p.client.Close()
 	_ = p.Wait()
 }

@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// Whatever the disk does: a store has all that it has acknowledged, or it does not open, which is right for as long as the disk
-// fails. On a disk that works again it has everything.
+// A store on a failing disk either has everything that it has acknowledged, or refuses to
+// open. It may refuse only while the disk fails: on a repaired disk it must open with
+// everything.
 func TestStores(t *testing.T) { runHistories(t, *runs, live) }
 
 // runHistories runs count random histories for each kind of store on each file system.
@@ -34,10 +35,11 @@ func runHistories(t *testing.T, count int, run func(t *testing.T, kind, system s
 	}
 }
 
-// A tally counts what happened, as a test in which nothing does is worth nothing.
+// A tally counts the calls and faults of a run, so that the log shows whether the run has
+// exercised anything.
 type tally struct{ Acknowledged, FailedCalls, Refusals, PowerCuts, Reboots, Kills int }
 
-// live takes a store through some lives, with a disk that fails now and then.
+// live starts and ends a store's process ten times, on a disk that fails at random.
 func live(t *testing.T, kind, system string, seed uint64, sum *tally) {
 	const lives = 10
 	rng := rand.New(rand.NewPCG(seed, 0))
@@ -63,8 +65,8 @@ func live(t *testing.T, kind, system string, seed uint64, sum *tally) {
 	sum.FailedCalls += m.diskState().Failures
 }
 
-// use starts a process with the store, compares what that has, and goes on with it for a while. Whatever is refused must have
-// to do with a disk that fails.
+// use opens the store in a new process, checks its content, and makes random calls to it. A
+// call may fail only if the disk has failed.
 func (m *machine) use(kind string, h *history, sum *tally) {
 	m.t.Helper()
 	before := m.diskState().Failures
@@ -73,13 +75,13 @@ func (m *machine) use(kind string, h *history, sum *tally) {
 	err := p.call("Open", Where{Kind: kind, Dir: m.dir}, &held)
 	if err == nil {
 		if err := h.check(held); err != nil {
-			m.t.Fatal("the store is wrong, and does not say so: ", err)
+			m.t.Fatal("the store has opened without an error, but with the wrong content: ", err)
 		}
 		for actions := 1 + h.rng.IntN(40); actions > 0 && err == nil; actions-- {
 			err = h.act(p)
 		}
 		if err != nil {
-			_ = h.act(p) // goes on, as a node may
+			_ = h.act(p) // a node may also make another call after a failure
 		}
 	}
 	if err == nil {
@@ -87,11 +89,11 @@ func (m *machine) use(kind string, h *history, sum *tally) {
 	}
 	sum.Refusals++
 	if m.diskState().Failures == before && m.canWrite() {
-		m.t.Fatal("the store refuses, and the disk works: ", err)
+		m.t.Fatal("a call to the store has failed although the disk works: ", err)
 	}
 }
 
-// end ends the process, and at times the machine.
+// end closes or kills the process, and sometimes also reboots the machine or cuts its power.
 func (m *machine) end(rng *rand.Rand, sum *tally) {
 	m.t.Helper()
 	cut := m.diskState().PowerCut || rng.IntN(8) == 0

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// raft-boltdb is built in seconds and takes every step: the module cache, a workspace, a
-// build, a process for each test.
+// This test runs the whole procedure on raft-boltdb, which builds in seconds: download,
+// workspace, build, and one process for each test.
 func TestJudgeThisLibrary(t *testing.T) {
 	root, err := filepath.Abs("../../..")
 	if err != nil {

@@ -18,12 +18,12 @@ import (
 
 const raftPath = "github.com/hashicorp/raft"
 
-// helper matches the names of hashicorp/raft's test helpers, which are part of package
-// raft there and a package of their own here.
+// helper matches the names of the test helpers, which hashicorp/raft has in package raft and
+// this library has in package rafttest.
 var helper = regexp.MustCompile(`^(FileSnapTest|MakeCluster\w*|Mock\w+)$`)
 
-// importHelpers makes the Go files below dir take the test helpers from a package of
-// their own, as tests do that move to this library. Nothing else in them changes.
+// importHelpers rewrites the Go files below dir to import the test helpers from the package
+// helpers, as a project that moves to this library would. Nothing else in the files changes.
 func importHelpers(dir, helpers string) error {
 	if helpers == raftPath {
 		return nil
@@ -44,8 +44,8 @@ func importHelpers(dir, helpers string) error {
 	})
 }
 
-// withHelpersFrom returns the text of a Go file that imports package raft with the test
-// helpers taken from another package, or nil if it uses none.
+// withHelpersFrom rewrites one Go file so that it takes the test helpers from the package
+// helpers instead of package raft. It returns nil if the file uses no helper.
 func withHelpersFrom(helpers string, text []byte) ([]byte, error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, "", text, parser.ParseComments)

@@ -12,10 +12,10 @@ import (
 	"time"
 )
 
-// Limits that are the same for both libraries.
+// These limits are the same for both libraries.
 const (
-	patience = 2 * time.Minute // for one test
-	tries    = 5               // some tests fail now and then by themselves, on busy machines above all
+	patience = 2 * time.Minute // the timeout of one test
+	tries    = 5               // some tests are flaky, above all on busy machines
 )
 
 // An outcome is how a test ended.
@@ -27,15 +27,16 @@ const (
 	skipped outcome = "skipped"
 )
 
-// A result is the outcome of one test, and what it printed the last time.
+// A result is the outcome of one test, and the output of its last try.
 type result struct {
 	test    string
 	outcome outcome
 	output  string
 }
 
-// judge runs the module's tests with the library, each in a process of its own: one that
-// panics or hangs takes no other with it. Results come in the order of the tests.
+// judge runs a module's tests with the given library, and returns the results in the order of
+// the tests. Each test runs in its own process, so that a panic or a hang affects no other
+// test.
 func judge(ctx context.Context, m module, lib library, chosen *regexp.Regexp) ([]result, error) {
 	dir, err := os.MkdirTemp("", "field")
 	if err != nil {
@@ -73,7 +74,7 @@ func judge(ctx context.Context, m module, lib library, chosen *regexp.Regexp) ([
 // A program is the compiled tests of a package.
 type program struct {
 	path string
-	dir  string // where its source is
+	dir  string // the package's source directory
 	args []string
 }
 
@@ -84,7 +85,8 @@ func (p program) command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// list returns the tests and examples that match the regular expression; an empty one would run them.
+// list returns the tests and examples that match pattern. The pattern must not be empty,
+// because the program would then run the tests.
 func (p program) list(ctx context.Context, pattern string) (tests []string, err error) {
 	out, err := p.command(ctx, "-test.list", pattern).Output()
 	if err != nil {
@@ -98,7 +100,7 @@ func (p program) list(ctx context.Context, pattern string) (tests []string, err 
 	return tests, nil
 }
 
-// run runs a test until it does not fail, or has failed in all tries.
+// run retries a test until it passes or is skipped, up to tries times.
 func (p program) run(ctx context.Context, test string) (r result) {
 	for range tries {
 		if r = p.runOnce(ctx, test); r.outcome != failed {
@@ -125,7 +127,7 @@ func (p program) runOnce(ctx context.Context, test string) result {
 	return result{test, outcomeOf(err, string(out)), string(out)}
 }
 
-// outcomeOf tells how a test ended by the state and the output of its process.
+// outcomeOf derives a test's outcome from the exit status and the output of its process.
 func outcomeOf(err error, output string) outcome {
 	switch {
 	case err != nil:

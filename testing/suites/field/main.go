@@ -1,12 +1,12 @@
-// Field runs the tests of public modules that use hashicorp/raft, as their authors wrote
-// them, with hashicorp/raft v1.8.0 and with this library in its place, and prints a table.
-// It fails if a test has another result with this library.
+// Field runs the tests of public modules that use hashicorp/raft, as their authors wrote them,
+// once with hashicorp/raft v1.8.0 and once with this library. It prints a table, and fails if
+// a test has a different result with this library.
 //
 //	go run .                                # all modules: takes up to an hour
-//	go run . -module vault -test Snapshot   # tests of the modules whose names match
+//	go run . -module vault -test Snapshot   # only the matching modules and tests
 //
-// The list is in modules.go. The modules come from the module cache or its proxy; nothing
-// of them is in this repository. See README.md.
+// modules.go lists the modules. They come from the module cache or its proxy, and are not part
+// of this repository. See README.md.
 package main
 
 import (
@@ -33,8 +33,9 @@ func main() {
 	}
 }
 
-// compareAll prints the table, each row when it is known. Its error has what the tests said
-// that have another result with this library, and why a module could not be judged.
+// compareAll prints the table, one row as each module finishes. Its error contains the output
+// of every test whose result differs with this library, and the reason why any module could
+// not be tested.
 func compareAll(ctx context.Context, moduleName, testName string) error {
 	match, err := regexp.Compile(moduleName)
 	if err != nil {

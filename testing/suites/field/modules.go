@@ -1,9 +1,9 @@
 package main
 
-// A module is a public module whose tests run a Raft library, or what is made for one.
+// A module is a public Go module whose tests use a Raft library, or a component made for one.
 type module struct {
 	path, version string
-	licence       string // its name in the first lines of the file LICENSE; never one that is not open source
+	licence       string // the name at the top of its LICENSE file; must be open source
 	packages      string // a pattern below path, as the go command takes it
 	tests         string // a regular expression for the tests that have to do with Raft
 	args          []string
@@ -14,8 +14,8 @@ const (
 	apache = "Apache License"
 )
 
-// modules is the list. A new one is small enough to be built in a minute or two, and has
-// tests that the library can fail.
+// modules lists the modules to test. A new entry should build in a minute or two, and have
+// tests that depend on the Raft library.
 var modules = []module{
 	{path: "github.com/hashicorp/raft-boltdb", version: "v0.0.0-20230125174641-2a8082862702", licence: mpl, packages: "/...", tests: "."},
 	{path: "github.com/hashicorp/raft-boltdb/v2", version: "v2.3.1", licence: mpl, packages: "/...", tests: "."},

@@ -30,7 +30,7 @@ func rowHead(m module) string {
 	return fmt.Sprintf("| %s | %s | %s |", name, m.version, m.licence)
 }
 
-// counts says how many tests ended how: "12 passed, 1 skipped".
+// counts summarizes results by outcome, as in "12 passed, 1 skipped".
 func counts(results []result) string {
 	var parts []string
 	for _, o := range []outcome{passed, failed, skipped} {

@@ -15,10 +15,11 @@ import (
 // errNotServed means that the module proxy does not have a module.
 var errNotServed = errors.New("not served by the module proxy")
 
-// A library is what a module's tests find under the path of hashicorp/raft.
+// A library is the Raft implementation that a module's tests get when they import
+// hashicorp/raft.
 type library struct {
 	replacement string // right-hand side of a replace line
-	helpers     string // import path of the test helpers that hashicorp/raft has among the rest
+	helpers     string // the import path of the test helpers, such as MakeCluster
 }
 
 var hashicorpRaft = library{replacement: raftPath + " v1.8.0", helpers: raftPath}
@@ -27,11 +28,11 @@ func thisLibrary(root string) library {
 	return library{replacement: root, helpers: raftPath + "/testing/rafttest"}
 }
 
-// A workspace is a service of no lines that requires the module and chooses the library.
-// Its go.mod is the only one that says replace: those of required modules do not count.
+// workspace is the go.mod of an empty module that requires the module under test and selects
+// the Raft library. Only its replace lines count, not those of the required modules.
 //
-// raft-boltdb v2.3.1 and hashicorp/raft v1.8.0 do not build together with go-metrics
-// v0.7.0, which the latter asks for.
+// It pins go-metrics to v0.6.1. hashicorp/raft v1.8.0 asks for v0.7.0, with which it does not
+// build together with raft-boltdb v2.3.1.
 const workspace = `module field
 
 go 1.25.0
@@ -48,8 +49,8 @@ replace (
 )
 `
 
-// prepare makes a workspace in dir with a copy of the module, as tests write beside
-// their source.
+// prepare creates a workspace in dir. It copies the module there, because some tests write
+// into their source directory.
 func prepare(ctx context.Context, dir string, m module, lib library) error {
 	cached, err := download(ctx, dir, m)
 	if err != nil {
@@ -66,8 +67,8 @@ func prepare(ctx context.Context, dir string, m module, lib library) error {
 	return os.WriteFile(filepath.Join(dir, "go.mod"), []byte(text), 0o644)
 }
 
-// download returns the module's directory in the module cache. It fails if the module is
-// not under the licence that the list names: authors change it.
+// download returns the module's directory in the module cache. It fails if the module's
+// licence is not the listed one, because authors sometimes change their licence.
 func download(ctx context.Context, dir string, m module) (string, error) {
 	out, err := goCommand(ctx, dir, "mod", "download", "-json", m.path+"@"+m.version)
 	var got struct{ Dir, Error string }

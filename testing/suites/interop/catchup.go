@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// Actions that leave a server behind and let it catch up.
+// This file has the actions that leave a server behind and let it catch up.
 
 // follow waits until p has applied further commands of the clients.
 func (n *nemesis) follow(ctx context.Context, p *process) error {
@@ -19,9 +19,8 @@ func (n *nemesis) follow(ctx context.Context, p *process) error {
 	})
 }
 
-// lag keeps p, which does not lead, down until the leader has compacted what p
-// needs next, and reports whether p was sent a snapshot. (Another leader may have more
-// of the log.)
+// lag keeps the follower p down until the leader has compacted the entries that p needs, and
+// reports whether p was then sent a snapshot. A different leader may still have the entries.
 func (n *nemesis) lag(ctx context.Context, p *process) (bool, error) {
 	n.shoot(p)
 	has, err := n.lastIndex(ctx, time.Now())
@@ -51,8 +50,8 @@ func (n *nemesis) lag(ctx context.Context, p *process) (bool, error) {
 	return s.Installs > 0, nil
 }
 
-// largeEntries gives lead, which leads, some large commands while p is down and the
-// clients are silent, and reports whether p got all of them from the log.
+// largeEntries gives the leader lead some large commands while p is down and the clients are
+// paused. It reports whether p caught up from the log, without a snapshot.
 func (n *nemesis) largeEntries(ctx context.Context, lead, p *process) (bool, error) {
 	const count, size = 12, 1 << 20
 	n.writers.pause()
@@ -66,16 +65,16 @@ func (n *nemesis) largeEntries(ctx context.Context, lead, p *process) (bool, err
 	return acked == count && s.Installs == 0, nil
 }
 
-// userRestore lets lead, which leads, restore a snapshot of its own that has all
-// commands, while the clients are silent: the state stays as it is, but every other
-// server must be sent it. It reports whether that was done and p got it.
+// userRestore pauses the clients and has the leader lead restore its own current snapshot. The
+// state stays the same, but every other server must be sent the snapshot. userRestore reports
+// whether the restore succeeded and p received it.
 func (n *nemesis) userRestore(ctx context.Context, lead, p *process) (bool, error) {
 	n.writers.pause()
 	defer n.writers.resume()
 	if err := n.converge(ctx); err != nil {
 		return false, err
 	}
-	n.writers.burst(lead, 1, 1) // hashicorp/raft takes no snapshot behind a configuration
+	n.writers.burst(lead, 1, 1) // hashicorp/raft takes no snapshot if the last entry is a configuration
 	before, _ := n.c.last(p)
 	done := lead.do(ctx, callTimeout, control.Restore, nil, nil).Outcome == control.Acked
 	if err := n.converge(ctx); err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// The checks are functions of what was recorded, so that each can be shown to
-// fail.
+// The checks in this file are pure functions of the recorded data, so that tests can show each
+// of them failing.
 
 // write is a command that a client sent. Start and End are on the driver's
 // clock; End is when the outcome was known.
@@ -31,8 +31,8 @@ func (w write) String() string {
 
 type writeID struct{ client, seq uint32 }
 
-// faults collects what is wrong, up to a bound: one cause often has thousands of
-// effects.
+// faults collects up to maxFaults errors. The limit exists because one cause often has
+// thousands of effects.
 type faults []error
 
 const maxFaults = 20
@@ -45,10 +45,9 @@ func (f *faults) add(format string, args ...any) {
 
 func (f faults) err() error { return errors.Join(f...) }
 
-// checkHistory compares what clients were told with what was applied: an
-// acknowledged write is where it was said to be, a refused one nowhere, every
-// other at most once, and what was asked for after an acknowledgement comes
-// after what was acknowledged.
+// checkHistory compares the clients' results with the applied commands. An acknowledged write
+// must be at its reported index, a refused write must be absent, and no write may appear
+// twice. A write that was sent after another was acknowledged must come after it.
 func checkHistory(writes []write, applied []control.Record) error {
 	var wrong faults
 	at := map[writeID]control.Record{}
@@ -83,8 +82,8 @@ func checkHistory(writes []write, applied []control.Record) error {
 	return wrong.err()
 }
 
-// checkRealTime holds that a write has a larger index than every write that was
-// acknowledged before it was sent.
+// checkRealTime checks that a write has a larger index than every write that was acknowledged
+// before it was sent.
 func checkRealTime(wrong *faults, writes []write, applied []control.Record) {
 	at := map[writeID]uint64{}
 	for _, rec := range applied {
@@ -99,7 +98,7 @@ func checkRealTime(wrong *faults, writes []write, applied []control.Record) {
 	byStart := slices.Clone(writes)
 	slices.SortFunc(byStart, func(a, b write) int { return cmp.Compare(a.Start, b.Start) })
 	slices.SortFunc(acked, func(a, b write) int { return cmp.Compare(a.End, b.End) })
-	var before write // of those acknowledged so far, the one with the largest index
+	var before write // the write with the largest index among those acknowledged so far
 	for _, w := range byStart {
 		for len(acked) > 0 && acked[0].End < w.Start {
 			if acked[0].Index > before.Index {
@@ -113,7 +112,7 @@ func checkRealTime(wrong *faults, writes []write, applied []control.Record) {
 	}
 }
 
-// checkSame compares what two nodes applied.
+// checkSame checks that two nodes have applied the same commands.
 func checkSame(a, b string, x, y []control.Record) error {
 	for i := range min(len(x), len(y)) {
 		if x[i] != y[i] {
@@ -126,14 +125,14 @@ func checkSame(a, b string, x, y []control.Record) error {
 	return nil
 }
 
-// checkPrefix holds that an old server had applied nothing else than what a present
-// one has.
+// checkPrefix checks that the commands of a retired server are a prefix of those of a current
+// server.
 func checkPrefix(old, present string, x, y []control.Record) error {
 	return checkSame(old, present, x, y[:min(len(x), len(y))])
 }
 
-// checkSequence holds that indexes rise and terms do not fall along what one node
-// applied.
+// checkSequence checks that indexes rise and terms never fall in the commands that one node
+// has applied.
 func checkSequence(name string, recs []control.Record) error {
 	for i := 1; i < len(recs); i++ {
 		if recs[i].Index <= recs[i-1].Index || recs[i].Term < recs[i-1].Term {
@@ -143,18 +142,17 @@ func checkSequence(name string, recs []control.Record) error {
 	return nil
 }
 
-// dump is the log store of a node at rest.
+// dump is the content of an idle node's log store.
 type dump struct {
 	node     string
 	snapshot uint64 // index of its newest snapshot
 	entries  []control.Entry
 }
 
-// checkLogs compares two logs where both have entries: two entries of the same
-// index are the same entry, for everything is committed by now. Entries that lie
-// below a node's own snapshot are left out: hashicorp/raft keeps what was there
-// when it installs a snapshot, even of a history that never was. Their number is
-// returned.
+// checkLogs checks that two logs have the same entry at every index that both contain, since
+// everything is committed by now. Differences below either node's snapshot are only counted,
+// and returned as dead: hashicorp/raft keeps its old entries when it installs a snapshot, even
+// ones that were never committed.
 func checkLogs(a, b dump) (dead int, err error) {
 	var wrong faults
 	at := map[uint64]control.Entry{}
@@ -174,18 +172,18 @@ func checkLogs(a, b dump) (dead int, err error) {
 	return dead, wrong.err()
 }
 
-// leaders knows who led which term, from whatever was seen. The zero value knows
-// nothing.
+// leaders records the leader of each term and the term of each node, from the statuses seen so
+// far. The zero value is ready to use.
 type leaders struct {
 	of    map[uint64]string
 	terms map[string]uint64
 }
 
-// errTermFell is what see wraps if a node's term fell.
-var errTermFell = errors.New("its term fell")
+// errTermFell is wrapped by the error that see returns if a node's term has decreased.
+var errTermFell = errors.New("a node's term has decreased")
 
-// see takes in a status: at most one leader a term, and no node's term falls.
-// isNew tells that this leader was not known.
+// see records a status, and checks that each term has at most one leader and that no node's
+// term decreases. isNew reports whether the status shows a leader that was not known yet.
 func (l *leaders) see(st control.Status) (isNew bool, err error) {
 	if l.of == nil {
 		l.of, l.terms = map[uint64]string{}, map[string]uint64{}

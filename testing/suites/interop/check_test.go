@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// sent makes a write by client 1 that was on its way from start to end, in
-// milliseconds, and ended at index i of term 1.
+// sent returns a write of client 1 that lasted from start to end, in milliseconds. If it is
+// acknowledged, it has index i in term 1.
 func sent(seq uint32, start, end int, outcome control.Outcome, i uint64) write {
 	w := write{Client: 1, Seq: seq, Sum: uint64(seq), Node: "n1",
 		Start: time.Duration(start) * time.Millisecond, End: time.Duration(end) * time.Millisecond}
@@ -32,7 +32,7 @@ func TestCheckHistory(t *testing.T) {
 		name    string
 		writes  []write
 		applied []control.Record
-		want    string // in the error; empty: none
+		want    string // text that the error must contain; empty for no error
 	}{
 		{"as told", []write{sent(1, 0, 1, a, 3), sent(2, 2, 3, u, 0), sent(3, 4, 5, r, 0), sent(4, 6, 7, u, 0)},
 			[]control.Record{applied(3, 1), applied(5, 2)}, ""},

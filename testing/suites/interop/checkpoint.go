@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// checkpoint holds the clients, waits until all servers are the same, and holds
-// everything against everything.
+// checkpoint pauses the clients, waits until all servers have converged, and compares their
+// logs and states with each other and with the clients' history.
 func (s *session) checkpoint(ctx context.Context) error {
 	s.writers.pause()
 	defer s.writers.resume()

@@ -17,18 +17,18 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// writers is a set of clients, each sending one command after the other to
-// whoever leads, or to any server to pass it on. It owns the history of what they were told.
+// writers is a set of clients. Each sends one command after the other to the leader, or to any
+// server for forwarding. writers records the results in its history.
 type writers struct {
 	c     *cluster
 	pace  time.Duration
-	gate  sync.RWMutex // held for reading while a command is on its way
+	gate  sync.RWMutex // read-locked while a command is pending
 	group sync.WaitGroup
 
 	mu      sync.Mutex
 	history []write
 
-	// Of burst, which one goroutine calls.
+	// These fields belong to burst, which only one goroutine calls.
 	extra, extraSeq uint32
 	rng             *rand.Rand
 
@@ -51,8 +51,8 @@ func startWriters(ctx context.Context, c *cluster, n int, pace time.Duration, se
 
 func (w *writers) wait() { w.group.Wait() }
 
-// pause keeps the clients from sending and returns once nothing is on its way;
-// resume lets them go on.
+// pause stops the clients from sending, and returns once no command is pending. resume lets
+// them continue.
 func (w *writers) pause()  { w.gate.Lock() }
 func (w *writers) resume() { w.gate.Unlock() }
 
@@ -63,7 +63,7 @@ func (w *writers) run(ctx context.Context, client uint32, rng *rand.Rand) {
 		if rng.IntN(4) == 0 {
 			call = control.Propose
 		}
-		if p == nil || call == control.Propose || rng.IntN(50) == 0 { // now and then ask the wrong one
+		if p == nil || call == control.Propose || rng.IntN(50) == 0 { // sometimes sends to a server that may not be the leader
 			all := w.c.members()
 			p = all[rng.IntN(len(all))]
 		}
@@ -78,8 +78,8 @@ func (w *writers) run(ctx context.Context, client uint32, rng *rand.Rand) {
 	}
 }
 
-// send sends one command and records what became of it. A command that was sent
-// is waited for even if the run ends: its outcome is part of the history.
+// send sends one command and records its outcome. It waits for the outcome even if the run
+// ends, because the history needs it.
 func (w *writers) send(p *process, call string, params url.Values, client, seq uint32, cmd []byte) control.Result {
 	start := w.c.Now()
 	res := p.do(context.Background(), applyTimeout, call, params, cmd)
@@ -99,8 +99,8 @@ func (w *writers) send(p *process, call string, params url.Values, client, seq u
 	return res
 }
 
-// burst sends p n commands of some size, one after the other, as a client of its
-// own, and returns how many were acknowledged. Only one goroutine may call it.
+// burst sends n commands of the given size to p, one after the other and under a separate
+// client ID. It returns how many were acknowledged. Only one goroutine may call it.
 func (w *writers) burst(p *process, n, size int) (acked int) {
 	for range n {
 		w.extraSeq++
@@ -123,12 +123,13 @@ func (w *writers) newMark() mark {
 	return mark{writeID{w.extra, w.extraSeq}, command(w.rng, w.extra, w.extraSeq, 1)}
 }
 
-// restore has p restore its own state and a mark, and records that as a write. p cuts itself off from some servers first.
+// restore has p restore its own state plus the command m, and records that as a write. p first
+// cuts itself off from the servers in cutFrom.
 func (w *writers) restore(p *process, m mark, cutFrom []*process) control.Result {
 	return w.send(p, control.Restore, url.Values{"cut": addresses(cutFrom)}, m.client, m.seq, m.cmd)
 }
 
-// record returns what happened so far.
+// record returns all writes so far, with their outcomes.
 func (w *writers) record() []write {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -144,13 +145,13 @@ func payload(rng *rand.Rand, client, seq uint32) []byte {
 	return command(rng, client, seq, size)
 }
 
-// command makes a command that no other one equals.
+// command returns a unique command, padded with size bytes.
 func command(rng *rand.Rand, client, seq uint32, size int) []byte {
 	b := fmt.Appendf(nil, "%d %d ", client, seq)
 	return append(b, bytes.Repeat([]byte{byte(rng.Uint32())}, size)...)
 }
 
-// sum is the node's hash of a command.
+// sum hashes a command in the same way as the nodes do.
 func sum(cmd []byte) uint64 {
 	h := sha256.New()
 	h.Write(binary.BigEndian.AppendUint64(nil, uint64(len(cmd))))
@@ -158,11 +159,10 @@ func sum(cmd []byte) uint64 {
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
-// verify asks every server that was last seen to lead, again and again, whether
-// it does. One that says yes must not be of an older term than a command that had
-// been acknowledged when it was asked: a reader would miss that command. It does
-// not wait for one answer before it asks again: the question that matters is the
-// one that a stopped leader gets when there is already another.
+// verify repeatedly calls VerifyLeader on every server that was last seen as the leader. A
+// server that confirms must not be in an older term than a command that was acknowledged
+// before the call, because a reader would miss that command. The calls overlap, because the
+// interesting call is the one that a paused leader gets after it has been replaced.
 func (w *writers) verify(ctx context.Context) {
 	var asked sync.WaitGroup
 	defer asked.Wait()
@@ -182,9 +182,9 @@ func (w *writers) verify(ctx context.Context) {
 	}
 }
 
-// noteVerified counts an answer. hashicorp/raft is known to take the answer to a
-// heartbeat that was sent before the question for a confirmation: of a peer a
-// wrong answer is counted, of this library it is a fault.
+// noteVerified counts a confirmed VerifyLeader. A stale confirmation fails the run if it comes
+// from this library. From hashicorp/raft it is only counted, because that library is known to
+// accept the answer to an earlier heartbeat as a confirmation.
 func (c *cluster) noteVerified(p *process, lib library, term, acked uint64) {
 	stale := term < acked
 	c.mu.Lock()

@@ -15,19 +15,19 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// cluster is the servers and what is known of them. One goroutine per server,
-// watch, keeps the knowledge fresh; everybody else reads it.
+// cluster holds the servers and their last known statuses. One goroutine per server, watch,
+// updates the statuses, and all other goroutines only read them.
 type cluster struct {
 	*child.Monitor
 	dir     string
-	byAddr  bool // IDs are addresses, as protocol versions below 3 want it
+	byAddr  bool // server IDs are addresses, as protocol versions below 3 require
 	flags   func(lib string) []string
 	joined  chan *process
 	covered *coverage
 
 	mu      sync.Mutex
 	procs   []*process // the present members; replaced, never changed
-	laidOut int        // how many there ever were
+	laidOut int        // how many servers have been created
 	gone    []former
 	leaders leaders
 	view    map[string]seen
@@ -40,7 +40,7 @@ type seen struct {
 	child.Poll
 }
 
-// former is a server that was taken out for good, and what it had applied.
+// former is a server that was permanently removed, with the commands that it had applied.
 type former struct {
 	id      string
 	applied []control.Record
@@ -48,11 +48,11 @@ type former struct {
 
 const (
 	pollTimeout = 2 * time.Second
-	// fresh is how old a status may be to be believed.
+	// fresh is the maximum age of a status that still counts as current.
 	fresh = 500 * time.Millisecond
 )
 
-// newCluster lays out one server for each name in mix; none runs yet.
+// newCluster creates one server for each library name in o.mix, without starting it.
 func newCluster(dir string, o options, libs map[string]library) (*cluster, error) {
 	c := &cluster{
 		dir: dir, byAddr: o.byAddr, flags: o.flags, covered: o.covered,
@@ -107,8 +107,8 @@ func (c *cluster) setMembers(members []*process) {
 	c.procs = members
 }
 
-// add lays out a server that is in no configuration yet, with the flags and the
-// library of another. From now on it counts as a member.
+// add creates a server with the same flags and library as like. The server is in no Raft
+// configuration yet, but clients, waits and checks now include it.
 func (c *cluster) add(ctx context.Context, like *process) (*process, error) {
 	p, err := c.layOut(like.library())
 	if err != nil {
@@ -126,11 +126,11 @@ func (c *cluster) add(ctx context.Context, like *process) (*process, error) {
 	}
 }
 
-// retire takes p out for good and keeps in mind what it had applied.
+// retire kills p permanently, and remembers the commands that it had applied.
 func (c *cluster) retire(ctx context.Context, p *process) error {
 	recs, err := p.applied(ctx)
 	if err != nil {
-		return fmt.Errorf("what did %s apply: %w", p.id, err)
+		return fmt.Errorf("reading the applied commands of %s: %w", p.id, err)
 	}
 	c.mu.Lock()
 	c.gone = append(c.gone, former{p.id, recs})
@@ -146,7 +146,7 @@ func (c *cluster) retired() []former {
 	return slices.Clip(c.gone)
 }
 
-// count changes the statistics.
+// count updates the statistics under the lock.
 func (c *cluster) count(change func(*stats)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,7 +177,7 @@ func (c *cluster) observe(ctx context.Context) {
 	}
 }
 
-// watch asks p for its status until ctx ends, and holds it against what is known.
+// watch polls p's status until ctx ends, and passes each status to learn.
 func (c *cluster) watch(ctx context.Context, p *process) {
 	c.Watch(ctx, &p.Server, func(poll child.Poll) {
 		if st, err := p.status(ctx, pollTimeout); err == nil {
@@ -186,8 +186,9 @@ func (c *cluster) watch(ctx context.Context, p *process) {
 	})
 }
 
-// learn takes in a status. hashicorp/raft is known to let its term fall while it runs
-// (hazard S3): of a peer that is counted, of this library it is a fault.
+// learn records and checks a status. A term that decreases fails the run on this library. On
+// hashicorp/raft it is only counted, because that library is known to let its term fall while
+// it runs (hazard S3).
 func (c *cluster) learn(p *process, now seen) {
 	lib := p.library()
 	c.mu.Lock()
@@ -210,7 +211,8 @@ func (c *cluster) learn(p *process, now seen) {
 	}
 }
 
-// noteInstall counts snapshots that p got from the leader that it names.
+// noteInstall counts the snapshots that p has installed, by the libraries of p and of its
+// current leader.
 func (c *cluster) noteInstall(p *process, now seen, n int) {
 	from := "unknown"
 	for _, q := range c.procs {
@@ -221,7 +223,7 @@ func (c *cluster) noteInstall(p *process, now seen, n int) {
 	c.stats.installs[from+" -> "+p.library().name] += n
 }
 
-// last returns the last status of p and whether it is of its present run.
+// last returns p's latest status, and whether that status comes from p's current process.
 func (c *cluster) last(p *process) (seen, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -229,8 +231,7 @@ func (c *cluster) last(p *process) (seen, bool) {
 	return s, s.IsCurrent(&p.Server)
 }
 
-// leader returns the server that was lately seen to lead the highest term, nil if
-// none.
+// leader returns the server that recently claimed the leadership in the highest term, or nil.
 func (c *cluster) leader() *process {
 	var best *process
 	var term uint64
@@ -242,7 +243,7 @@ func (c *cluster) leader() *process {
 	return best
 }
 
-// describe is the state of all servers on a few lines.
+// describe returns the state of all servers, one line each.
 func (c *cluster) describe() string {
 	var b strings.Builder
 	for _, p := range c.members() {

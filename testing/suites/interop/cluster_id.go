@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// This file has the stories in which a cluster without an ID is upgraded under load, and must end with one.
+// This file has the scenarios in which a cluster without a cluster ID is upgraded under load,
+// and must end up with an ID.
 
 const (
 	idAfterUpgrade = "one ID after an upgrade"
@@ -15,7 +16,7 @@ const (
 	idWithoutOne   = "one ID with a member dead throughout"
 )
 
-// idJobs returns the clusters that show idCells.
+// idJobs returns the clusters that cover the cells of idCells.
 func idJobs(earlier []string) []job {
 	var all []job
 	for _, name := range earlier {
@@ -30,7 +31,7 @@ func idJobs(earlier []string) []job {
 	return all
 }
 
-// idCells returns the cells that upgrades from the given libraries have to show.
+// idCells returns the coverage cells for upgrades from the given libraries.
 func idCells(earlier []string) []cell {
 	var cells []cell
 	for _, scenario := range []string{idAfterUpgrade, idAfterReturn, idWithoutOne} {
@@ -41,7 +42,8 @@ func idCells(earlier []string) []cell {
 	return cells
 }
 
-// upgradeTwice upgrades all servers, takes them back, and upgrades them again. The ID stays the same.
+// upgradeTwice upgrades all servers, downgrades them, and upgrades them again. The cluster ID
+// must stay the same.
 func upgradeTwice(s *session) []step {
 	n, earlier := s.nemesis, s.libs[s.o.mix[0]]
 	var id string
@@ -52,8 +54,8 @@ func upgradeTwice(s *session) []step {
 	}
 }
 
-// upgradeWithoutOne upgrades all servers but one, which is dead. That one then comes back with the earlier library, is
-// upgraded too, and takes the ID of the others.
+// upgradeWithoutOne upgrades all servers but one, which is dead. The dead server then returns
+// with the earlier library, is upgraded too, and must adopt the cluster ID of the others.
 func upgradeWithoutOne(s *session) []step {
 	n, all := s.nemesis, s.c.members()
 	dead := all[n.rng.IntN(len(all))]
@@ -122,7 +124,8 @@ func (s *session) identified(id *string) step {
 	}}
 }
 
-// shown counts a scenario of an upgrade from the cluster's first library, if all checks pass.
+// shown returns a step that runs all checks and, if they pass, marks the scenario as covered
+// for an upgrade from the cluster's first library.
 func (s *session) shown(scenario string) step {
 	return step{scenario, func(ctx context.Context) error {
 		if err := s.checkpoint(ctx); err != nil {

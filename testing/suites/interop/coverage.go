@@ -8,16 +8,16 @@ import (
 	"sync"
 )
 
-// cell is something that a run has shown or has to show: a scenario, between a
-// server of one library that leads, or acts, and one of another.
+// cell is one entry of the coverage table: a scenario, the library of the server that leads or
+// acts, and the library of the other server.
 type cell struct {
 	scenario string
-	from, to string // libraries
+	from, to string // the names of the two libraries
 }
 
 func (c cell) String() string { return fmt.Sprintf("%s: %s -> %s", c.scenario, c.from, c.to) }
 
-// coverage counts what was shown. The zero value has seen nothing.
+// coverage counts how often each cell has passed. The zero value is ready to use.
 type coverage struct {
 	mu    sync.Mutex
 	times map[cell]int
@@ -39,15 +39,14 @@ func (c *coverage) count(x cell) int {
 	return c.times[x]
 }
 
-// missing returns which of want were never shown.
+// missing returns the cells of want that have never passed.
 func (c *coverage) missing(want []cell) []cell {
 	return slices.DeleteFunc(slices.Clone(want), func(x cell) bool { return c.count(x) > 0 })
 }
 
-// print writes a table of how often each of want was shown: a row for each
-// scenario, a column for each pair of libraries, both in the order of want. A
-// hyphen stands for what is not wanted, MISSING for what is wanted and was not
-// shown.
+// print writes a table of how often each cell of want has passed. It has a row for each
+// scenario and a column for each pair of libraries, in the order of want. A hyphen marks a
+// cell that is not required, and MISSING a required cell that never passed.
 func (c *coverage) print(out io.Writer, want []cell) {
 	var rows []string
 	var columns [][2]string
@@ -73,7 +72,7 @@ func (c *coverage) print(out io.Writer, want []cell) {
 	writeColumns(out, lines)
 }
 
-// entry is what the table says of x.
+// entry returns the table's text for the cell x.
 func (c *coverage) entry(want []cell, x cell) string {
 	switch n := c.count(x); {
 	case !slices.Contains(want, x):

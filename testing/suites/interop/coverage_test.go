@@ -11,7 +11,7 @@ func TestCoverage(t *testing.T) {
 	want := []cell{{"x", a.name, b.name}, {"x", b.name, a.name}, {"long name", a.name, b.name}}
 	var c coverage
 	if got := c.missing(want); !slices.Equal(got, want) {
-		t.Errorf("before anything: %v is missing", got)
+		t.Errorf("in an empty coverage %v is missing, want all cells", got)
 	}
 	c.note("x", a, b)
 	c.note("x", a, b)

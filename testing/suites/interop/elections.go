@@ -11,9 +11,10 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// Actions that change the leader.
+// This file has the actions that change the leader.
 
-// lead makes p the leader in the way that the protocol version knows.
+// lead makes p the leader: by a transfer, or by a forced election if the protocol version has
+// no transfers.
 func (n *nemesis) lead(ctx context.Context, p *process) error {
 	for range 10 {
 		lead, err := n.leader(ctx, nil)
@@ -45,8 +46,8 @@ func (n *nemesis) third(p, q *process) *process {
 	return nil
 }
 
-// handOver asks p, the leader, to make q the leader, or whom it likes if q is nil,
-// and returns who leads then. A transfer may fail.
+// handOver asks the leader p to transfer its leadership to q, or to any server if q is nil. It
+// returns the leader afterwards, which may still be p, because a transfer can fail.
 func (n *nemesis) handOver(ctx context.Context, p, q *process) (*process, error) {
 	params := url.Values{}
 	if q != nil {
@@ -68,8 +69,8 @@ func (n *nemesis) handOver(ctx context.Context, p, q *process) (*process, error)
 	return n.leader(ctx, nil)
 }
 
-// killLeader kills p, which leads, waits for the next leader, which it returns, and
-// starts p again.
+// killLeader kills the leader p, waits for the next leader, and restarts p. It returns the new
+// leader.
 func (n *nemesis) killLeader(ctx context.Context, p *process) (*process, error) {
 	n.shoot(p)
 	next, err := n.leader(ctx, p)
@@ -79,8 +80,8 @@ func (n *nemesis) killLeader(ctx context.Context, p *process) (*process, error) 
 	return next, n.revive(ctx, p)
 }
 
-// pauseLeader stops the process of p, which leads, until there is another leader,
-// which it returns. p wakes up as a leader that time has passed by.
+// pauseLeader suspends the process of the leader p until another server is elected, and
+// returns that server. When p resumes, it still believes that it leads.
 func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error) {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return nil, err
@@ -96,9 +97,9 @@ func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error)
 	return next, n.whole(ctx)
 }
 
-// elect stops voter while the others go on, and kills lead, which leads, when voter
-// wakes up: of three servers only p has the newest log and can be elected, and it
-// needs voter's vote. It reports whether p was elected.
+// elect forces p's election in a cluster of three. It suspends voter until its log is behind,
+// then kills the leader lead and resumes voter. Only p can now win, and it needs the vote of
+// voter. elect reports whether p was elected.
 func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, error) {
 	if err := voter.Signal(syscall.SIGSTOP); err != nil {
 		return false, err
@@ -124,7 +125,7 @@ func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, err
 	return next == p, n.revive(ctx, lead)
 }
 
-// lastIndex returns the last index of the leader at some time after since.
+// lastIndex returns the leader's last index, from a status that is newer than since.
 func (n *nemesis) lastIndex(ctx context.Context, since time.Time) (uint64, error) {
 	var last uint64
 	err := n.c.Await(ctx, recovery, "the leader tells its last index", func() bool {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Actions that let a library work on what another one has written.
+// This file has the actions in which one library runs on the data that another has written.
 
 // replace restarts p with another library on the same data directory. stop ends
 // the old one.
@@ -23,11 +23,11 @@ func (n *nemesis) replace(ctx context.Context, p *process, lib library, stop fun
 	return nil
 }
 
-// kill and stop are the ways for a process to end.
+// kill and stop are the two ways to end a process: by SIGKILL, or by a clean shutdown.
 func (n *nemesis) kill(p *process) error { n.shoot(p); return nil }
 func (n *nemesis) stop(p *process) error { return p.stop() }
 
-// restart ends p in some way and starts it again.
+// restart ends p with the function end, and starts it again.
 func (n *nemesis) restart(ctx context.Context, p *process, end func(*process) error) error {
 	if err := end(p); err != nil {
 		return err
@@ -35,9 +35,9 @@ func (n *nemesis) restart(ctx context.Context, p *process, end func(*process) er
 	return n.start(ctx, p)
 }
 
-// electAcross makes q run p's library for an election, in which p learns what it can of
-// q, and its own again for another, and reports whether p was elected by q's vote both
-// times.
+// electAcross has p elected by q's vote twice. The first time q runs p's library, so that p
+// learns q's capabilities, and the second time q runs its own library again. electAcross
+// reports whether p won both elections.
 func (n *nemesis) electAcross(ctx context.Context, p, q *process) (bool, error) {
 	usual := q.library()
 	if err := n.replace(ctx, q, p.library(), n.kill); err != nil {
@@ -54,7 +54,8 @@ func (n *nemesis) electAcross(ctx context.Context, p, q *process) (bool, error) 
 	return before && after, err
 }
 
-// takeOver lets lib run on the data of p for a while, and lead.
+// takeOver restarts p with the library lib, makes it the leader, and then restarts it with its
+// usual library.
 func (n *nemesis) takeOver(ctx context.Context, p *process, lib library) error {
 	usual := p.library()
 	if err := n.replace(ctx, p, lib, n.kill); err != nil {
@@ -66,9 +67,9 @@ func (n *nemesis) takeOver(ctx context.Context, p *process, lib library) error {
 	return n.replace(ctx, p, usual, n.stop)
 }
 
-// recoverAll stops all servers when they are the same, lets RecoverCluster write
-// their configuration anew, lib's on the data of p and elsewhere each library's own,
-// and starts them again.
+// recoverAll waits until all servers have converged, kills them, rewrites their configuration
+// with RecoverCluster, and starts them again. The library lib recovers p's data, and every
+// other server's own library recovers its data.
 func (n *nemesis) recoverAll(ctx context.Context, p *process, lib library) error {
 	n.writers.pause()
 	defer n.writers.resume()

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// This file has the story in which two servers of this library compare states and require a version, beside a server
-// whose library can do neither.
+// This file has the scenarios in which two servers of this library compare states and require
+// a version, while the third server's library supports neither.
 
 const (
 	guardsUnused     = "version announced, nothing changes"
@@ -22,7 +22,7 @@ const (
 	comparableFlag = "-comparable"
 )
 
-// guardJobs returns the clusters that show guardCells.
+// guardJobs returns the clusters that cover the cells of guardCells.
 func guardJobs(others []string) []job {
 	var all []job
 	for _, name := range others {
@@ -33,7 +33,8 @@ func guardJobs(others []string) []job {
 	return all
 }
 
-// guardCells returns the cells that clusters with the given libraries have to show.
+// guardCells returns the coverage cells for comparisons and required versions beside the given
+// libraries.
 func guardCells(others []string) []cell {
 	var cells []cell
 	for _, name := range others {
@@ -45,7 +46,7 @@ func guardCells(others []string) []cell {
 	return cells
 }
 
-// guards is the story of a cluster whose first server is the old one.
+// guards returns the steps for a cluster whose first server runs the old library.
 func guards(s *session) []step {
 	n, members := s.nemesis, s.c.members()
 	old, own := members[0], members[1:]
@@ -78,7 +79,8 @@ func guards(s *session) []step {
 		})
 }
 
-// nothingChanges: all servers apply commands, and none has heard of a required version or a comparison.
+// nothingChanges checks that all servers apply commands, and that none knows of a required
+// version or a comparison.
 func nothingChanges(n *nemesis, ctx context.Context, _, old *process, own []*process) error {
 	for _, p := range append([]*process{old}, own...) {
 		if err := n.follow(ctx, p); err != nil {
@@ -91,7 +93,8 @@ func nothingChanges(n *nemesis, ctx context.Context, _, old *process, own []*pro
 	return nil
 }
 
-// onEach makes a call on each server, until the result is as wanted. An election may spoil a few results.
+// onEach repeats a call on each server until isWanted accepts the result. It retries because
+// an election may make a few calls fail.
 func (n *nemesis) onEach(ctx context.Context, servers []*process, path string, isWanted func(control.Result) bool) error {
 	for _, p := range servers {
 		var res control.Result
@@ -106,7 +109,7 @@ func (n *nemesis) onEach(ctx context.Context, servers []*process, path string, i
 	return nil
 }
 
-// refusesVersion: RequireVersion fails without an effect, and names the old server.
+// refusesVersion checks that RequireVersion fails without an effect, and names the old server.
 func refusesVersion(n *nemesis, ctx context.Context, leader, old *process, own []*process) error {
 	err := n.onEach(ctx, own, control.Require, func(res control.Result) bool {
 		return res.Outcome == control.Refused && res.IsTooOld && strings.Contains(res.Error, old.id) && !strings.Contains(res.Error, "does not answer")
@@ -117,7 +120,8 @@ func refusesVersion(n *nemesis, ctx context.Context, leader, old *process, own [
 	return nothingChanges(n, ctx, leader, old, own)
 }
 
-// comparesWithout: the old server is missing from a comparison. If that server leads, the call is unsupported.
+// comparesWithout checks that a comparison lists the old server as missing. If the old server
+// leads, the call must fail as unsupported.
 func comparesWithout(n *nemesis, ctx context.Context, _, old *process, own []*process) error {
 	err := n.onEach(ctx, own, control.Compare, func(res control.Result) bool {
 		if n.c.leader() == old {
@@ -154,7 +158,7 @@ func (n *nemesis) starve(ctx context.Context, p, witness *process, lib library) 
 	if err := n.follow(ctx, witness); err != nil { // p is now behind, and cannot be elected
 		return err
 	}
-	n.writers.pause() // their calls on p would hang
+	n.writers.pause() // the clients' calls on p would hang
 	defer n.writers.resume()
 	p.setLibrary(lib)
 	p.setFlags(n.c.flags(lib.name))

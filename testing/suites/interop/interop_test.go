@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestMatrix lives through every scenario with the newest release: in both mixes,
-// and in an upgrade and back.
+// TestMatrix runs every scenario against the newest release of hashicorp/raft: with either
+// library in the majority, and in an upgrade and a downgrade.
 func TestMatrix(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")

@@ -15,14 +15,14 @@ type library struct {
 	binary string
 }
 
-// The names of libraries: the repository's own is ours, those of others begin with
-// peerPrefix, and those of its earlier releases with releasePrefix.
+// A library's name is ours for this repository's code. It begins with peerPrefix for
+// hashicorp/raft, and with releasePrefix for an earlier release of this library.
 const (
 	ours       = "ours"
 	peerPrefix = "upstream-"
 )
 
-// peer reports whether this is another library than the repository's own.
+// peer reports whether the library is a release of hashicorp/raft.
 func (l library) peer() bool { return strings.HasPrefix(l.name, peerPrefix) }
 
 // build builds the node of each named library into dir. If race is true, the nodes of this repository's present library

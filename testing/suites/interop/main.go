@@ -1,11 +1,12 @@
-// Interop runs clusters of real processes that mix this library with
-// hashicorp/raft, breaks them in every way that a process can break, and checks
-// that nothing was lost, invented, reordered or left to differ.
+// Interop runs clusters of real processes that mix this library with hashicorp/raft, injects
+// process faults, and checks that no command is lost, invented or reordered and that all
+// servers agree.
 //
 //	go run . -all
 //	go run . -duration 10m -mix ours,ours,upstream-1.8.0
 //
-// A name in -mix is ours, ours-grpc, release-COMMIT, or that of a file ../upstream-*.mod. See README.md.
+// A name in -mix is ours, ours-grpc, release-COMMIT, or that of a file ../upstream-*.mod. See
+// README.md.
 package main
 
 import (
@@ -24,17 +25,17 @@ import (
 func main() {
 	o := options{peers: defaultPeers(), story: tour, covered: &coverage{}, out: os.Stdout}
 	var (
-		all       = flag.Bool("all", false, "run the matrix: every scenario in both directions with every release; -mix, -upgrade, -no-prevote and -dir don't count")
-		against   = flag.String("releases", strings.Join(releases, ","), "with -all, the releases")
+		all       = flag.Bool("all", false, "run the matrix: every scenario in both directions with every release; ignores -mix, -upgrade, -no-prevote and -dir")
+		against   = flag.String("releases", strings.Join(releases, ","), "with -all: the releases of hashicorp/raft, separated by commas")
 		idsOnly   = flag.Bool("ids", false, "run only the part of the matrix in which upgrades must lead to one cluster ID")
 		restoring = flag.Bool("restores", false, "run only the part of the matrix in which restores succeed or lose their leader")
 		guarding  = flag.Bool("guards", false, "run only the part of the matrix in which states are compared and a version is required")
-		parallel  = flag.Int("parallel", 2, "with -all, clusters at a time")
+		parallel  = flag.Int("parallel", 2, "with -all: how many clusters run in parallel")
 		mix       = flag.String("mix", "ours,upstream-1.8.0,upstream-1.8.0", "library of each server")
 		upgradeTo = flag.String("upgrade", "", "change all servers to this library and back, instead of the tour")
 		noPreVote = flag.String("no-prevote", "", "libraries whose servers don't ask for pre-votes")
 	)
-	flag.DurationVar(&o.duration, "duration", 0, "how long a cluster lives at least: random actions go on after the tour")
+	flag.DurationVar(&o.duration, "duration", 0, "the minimum run time of a cluster; random actions follow the fixed tour of scenarios")
 	flag.Uint64Var(&o.seed, "seed", rand.Uint64(), "seed of actions and payloads")
 	flag.IntVar(&o.clients, "clients", 6, "number of clients")
 	flag.DurationVar(&o.pace, "pace", 5*time.Millisecond, "pause of a client between two commands, on average")

@@ -11,16 +11,18 @@ import (
 	"time"
 )
 
-// The matrix is every scenario in both directions with every release: a handful of
-// clusters, and a table of what they have shown, which must have no holes.
+// The matrix runs every scenario in both directions with every release, on a handful of
+// clusters. It records the passed scenarios in a table, in which no cell may stay empty.
 
-// releases are those that the matrix holds this library against.
+// releases are the versions of hashicorp/raft that the matrix mixes with this library.
 var releases = []string{peerPrefix + "1.8.0", peerPrefix + "1.7.3", peerPrefix + "1.6.0"}
 
-// noPreVotes is the release that closes the connection of a pre-vote request.
+// noPreVotes is the release without pre-vote. It closes the connection when it gets a pre-vote
+// request.
 const noPreVotes = peerPrefix + "1.6.0"
 
-// The same two libraries on gRPC servers: they can't be mixed with those on TCP.
+// These names select the two libraries with a gRPC transport. They cannot be mixed with those
+// that use TCP.
 const (
 	oursGRPC = ours + "-grpc"
 	peerGRPC = peerPrefix + "grpc"
@@ -29,14 +31,15 @@ const (
 // jobTimeout bounds one cluster of the matrix.
 const jobTimeout = 8 * time.Minute
 
-// job is one cluster of the matrix. It changes what the matrix's options say.
+// job is one cluster of the matrix. Its function tune adjusts the matrix's options for that
+// cluster.
 type job struct {
 	name string
 	mix  []string
 	tune func(*options)
 }
 
-// jobs returns the clusters that show all cells of required.
+// jobs returns the clusters that together cover all cells of required.
 func jobs(releases []string, short bool) []job {
 	var all []job
 	add := func(kind string, tune func(*options), mix ...string) {
@@ -66,9 +69,9 @@ func jobs(releases []string, short bool) []job {
 	return append(all, job{"tour of all", slices.Concat([]string{ours, ours}, releases), whole})
 }
 
-// cautious returns which releases must not ask for pre-votes in a mix: where one needs
-// the vote of a release that can't answer that, it is not elected. Documents tell
-// operators so. This repository's library needs no such care.
+// cautious returns the releases in a mix that must have pre-vote disabled. They could not be
+// elected if they needed the vote of a release without pre-vote, as the documentation tells
+// operators. This library does not need the setting.
 func cautious(mix []string) []string {
 	if !slices.Contains(mix, noPreVotes) {
 		return nil
@@ -76,7 +79,7 @@ func cautious(mix []string) []string {
 	return slices.DeleteFunc(slices.Clone(mix), func(r string) bool { return r == noPreVotes || r == ours })
 }
 
-// required returns the cells that the matrix has to show.
+// required returns the cells that the matrix must cover.
 func required(releases []string, short bool) []cell {
 	var cells []cell
 	forth := func(scenario string) {
@@ -112,19 +115,19 @@ func required(releases []string, short bool) []cell {
 	return cells
 }
 
-// matrix says how to run it.
+// matrix holds the settings of a run of the matrix.
 type matrix struct {
 	releases  []string // the releases of hashicorp/raft that go through all other scenarios
 	earlier   []string // the libraries from which an upgrade must lead to one cluster ID
 	restorers []string // the libraries with which restores are mixed
 	unguarded []string // the libraries beside which states are compared, and a version is required
-	short     bool     // without protocol versions and three libraries at once
-	parallel  int      // clusters at a time
-	options            // for all clusters; out takes the lines of all of them
+	short     bool     // skips the protocol versions and the mixes of three libraries
+	parallel  int      // how many clusters run at a time
+	options            // shared by all clusters; out receives the output of all of them
 }
 
-// run runs all clusters, also after one has failed, and prints the sums and the
-// table. It fails if a cluster did or the table has a hole.
+// run runs all clusters, even after one has failed, and prints the totals and the coverage
+// table. It fails if a cluster has failed or a required cell is missing.
 func (m matrix) run(ctx context.Context) error {
 	start := time.Now()
 	m.covered = &coverage{}
@@ -156,10 +159,10 @@ func (m matrix) run(ctx context.Context) error {
 	fmt.Fprintln(m.out)
 	m.covered.print(m.out, want)
 	if sum.passed == 0 {
-		wrong = append(wrong, errors.New("no command was passed on by a follower"))
+		wrong = append(wrong, errors.New("no follower has forwarded a command"))
 	}
 	for _, x := range m.covered.missing(want) {
-		wrong = append(wrong, fmt.Errorf("not shown: %v", x))
+		wrong = append(wrong, fmt.Errorf("a required scenario has never passed: %v", x))
 	}
 	return errors.Join(wrong...)
 }
@@ -174,7 +177,7 @@ func (m matrix) job(ctx context.Context, j job, out io.Writer) (stats, error) {
 	return run(ctx, o)
 }
 
-// sharedWriter lets several goroutines write.
+// sharedWriter makes a writer safe for concurrent use.
 type sharedWriter struct {
 	mu sync.Mutex
 	w  io.Writer
@@ -186,7 +189,7 @@ func (s *sharedWriter) Write(b []byte) (int, error) {
 	return s.w.Write(b)
 }
 
-// prefixed begins what is written with a name. It expects a line in one piece.
+// prefixed is a writer that puts a name before each write. Each write must be one whole line.
 type prefixed struct {
 	name string
 	w    io.Writer

@@ -18,12 +18,12 @@ func TestRequired(t *testing.T) {
 	for x := range seen {
 		oneWay := x.scenario == rollingUpgrade || x.scenario == rollingDowngrade
 		if back := (cell{x.scenario, x.to, x.from}); seen[back] == oneWay {
-			t.Errorf("%v: wanted %v, the way back %v", x, true, !oneWay)
+			t.Errorf("%v is required (%v), and its reverse direction should be required: %v", x, true, !oneWay)
 		}
 	}
 	for _, x := range required([]string{a}, true) {
 		if !seen[x] {
-			t.Errorf("%v is wanted of the short matrix alone", x)
+			t.Errorf("%v is required by the short matrix but not by the full one", x)
 		}
 	}
 }

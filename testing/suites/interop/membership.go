@@ -10,12 +10,12 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// Actions that change the configuration.
+// This file has the actions that change the configuration.
 
 // change is a call that changes a server's membership.
 type change struct {
-	op   string // of control.Member
-	want string // what the server is known as then, empty for no member
+	op   string // the parameter op of control.Member
+	want string // the server's suffrage afterwards; empty if it is no member
 }
 
 var (
@@ -26,8 +26,8 @@ var (
 	remove      = change{"remove", ""}
 )
 
-// change asks whoever leads for changes of p's membership, one after the other,
-// each until it is as wanted.
+// change asks the current leader for each change of p's membership in turn, and retries each
+// until it has taken effect.
 func (n *nemesis) change(ctx context.Context, p *process, changes ...change) error {
 	for _, ch := range changes {
 		if err := n.changeOnce(ctx, p, ch); err != nil {
@@ -58,7 +58,7 @@ func (n *nemesis) changeOnce(ctx context.Context, p *process, ch change) error {
 	return fmt.Errorf("%s of %s: %s\n%s", ch.op, p.id, last.Error, n.c.describe())
 }
 
-// suffrage is what lead takes p for, empty for no member.
+// suffrage returns p's suffrage in the configuration of lead, or "" if p is no member.
 func (n *nemesis) suffrage(lead, p *process) string {
 	s, _ := n.c.last(lead)
 	for _, srv := range s.Servers {
@@ -69,8 +69,8 @@ func (n *nemesis) suffrage(lead, p *process) string {
 	return ""
 }
 
-// join lets a brand-new server of old's library join by changes, and takes old out
-// for good.
+// join replaces the server old. It adds a new server with the same library through the given
+// changes, and then removes old permanently.
 func (n *nemesis) join(ctx context.Context, old *process, changes ...change) error {
 	fresh, err := n.c.add(ctx, old)
 	if err != nil {
@@ -96,8 +96,8 @@ func (n *nemesis) join(ctx context.Context, old *process, changes ...change) err
 	return n.whole(ctx)
 }
 
-// removeLeader lets p, which leads, remove itself, and whoever leads then take it in
-// again. It returns that one.
+// removeLeader has the leader p remove itself, and the next leader add it again. It returns
+// the next leader.
 func (n *nemesis) removeLeader(ctx context.Context, p *process) (*process, error) {
 	if err := n.change(ctx, p, remove); err != nil {
 		return nil, err

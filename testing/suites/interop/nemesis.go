@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// nemesis does to the cluster what happens to clusters. Its actions run one after
-// the other; each ends with a cluster that is whole again, or with an error.
+// nemesis injects faults and operator actions into the cluster. Its actions run one after the
+// other, and each ends with a healthy cluster or with an error.
 type nemesis struct {
 	c        *cluster
 	writers  *writers
@@ -50,7 +50,7 @@ func (n *nemesis) do(ctx context.Context, s step) error {
 	return nil
 }
 
-// leader waits until there is a leader other than not.
+// leader waits for a leader, and returns it. The server passed as not does not count.
 func (n *nemesis) leader(ctx context.Context, not *process) (*process, error) {
 	var lead *process
 	err := n.c.Await(ctx, recovery, "there is a leader", func() bool {
@@ -60,9 +60,9 @@ func (n *nemesis) leader(ctx context.Context, not *process) (*process, error) {
 	return lead, err
 }
 
-// whole waits until every server runs, follows one leader, and has applied what
-// that one had applied when it was first seen. A leader of hashicorp/raft that is
-// seen to be wedged is cured.
+// whole waits until the cluster is healthy: every server runs, follows one leader, and has
+// applied as much as that leader had when it was first seen. If a hashicorp/raft leader is
+// stuck, whole calls cure and waits again.
 func (n *nemesis) whole(ctx context.Context) error {
 	var goal int
 	var stall stall
@@ -125,8 +125,8 @@ func (n *nemesis) converge(ctx context.Context) error {
 	})
 }
 
-// throughout makes p the leader, calls f, and reports whether p has led from
-// beginning to end. f's own wishes go to whoever leads.
+// throughout makes p the leader, calls f, and reports whether p has led the whole time. The
+// calls that f makes go to the current leader, which may not be p.
 func (n *nemesis) throughout(ctx context.Context, p *process, f func() error) (bool, error) {
 	if err := n.lead(ctx, p); err != nil {
 		return false, err
@@ -150,13 +150,13 @@ func (n *nemesis) shoot(p *process) {
 	n.c.count(func(s *stats) { s.kills++ })
 }
 
-// revive starts p after a while.
+// revive starts p after a random delay of up to a second.
 func (n *nemesis) revive(ctx context.Context, p *process) error {
 	child.Sleep(ctx, time.Duration(n.rng.IntN(1000))*time.Millisecond)
 	return n.start(ctx, p)
 }
 
-// start starts p and waits until all is well.
+// start starts p and waits until the cluster is healthy.
 func (n *nemesis) start(ctx context.Context, p *process) error {
 	if err := p.start(); err != nil {
 		return err
@@ -177,7 +177,7 @@ func (n *nemesis) restartAll(ctx context.Context) error {
 	return n.whole(ctx)
 }
 
-// with restarts p with further flags for the time of f.
+// with restarts p with additional flags, calls f, and restarts p with its usual flags.
 func (n *nemesis) with(ctx context.Context, p *process, flags []string, f func() (bool, error)) (bool, error) {
 	usual := p.flags()
 	set := func(flags []string) error {

@@ -20,8 +20,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// process is one server of the cluster: an ID, an address and a data directory
-// that stay, and the operating system's process that runs on them now, if any.
+// process is one server of the cluster. Its ID, address and data directory stay the same,
+// while its operating system process comes and goes.
 type process struct {
 	child.Server
 	id, addr, dir string
@@ -29,8 +29,8 @@ type process struct {
 
 	mu    sync.Mutex
 	lib   library
-	wrote library  // what ran last on the data
-	extra []string // flags of its own
+	wrote library  // the library that last ran on the data
+	extra []string // additional flags for this server
 	base  string   // URL of the control interface of the latest run
 }
 
@@ -71,7 +71,7 @@ func (p *process) args() []string {
 	return append([]string{"-id", p.id, "-raft", p.addr, "-dir", filepath.Join(p.dir, "data")}, p.extra...)
 }
 
-// forced is an element of a peers.json.
+// forced is one server in a peers.json file.
 type forced struct {
 	ID      string `json:"id"`
 	Address string `json:"address"`
@@ -102,28 +102,28 @@ func (p *process) recover(ctx context.Context, lib library, servers []forced) er
 // store.
 func (p *process) stop() error { return p.Stop(syscall.SIGTERM, 0) }
 
-// library returns what the process runs, or ran last.
+// library returns the library that the process runs, or ran last.
 func (p *process) library() library {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.lib
 }
 
-// setLibrary changes what the process runs from its next start on.
+// setLibrary sets the library for the next start of the process.
 func (p *process) setLibrary(lib library) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lib = lib
 }
 
-// flags returns the flags of its own that p runs with from its next start on.
+// flags returns the additional flags for p's next start.
 func (p *process) flags() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clip(p.extra)
 }
 
-// setFlags changes them.
+// setFlags sets the additional flags for p's next start.
 func (p *process) setFlags(flags []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,8 +162,8 @@ func (p *process) call(ctx context.Context, method, path string, params url.Valu
 	return json.NewDecoder(resp.Body).Decode(out)
 }
 
-// do asks for a change and returns what became of it. No answer, whatever the
-// reason, is an unknown outcome.
+// do sends a POST request and returns its result. If no answer arrives, the outcome is
+// Unknown, unless the process was down.
 func (p *process) do(ctx context.Context, timeout time.Duration, path string, params url.Values, body []byte) control.Result {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -178,7 +178,7 @@ func (p *process) do(ctx context.Context, timeout time.Duration, path string, pa
 	return res
 }
 
-// status asks the node what it thinks of itself.
+// status asks the node for its status.
 func (p *process) status(ctx context.Context, timeout time.Duration) (control.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -187,7 +187,7 @@ func (p *process) status(ctx context.Context, timeout time.Duration) (control.St
 	return st, err
 }
 
-// applied asks the node for all that its state machine has seen.
+// applied asks the node for all commands that its state machine has applied.
 func (p *process) applied(ctx context.Context) ([]control.Record, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -196,7 +196,7 @@ func (p *process) applied(ctx context.Context) ([]control.Record, error) {
 	return recs, err
 }
 
-// log asks the node for what is in its log store.
+// log asks the node for the entries in its log store.
 func (p *process) log(ctx context.Context) ([]control.Entry, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

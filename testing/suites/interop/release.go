@@ -15,10 +15,10 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
 
-// This file builds today's node with an earlier release of this library, which it takes from the repository's history.
-// Any cluster can name such a library in its mix.
+// This file builds the current node program with an earlier release of this library, taken
+// from the git history. Any cluster can name such a library in its mix.
 
-// releasePrefix and a commit are the name of an earlier release.
+// releasePrefix, followed by a commit hash, names an earlier release.
 const releasePrefix = "release-"
 
 // ownReleases are the earlier releases of this library, the newest first.

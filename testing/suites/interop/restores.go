@@ -11,13 +11,15 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// This file has the story of restores that succeed or lose their leader, in a cluster of five that mixes this library with
-// another one. Each must end with equal states on all servers of this library.
+// This file has the scenarios in which restores succeed or lose their leader, in a cluster of
+// five that mixes this library with another one. Each scenario must end with equal states on
+// all servers of this library.
 //
-// A restored state is the leader's own and one more command, the mark. So the checks treat a restore as a write: one that
-// is acknowledged is everywhere, and any other is everywhere or nowhere.
+// A restored state is the leader's own state plus one command, the mark. The checks therefore
+// treat a restore as a write: an acknowledged restore is on every server, and any other is on
+// all servers or on none.
 
-// mishap is how a restore loses its leader.
+// mishap describes how a restore loses its leader.
 type mishap struct {
 	name     string
 	isKilled bool // the leader is killed; otherwise it is only cut off
@@ -35,7 +37,7 @@ var mishaps = []mishap{
 	{name: "Restore on two of five, follower elected", isKilled: true, isShared: true, prevails: true},
 }
 
-// restoreJobs returns the clusters that show restoreCells.
+// restoreJobs returns the clusters that cover the cells of restoreCells.
 func restoreJobs(others []string) []job {
 	var all []job
 	for _, name := range others {
@@ -46,7 +48,7 @@ func restoreJobs(others []string) []job {
 	return all
 }
 
-// restoreCells returns the cells that restores in mixes with the given libraries have to show.
+// restoreCells returns the coverage cells for restores in mixes with the given libraries.
 func restoreCells(others []string) []cell {
 	var cells []cell
 	for _, name := range others {
@@ -59,7 +61,8 @@ func restoreCells(others []string) []cell {
 	return cells
 }
 
-// restores lets each library restore. The library that leads after a lost restore is chosen at random, or each in turn.
+// restores returns the steps in which a leader of each library restores. After a lost restore,
+// the next leader's library is chosen at random, or with everyHeir each library is tried.
 func restores(s *session) []step {
 	var steps []step
 	for _, pair := range s.pairs() {
@@ -98,11 +101,12 @@ func (n *nemesis) prepareRestore(ctx context.Context, p *process) error {
 	if err := n.lead(ctx, p); err != nil {
 		return err
 	}
-	n.writers.burst(p, 1, 1) // hashicorp/raft takes no snapshot behind a configuration
+	n.writers.burst(p, 1, 1) // hashicorp/raft takes no snapshot if the last entry is a configuration
 	return n.converge(ctx)
 }
 
-// followedBy returns the play in which a server of the library next leads when those with the restored state come back.
+// followedBy returns the scenario for the mishap m. In it, a server of the library next is the
+// leader when the servers with the restored state return.
 func (m mishap) followedBy(next library) play {
 	return func(n *nemesis, ctx context.Context, p, q *process) (bool, error) {
 		all, few := n.c.members(), []*process{p}
@@ -135,7 +139,8 @@ func (m mishap) followedBy(next library) play {
 	}
 }
 
-// restoreAmong lets the first of few restore while they are cut off from the rest, and reports whether all of them got the state.
+// restoreAmong cuts the servers in few off from the rest, and has the first of them restore.
+// It reports whether all servers in few got the restored state.
 func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*process) (isMeant bool, err error) {
 	n.writers.pause()
 	defer n.writers.resume()
@@ -144,7 +149,7 @@ func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*
 		return false, err
 	}
 	apart := few
-	if m.prevails { // the rest can then elect nobody from among themselves
+	if m.prevails { // the other servers then cannot elect a leader among themselves
 		apart = n.c.members()
 	}
 	if err := errors.Join(cut(ctx, rest, apart), cut(ctx, few[1:], rest)); err != nil {
@@ -155,7 +160,7 @@ func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*
 	go func() { answer <- n.writers.restore(p, mark, rest) }()
 	var answered time.Time
 	var res control.Result
-	err = n.c.Await(ctx, recovery, "the restore has reached whom it can", func() bool {
+	err = n.c.Await(ctx, recovery, "the restore has reached all reachable servers", func() bool {
 		select {
 		case res = <-answer:
 			answered = time.Now()
@@ -181,7 +186,8 @@ func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*
 	return isMeant, err
 }
 
-// goOnWithout lets the cluster commit further commands under a leader of the library next, without those that m leaves out.
+// goOnWithout commits further commands under a leader of the library next, without the servers
+// that the mishap m has killed or cut off.
 func (n *nemesis) goOnWithout(ctx context.Context, m mishap, few []*process, next library) error {
 	rest := except(n.c.members(), few...)
 	heir := rest[slices.IndexFunc(rest, func(r *process) bool { return r.library() == next })]
@@ -199,9 +205,11 @@ func (n *nemesis) goOnWithout(ctx context.Context, m mishap, few []*process, nex
 	return n.follow(ctx, heir)
 }
 
-// settleRestore waits until all servers of this library have the leader's state, and reports whether that has the mark.
+// settleRestore waits until all servers of this library have the leader's state, and reports
+// whether that state contains the mark.
 //
-// The other libraries take a restore for committed at once. So if it is lost, those of few that run them are replaced.
+// The other libraries treat a restore as committed at once. If the restore is lost,
+// settleRestore therefore replaces the servers in few that run those libraries.
 func (n *nemesis) settleRestore(ctx context.Context, mark mark, few []*process) (isKept bool, err error) {
 	doubtful := slices.DeleteFunc(slices.Clone(few), func(p *process) bool { return p.library().name == ours })
 	sound := except(n.c.members(), doubtful...)
@@ -233,7 +241,8 @@ func (n *nemesis) settleRestore(ctx context.Context, mark mark, few []*process) 
 	return false, n.whole(ctx)
 }
 
-// replaceByEmpty takes p out for good without a look at its state, and lets a new server of its library join.
+// replaceByEmpty removes p permanently without checking its state, and adds a new server with
+// the same library.
 func (n *nemesis) replaceByEmpty(ctx context.Context, p *process) error {
 	n.shoot(p)
 	n.c.setMembers(except(n.c.members(), p))
@@ -250,7 +259,8 @@ func (n *nemesis) replaceByEmpty(ctx context.Context, p *process) error {
 	return n.change(ctx, fresh, addVoter)
 }
 
-// cut keeps each server of from from reaching those of to, and lets it reach all others.
+// cut stops each server in from from connecting to the servers in to, and lets it reach all
+// others.
 func cut(ctx context.Context, from, to []*process) error {
 	for _, p := range from {
 		if res := p.do(ctx, callTimeout, control.Cut, url.Values{"cut": addresses(to)}, nil); res.Outcome != control.Acked {

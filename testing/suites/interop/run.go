@@ -21,20 +21,20 @@ type options struct {
 	peers     string        // the directory that has the main packages of the nodes
 	mix       []string      // the library of each server
 	others    []string      // further libraries that the story needs
-	story     story         // what is done first
-	duration  time.Duration // then random actions, until then
+	story     story         // the fixed steps that run first
+	duration  time.Duration // random actions follow the story until this much time has passed
 	byAddr    bool          // server IDs are addresses, and the protocol version is 2
 	cuttable  bool          // servers can be cut off from each other
-	everyHeir bool          // a lost restore is played with a next leader of each library
+	everyHeir bool          // each lost restore runs once for each library of the next leader
 	noPreVote []string      // libraries whose servers don't ask for pre-votes
 	ourFlags  []string      // further flags for the servers of this repository's library
 	seed      uint64
 	clients   int
-	pace      time.Duration // between two commands of a client, on average
+	pace      time.Duration // the average pause between two commands of a client
 	dir       string        // for data and logs; empty: a temporary one
 	keep      bool          // keep dir after success
 	race      bool          // build nodes of this library with the race detector
-	covered   *coverage     // takes the scenarios that pass
+	covered   *coverage     // counts the scenarios that pass
 	out       io.Writer
 }
 
@@ -61,9 +61,9 @@ const (
 	checkpointInterval = time.Minute
 )
 
-// run builds the nodes, starts a cluster, writes to it, lets the nemesis loose on
-// it, and checks. It leaves no process behind. The error says what went wrong and
-// where data and logs lie.
+// run builds the nodes, starts a cluster, writes to it while the nemesis injects faults, and
+// checks the result. It leaves no process behind. The error says what went wrong, and where
+// the data and logs are.
 func run(ctx context.Context, o options) (st stats, err error) {
 	st = newStats()
 	dir := o.dir
@@ -91,7 +91,7 @@ func run(ctx context.Context, o options) (st stats, err error) {
 	}
 	s := newSession(c, o, libs)
 	err = s.run(ctx)
-	return c.stats, err // nobody else uses them any more
+	return c.stats, err // safe without the lock: all goroutines have ended
 }
 
 // session is one run of a cluster.
@@ -134,7 +134,7 @@ func (s *session) run(ctx context.Context) error {
 	group.Go(func() { s.report(ctx) })
 	err := s.tell(ctx)
 	stop()
-	s.c.killAll() // so that nobody waits for an answer
+	s.c.killAll() // so that no client keeps waiting for an answer
 	s.writers.wait()
 	group.Wait()
 	if fault := s.c.Failure(); fault != nil && !errors.Is(err, fault) {
@@ -145,7 +145,7 @@ func (s *session) run(ctx context.Context) error {
 	return err
 }
 
-// tell is what happens to the cluster, with checks in between and at the end.
+// tell runs the story's steps and then random actions, with checks in between and at the end.
 func (s *session) tell(ctx context.Context) error {
 	if err := s.nemesis.whole(ctx); err != nil {
 		return err
@@ -171,7 +171,7 @@ func (s *session) tell(ctx context.Context) error {
 	return s.nemesis.do(ctx, check)
 }
 
-// report prints a line now and then.
+// report prints a progress line every progressInterval.
 func (s *session) report(ctx context.Context) {
 	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()

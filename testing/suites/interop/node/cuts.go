@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// cuttable is a raft.StreamLayer over TCP that can be kept from reaching some servers. They still reach this one, unless they
-// are cut too.
+// cuttable is a StreamLayer over TCP that a test can stop from connecting to some servers.
+// Those servers can still connect to this one, unless they are cut too.
 type cuttable struct {
 	net.Listener
 
@@ -21,7 +21,7 @@ type cuttable struct {
 	dialed map[string][]net.Conn // by address
 }
 
-var errCut = errors.New("the way to this server is cut")
+var errCut = errors.New("the test has cut the link to this server")
 
 func (c *cuttable) listen(addr string) (t Transport, err error) {
 	if c.Listener, err = net.Listen("tcp", addr); err != nil {

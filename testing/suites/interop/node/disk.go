@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// disk is what a server has before Raft runs on it: the stores in its data
-// directory, and its address.
+// disk holds the parts that a server opens before it starts Raft: its stores and its
+// transport.
 type disk struct {
 	store Store
 	snaps raft.SnapshotStore
@@ -50,7 +50,7 @@ func openDisk(o options, lib Library) (*disk, error) {
 	return &disk{store, snaps, trans}, nil
 }
 
-// close closes what is open; Raft must not run on it any more.
+// close closes the transport and the store. Raft must have been shut down.
 func (d *disk) close() error {
 	err := d.trans.Close()
 	if c, ok := d.store.(io.Closer); ok {
@@ -59,8 +59,8 @@ func (d *disk) close() error {
 	return err
 }
 
-// bootstrap writes the first configuration to an empty data directory. Every
-// first server writes the same one.
+// bootstrap writes the initial configuration to an empty data directory. All initial servers
+// write the same configuration.
 func (d *disk) bootstrap(o options) error {
 	if o.bootstrap == "" {
 		return nil
@@ -73,7 +73,7 @@ func (d *disk) bootstrap(o options) error {
 	for _, s := range strings.Split(o.bootstrap, ",") {
 		id, addr, ok := strings.Cut(s, "=")
 		if !ok {
-			return errors.New("not ID=ADDR: " + s)
+			return errors.New("an element of -bootstrap is not ID=ADDR: " + s)
 		}
 		first.Servers = append(first.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(addr)})
 	}

@@ -64,7 +64,7 @@ func (n *node) failed(err error) control.Result {
 	return control.Result{Outcome: n.outcome(err), Error: err.Error()}
 }
 
-// outcome is what the documentation of the API promises of an error.
+// outcome classifies an error by what the API documentation promises about its effect.
 func (n *node) outcome(err error) control.Outcome {
 	for _, refusal := range []error{raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout, n.lib.NoEffect} {
 		if refusal != nil && errors.Is(err, refusal) {
@@ -86,7 +86,7 @@ func (n *node) apply(r *http.Request) control.Result {
 	return applied(f.Response(), f.Index())
 }
 
-// applied is the result of a command, with the state machine's answer.
+// applied builds the Result of a successful command from the state machine's response.
 func applied(response any, index uint64) control.Result {
 	rec, ok := response.(control.Record)
 	if !ok || rec.Index != index {
@@ -133,7 +133,8 @@ func (n *node) member(r *http.Request) control.Result {
 	}
 }
 
-// addServer calls AddServer, which hashicorp/raft does not have: there the vote comes at once.
+// addServer calls AddServer. hashicorp/raft lacks that method, so there it calls AddVoter,
+// which grants the vote at once.
 func (n *node) addServer(ctx context.Context, id raft.ServerID, addr raft.ServerAddress) control.Result {
 	r, ok := interface{}(n.raft).(interface {
 		AddServer(context.Context, raft.ServerID, raft.ServerAddress) error
@@ -157,8 +158,9 @@ func (n *node) transfer(r *http.Request) control.Result {
 // restoreTimeout bounds how long a restore waits to be taken and to be committed.
 const restoreTimeout = 8 * time.Second
 
-// restore takes a snapshot and restores it, as a user does that comes with one. A command in the request's body is
-// added to the state. The cut comes at the last moment, because a leader without a majority soon steps down.
+// restore takes a snapshot and passes it to Restore, as a user would with a backup. A command
+// in the request's body is added to the state. The node cuts its links at the last moment,
+// because a leader without a majority soon steps down.
 func (n *node) restore(r *http.Request) control.Result {
 	cmd, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -188,7 +190,8 @@ func (n *node) restore(r *http.Request) control.Result {
 	return res
 }
 
-// failedRestore is the result of a Restore that ended with an error. hashicorp/raft returns ErrNotLeader also after the effect.
+// failedRestore classifies the error of a Restore. ErrNotLeader does not count as a refusal,
+// because hashicorp/raft also returns it after the restore has taken effect.
 func (n *node) failedRestore(err error) control.Result {
 	if n.lib.NoEffect != nil && errors.Is(err, n.lib.NoEffect) {
 		return control.Result{Outcome: control.Refused, Error: err.Error()}
@@ -203,8 +206,8 @@ func number(s string) uint64 {
 	return v
 }
 
-// status reads state and term as of one instant: the state that was seen between
-// two readings of the same term is that term's.
+// status returns the node's status. It reads the state between two readings of the term, and
+// retries until both agree, so that the state belongs to that term.
 func (n *node) status() control.Status {
 	var st control.Status
 	for term, same := n.term(), false; !same; {
@@ -237,8 +240,9 @@ func (n *node) status() control.Status {
 	return st
 }
 
-// log dumps the log store. What is compacted meanwhile is left out. It reads from both ends up to a missing entry, because a
-// restore may leave a gap that is too wide to walk through.
+// log returns the entries in the log store, except those that are compacted meanwhile. It
+// reads inward from both ends up to a missing entry, because a restore may leave a gap that is
+// too wide to iterate over.
 func (n *node) log() []control.Entry {
 	first, _ := n.store.FirstIndex()
 	last, _ := n.store.LastIndex()

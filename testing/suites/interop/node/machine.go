@@ -13,9 +13,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// machine is the state machine: every command that was ever applied, in order,
-// and a hash over them. It forgives nothing: a command applied twice is in it
-// twice.
+// machine is the state machine. It keeps every applied command in order, and a hash over them.
+// It does not deduplicate: a command that is applied twice appears twice.
 type machine struct {
 	mu       sync.Mutex
 	records  []control.Record // append-only; elements never change
@@ -111,7 +110,7 @@ func (m *machine) forgetRestores() {
 	m.restores = 0
 }
 
-// image is a snapshot: the records that there were.
+// image is a snapshot of a machine: its records at the time of Snapshot.
 type image []control.Record
 
 // Persist implements raft.FSMSnapshot.

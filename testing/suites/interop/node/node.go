@@ -1,8 +1,7 @@
-// Package node is the program that the interop tests run many times: one Raft
-// server with a state machine that remembers everything, driven over HTTP. The
-// same source is built against several libraries that all call themselves
-// github.com/hashicorp/raft; it uses only what v1.6.0 already has. What differs
-// is in [Library].
+// Package node is the server program of the interop tests: one Raft server, controlled over
+// HTTP, whose state machine remembers every command. The same source is built against several
+// libraries with the import path github.com/hashicorp/raft, so it uses only the API of v1.6.0.
+// [Library] holds the differences.
 package node
 
 import (
@@ -35,7 +34,8 @@ type Transport interface {
 	raft.WithClose
 }
 
-// Library is what a caller knows of the library that it is built with.
+// Library holds the functions that differ between Raft libraries. Each main package fills it
+// in for the library that it is built with.
 type Library struct {
 	// Open opens the store, a file.
 	Open func(path string) (Store, error)
@@ -43,13 +43,14 @@ type Library struct {
 	Listen func(addr string) (Transport, error)
 	// DisablePreVote sets PreVoteDisabled; nil if the library has no pre-vote.
 	DisablePreVote func(*raft.Config)
-	// Configure sets what only this library has; nil for nothing.
+	// Configure sets options that only this library has. It may be nil.
 	Configure func(*raft.Config)
 	// Propose applies a command from any server; nil if the library can't.
 	Propose func(*raft.Raft, context.Context, []byte) (response any, index uint64, err error)
-	// NoEffect is what errors match that promise that a call has no effect; nil if the library has none.
+	// NoEffect is the error that marks a call as having had no effect; nil if the library has
+	// none.
 	NoEffect error
-	// ClusterID returns the ID that binds a server; nil if the library has no cluster IDs.
+	// ClusterID returns a server's cluster ID; nil if the library has no cluster IDs.
 	ClusterID func(*raft.Raft) uint64
 	// Guards is nil if the library can neither compare states nor require a version.
 	Guards *Guards
@@ -63,12 +64,12 @@ type node struct {
 	raft    *raft.Raft
 	store   Store
 	machine *machine
-	network *cuttable // reaches the transport only with -cuttable
+	network *cuttable // is used by the transport only with -cuttable
 }
 
-// Main runs a node as its flags say until it is told to stop, by SIGTERM, or
-// standard input ends: then whoever started it is gone. With -recover it only
-// recovers what lies in the data directory.
+// Main runs a node according to its flags. The node stops at SIGTERM, or when standard input
+// ends, which means that its parent is gone. With -recover, Main only runs RecoverCluster on
+// the data directory.
 func Main(lib Library) {
 	if err := run(lib); err != nil {
 		fmt.Fprintln(os.Stderr, "node:", err)

@@ -1,22 +1,22 @@
-// Package control is what a node and the driver say to each other: JSON over
-// HTTP on a loopback address. It knows no Raft library, so the driver builds
-// without any.
+// Package control defines the protocol between the driver and a node: JSON over HTTP on a
+// loopback address. It imports no Raft library, so the driver builds without one.
 package control
 
-// Paths of a node's control interface. Parameters are in the query, except that
-// the body of Apply, Propose and Restore is a command.
+// These are the paths of a node's control interface, each with its method, parameters and
+// reply type. Parameters are in the query, except that the body of Apply, Propose and Restore
+// is a command.
 const (
 	Apply    = "/apply"    // POST, Result
-	Propose  = "/propose"  // POST, Result; like Apply on any server, if its library has that
+	Propose  = "/propose"  // POST, Result; Propose on any server, or Apply if the library lacks Propose
 	Barrier  = "/barrier"  // POST, Result
 	Verify   = "/verify"   // POST, Result
 	Member   = "/member"   // POST op, id, addr; Result
 	Transfer = "/transfer" // POST id, addr; Result
 	Snapshot = "/snapshot" // POST, Result
-	Restore  = "/restore"  // POST cut; Result; a new snapshot of the node's own as a user's, with the body as a further command
-	Cut      = "/cut"      // POST cut; Result; the addresses that a node with -cuttable can't reach from now on
-	Require  = "/require"  // POST, Result; RequireVersion with the node's own, if its library has that
-	Compare  = "/compare"  // POST, Result; CompareStates, likewise
+	Restore  = "/restore"  // POST cut; Result; restores the node's own state plus the command in the body
+	Cut      = "/cut"      // POST cut; Result; sets the addresses that a node with -cuttable cannot reach
+	Require  = "/require"  // POST, Result; RequireVersion with the node's own version, if supported
+	Compare  = "/compare"  // POST, Result; CompareStates, if supported
 	GetState = "/status"   // GET, Status
 	GetLog   = "/log"      // GET, []Entry
 	Applied  = "/applied"  // GET, []Record
@@ -32,21 +32,21 @@ type Hello struct {
 type Outcome string
 
 const (
-	// Acked: committed and applied on the node that answered.
+	// Acked means that the command is committed, and applied on the node that answered.
 	Acked Outcome = "acked"
-	// Refused: the library promises that it has no effect.
+	// Refused means that the library promises that the command has no effect.
 	Refused Outcome = "refused"
-	// Unknown: it may have an effect, now or later.
+	// Unknown means that the command may take effect, now or later.
 	Unknown Outcome = "unknown"
 )
 
-// Result answers what changes something.
+// Result is the reply to a POST request.
 type Result struct {
 	Outcome Outcome
 	Index   uint64
-	Term    uint64 // of the entry (Apply, Propose), else the node's
+	Term    uint64 // the entry's term for Apply and Propose, otherwise the node's
 	Error   string
-	Passed  bool // to the leader, by another server (Propose)
+	Passed  bool // a follower has forwarded the command to the leader (Propose)
 
 	IsTooOld, IsUnsupported bool              // the error matches ErrOldVersion, errors.ErrUnsupported (Require, Compare)
 	Equal                   [][]string        // the sets of servers with equal states (Compare)
@@ -59,7 +59,7 @@ type Record struct {
 	Term   uint64
 	Client uint32
 	Seq    uint32
-	Sum    uint64 // of the whole command
+	Sum    uint64 // a hash of the whole command
 }
 
 // Entry is an entry of a node's log store.
@@ -67,7 +67,7 @@ type Entry struct {
 	Index    uint64
 	Term     uint64
 	Type     uint8
-	Sum      uint64 // of data and extensions
+	Sum      uint64 // a hash of Data and Extensions
 	Appended int64  // the leader's clock in nanoseconds, 0 if none
 }
 
@@ -76,14 +76,14 @@ type Server struct {
 	ID, Addr, Suffrage string
 }
 
-// Status is a node's view of itself. State and Term were true at one instant;
-// the rest is about as old.
+// Status is a node's view of itself. State and Term are read together at one instant, and the
+// other fields at about the same time.
 type Status struct {
 	ID          string
 	State       string
 	Term        uint64
-	Leader      string // ID, empty if unknown
-	First, Last uint64 // of the log store
+	Leader      string // the leader's ID; empty if unknown
+	First, Last uint64 // the first and last index of the log store
 	Commit      uint64
 	Applied     uint64 // last index that the state machine saw
 	Count       int    // commands applied
@@ -91,7 +91,7 @@ type Status struct {
 	Snapshot    uint64 // index of the newest snapshot
 	Installs    int    // snapshots restored since the node started
 	Servers     []Server
-	Cluster     string // the ID that binds the node; empty if none
+	Cluster     string // the node's cluster ID; empty if none
 	Required    uint64 // the required version
 	Compared    uint64 // index of the last comparison of states; 0 if none
 }

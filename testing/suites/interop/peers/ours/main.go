@@ -1,4 +1,4 @@
-// The node with this repository's library.
+// This program is the node with this repository's library.
 package main
 
 import (
@@ -14,7 +14,7 @@ func main() {
 	node.Main(node.Library{
 		Open:           func(path string) (node.Store, error) { return raftboltdb.NewBoltStore(path) },
 		DisablePreVote: func(c *raft.Config) { c.PreVoteDisabled = true },
-		Configure:      func(c *raft.Config) { c.LeaseReads = true }, // the others must put up with what it sends
+		Configure:      func(c *raft.Config) { c.LeaseReads = true }, // the other libraries must tolerate the lease fields
 		Propose:        (*raft.Raft).Propose,
 		NoEffect:       raft.ErrNoEffect,
 		ClusterID:      func(r *raft.Raft) uint64 { return uint64(r.Status().Cluster) },

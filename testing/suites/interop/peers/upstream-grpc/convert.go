@@ -8,8 +8,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// convert sets the fields of to, a pointer to a struct, to those of the same name in from, likewise: the messages of
-// Raft and those of protoc differ in capital letters, in pointers and in how they keep a time.
+// convert copies the fields of one struct to the fields with the same names in another. Both
+// arguments are pointers. It bridges Raft's messages and the generated protobuf messages,
+// which differ in capitalization, in pointers, and in how they store a time.
 func convert(to, from any) {
 	t, f := reflect.ValueOf(to).Elem(), reflect.ValueOf(from).Elem()
 	for i := range t.NumField() {

@@ -1,5 +1,6 @@
-// The node with hashicorp/raft v1.8.0 on a gRPC server, with a transport as services have it: it speaks the protocol of
-// package raftgrpc and shares nothing with it.
+// This program is the node with hashicorp/raft v1.8.0 and a gRPC transport like those that
+// services write. The transport speaks the protocol of package raftgrpc, but shares no code
+// with it.
 package main
 
 import (

@@ -74,7 +74,7 @@ func (t *transport) SetHeartbeatHandler(f func(raft.RPC)) {
 	t.beat = f
 }
 
-// What follows is the server.
+// The server side of the transport begins here.
 
 var service = grpc.ServiceDesc{
 	ServiceName: "RaftTransport",
@@ -101,7 +101,7 @@ func method[Request, Response any](name string, request, response proto.Message)
 	}}
 }
 
-// handle has the node answer a request.
+// handle passes a request to the node, and converts the node's answer into out.
 func (t *transport) handle(in proto.Message, req any, out proto.Message, snapshot io.Reader) error {
 	convert(req, in)
 	answer := make(chan raft.RPCResponse, 1)
@@ -174,7 +174,7 @@ func (r *snapshotReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// What follows is the client.
+// The client side of the transport begins here.
 
 func (t *transport) conn(addr raft.ServerAddress) (*grpc.ClientConn, error) {
 	t.mu.Lock()
