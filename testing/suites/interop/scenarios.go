@@ -7,27 +7,27 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// scenario is something that has to work between a server of each library. run
-// makes p lead, or act, and lets it befall q. It reports whether that came as
-// meant: a cluster may elect whom it likes, and then it is tried again. Either way
-// the cluster is whole afterwards.
+// scenario is an interaction that must work between servers of two libraries. In run, p leads
+// or acts, and q is affected. run reports whether the intended interaction took place; it may
+// not, for example if another server wins an election, and is then retried. Either way the
+// cluster is healthy afterwards.
 type scenario struct {
 	name string
 	run  play
 }
 
-// play is what happens in a scenario.
+// play is the function that runs a scenario.
 type play func(n *nemesis, ctx context.Context, p, q *process) (shown bool, err error)
 
-// led makes a scenario of what p, as a leader that stays one, does to q.
+// led returns a scenario in which f acts on q while p is the leader throughout.
 func led(f func(n *nemesis, ctx context.Context, p, q *process) error) play {
 	return func(n *nemesis, ctx context.Context, p, q *process) (bool, error) {
 		return n.throughout(ctx, p, func() error { return f(n, ctx, p, q) })
 	}
 }
 
-// changed makes a scenario of changes of q's membership by p, the last of which
-// leaves it a voter.
+// changed returns a scenario in which the leader p changes q's membership. The last change
+// must leave q a voter.
 func changed(changes ...change) play {
 	return led(func(n *nemesis, ctx context.Context, _, q *process) error {
 		if err := n.change(ctx, q, changes...); err != nil {
@@ -37,14 +37,14 @@ func changed(changes ...change) play {
 	})
 }
 
-// joined makes a scenario of a new server of q's library that p lets join by changes
-// and that replaces q.
+// joined returns a scenario in which the leader p replaces q with a new server of the same
+// library, which joins through the given changes.
 func joined(changes ...change) play {
 	return led(func(n *nemesis, ctx context.Context, _, q *process) error { return n.join(ctx, q, changes...) })
 }
 
-// succeeded makes a scenario of the end of p's leadership, after which a server of
-// q's library has to lead.
+// succeeded returns a scenario in which f ends p's leadership, and a server of q's library
+// must become the next leader.
 func succeeded(f func(n *nemesis, ctx context.Context, p *process) (*process, error)) play {
 	return func(n *nemesis, ctx context.Context, p, q *process) (bool, error) {
 		if err := n.lead(ctx, p); err != nil {
@@ -55,7 +55,8 @@ func succeeded(f func(n *nemesis, ctx context.Context, p *process) (*process, er
 	}
 }
 
-// refusesToPass: q has no way to pass a command on to p, says so, and it has no effect.
+// refusesToPass checks that q refuses a proposal, without effect, because it cannot forward
+// the command to the leader p.
 func refusesToPass(n *nemesis, ctx context.Context, p, q *process) error {
 	res := q.do(ctx, callTimeout, control.Propose, nil, []byte("never applied"))
 	if res.Outcome != control.Refused {
@@ -68,7 +69,7 @@ func follows(n *nemesis, ctx context.Context, _, q *process) error { return n.fo
 
 func installs(n *nemesis, ctx context.Context, _, q *process) (bool, error) { return n.lag(ctx, q) }
 
-// elected: q's vote makes p the leader.
+// elected is the scenario in which p needs q's vote to become the leader.
 func elected(n *nemesis, ctx context.Context, p, q *process) (bool, error) {
 	other := n.third(p, q)
 	if err := n.lead(ctx, other); err != nil {
@@ -85,8 +86,8 @@ func transferred(n *nemesis, ctx context.Context, p, q *process) (bool, error) {
 	return next == q, err
 }
 
-// caughtUp makes a scenario of f, which lets p, as a leader that stays one, bring q up
-// to date and reports whether it did so in the way that is meant.
+// caughtUp returns a scenario in which p leads throughout and brings q up to date. f reports
+// whether that happened in the intended way, for example by a snapshot.
 func caughtUp(f func(n *nemesis, ctx context.Context, p, q *process) (bool, error)) play {
 	return func(n *nemesis, ctx context.Context, p, q *process) (meant bool, err error) {
 		stayed, err := n.throughout(ctx, p, func() (err error) {
@@ -99,7 +100,7 @@ func caughtUp(f func(n *nemesis, ctx context.Context, p, q *process) (bool, erro
 
 var (
 	barely   = []string{"-trailing=1", "-snapshot-threshold=16", "-snapshot-interval=100ms"}
-	directly = []string{"-prevote=false"} // into an election
+	directly = []string{"-prevote=false"} // the server campaigns without a pre-vote
 )
 
 // directed are the scenarios for any two servers of different libraries.
@@ -119,9 +120,9 @@ var directed = []scenario{
 	{"election by the other's vote", elected},
 }
 
-// alone are the scenarios for a server whose library no other one has: at the end
-// of its leadership one of the other's succeeds it. Some are here because twice is
-// enough.
+// alone are the scenarios for a server that is the only one with its library, so that a server
+// of the other library succeeds it as leader. Some slow scenarios are also listed here, so
+// that they run only once in each direction.
 var alone = []scenario{
 	{"transfer to anyone", succeeded(func(n *nemesis, ctx context.Context, p *process) (*process, error) {
 		return n.handOver(ctx, p, nil)
@@ -152,7 +153,7 @@ var alone = []scenario{
 	}},
 }
 
-// several are the scenarios for clusters of three libraries and more.
+// several are the scenarios for clusters with three or more libraries.
 var several = []scenario{
 	{"replication, several libraries", led(follows)},
 	{"snapshot, several libraries", caughtUp(installs)},
@@ -163,15 +164,16 @@ var several = []scenario{
 	}},
 }
 
-// The scenarios for servers of protocol versions 2 and 3, named by the leader's and
-// the other's.
+// protocols are the scenarios that mix protocol versions 2 and 3. Each name gives the leader's
+// version and then the follower's.
 var protocols = struct{ both2, lead2, lead3 scenario }{
 	scenario{"protocol 2 leads 2", caughtUp(protocol)},
 	scenario{"protocol 2 leads 3", caughtUp(protocol)},
 	scenario{"protocol 3 leads 2", caughtUp(protocol)},
 }
 
-// protocol does to q what protocol version 2 has.
+// protocol uses the features of protocol version 2 on q: it removes q, adds it again, and lets
+// it catch up by a snapshot.
 func protocol(n *nemesis, ctx context.Context, _, q *process) (bool, error) {
 	if err := n.change(ctx, q, remove, addVoter); err != nil {
 		return false, err
@@ -179,11 +181,11 @@ func protocol(n *nemesis, ctx context.Context, _, q *process) (bool, error) {
 	return n.lag(ctx, q)
 }
 
-// attempts is how often a scenario may come otherwise than meant.
+// attempts is how often a scenario is tried until the intended interaction takes place.
 const attempts = 6
 
-// show plays a scenario between servers of two libraries until it came as meant, and
-// notes that.
+// show returns a step that repeats a scenario between servers of two libraries until the
+// intended interaction takes place, and records it as covered.
 func (n *nemesis) show(s scenario, from, to library) step {
 	return step{s.name, func(ctx context.Context) error {
 		for range attempts {
@@ -195,7 +197,7 @@ func (n *nemesis) show(s scenario, from, to library) step {
 				return nil
 			}
 		}
-		return fmt.Errorf("%s -> %s: never came as meant in %d attempts", from.name, to.name, attempts)
+		return fmt.Errorf("%s -> %s: the intended interaction did not take place in %d attempts", from.name, to.name, attempts)
 	}}
 }
 

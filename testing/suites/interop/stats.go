@@ -11,25 +11,25 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// stats is what the summary tells, of one cluster or the sum of several.
+// stats holds the counts for the summary, for one cluster or summed over several.
 type stats struct {
 	writes    map[control.Outcome]int
 	elected   map[string]int // leaders, by library
 	installs  map[string]int // snapshots installed, "FROM -> TO"
-	transfers map[string]int // of leadership, acknowledged, by the old leader's library
-	members   map[string]int // changes of membership, acknowledged, by kind
+	transfers map[string]int // acknowledged leadership transfers, by the old leader's library
+	members   map[string]int // acknowledged membership changes, by kind
 	taken     map[string]int // starts on data that another library has written, "OLD -> NEW"
 	actions   map[string]action
 	kills     int
-	dead      int // entries of no history, below a snapshot
+	dead      int // stale entries that a server kept below its snapshot
 	verified  int // leaders confirmed by VerifyLeader
-	stale     int // of them wrongly, by a peer
-	wedged    int // leaders of a peer that replicated no more
-	fallen    int // terms of a peer that fell while it ran
-	passed    int // commands that a follower passed on to the leader, acknowledged
+	stale     int // stale confirmations among those, by hashicorp/raft
+	wedged    int // hashicorp/raft leaders that stopped replicating
+	fallen    int // how often a running hashicorp/raft server's term decreased
+	passed    int // acknowledged commands that a follower forwarded to the leader
 }
 
-// action is how often something was done and how long that took at most.
+// action counts the runs of one kind of step, and records the slowest.
 type action struct {
 	times   int
 	slowest time.Duration
@@ -42,7 +42,7 @@ func newStats() stats {
 	}
 }
 
-// add adds what another cluster has counted.
+// add adds the counts of another cluster.
 func (s *stats) add(t stats) {
 	addAll(s.writes, t.writes)
 	addAll(s.elected, t.elected)
@@ -69,7 +69,8 @@ func addAll[K comparable](sum, m map[K]int) {
 	}
 }
 
-// print writes the summary. Sums have too many actions to list them.
+// print writes the summary. withActions adds a line for each kind of step, which would be too
+// long for the totals of the matrix.
 func (s stats) print(out io.Writer, withActions bool) {
 	fmt.Fprintf(out, "writes: %d acknowledged, %d of them passed on by followers, %d unknown, %d refused; kills: %d\n",
 		s.writes[control.Acked], s.passed, s.writes[control.Unknown], s.writes[control.Refused], s.kills)
@@ -78,7 +79,7 @@ func (s stats) print(out io.Writer, withActions bool) {
 	printCounts(out, "leadership transferred by", s.transfers)
 	printCounts(out, "membership changes", s.members)
 	printCounts(out, "starts on the other's data", s.taken)
-	fmt.Fprintf(out, "leaders confirmed: %d; faults of peers: %d confirmed wrongly, %d wedged, %d terms that fell, %d entries of no history below a snapshot\n",
+	fmt.Fprintf(out, "leaders confirmed: %d; known faults of hashicorp/raft: %d stale confirmations, %d stuck leaders, %d decreased terms, %d stale entries below a snapshot\n",
 		s.verified, s.stale, s.wedged, s.fallen, s.dead)
 	if !withActions {
 		return

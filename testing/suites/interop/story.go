@@ -5,12 +5,12 @@ import (
 	"slices"
 )
 
-// A story is the part of a run that does not depend on chance. It assumes a whole
-// cluster and leaves one.
+// A story is the fixed list of steps with which a run begins. It expects a healthy cluster,
+// and leaves the cluster healthy.
 type story func(*session) []step
 
-// tour lets servers of each two libraries live through every scenario in both
-// directions. Then all die at once.
+// tour runs every scenario for every pair of libraries, in both directions. At the end it
+// kills all servers at once.
 func tour(s *session) []step {
 	var steps []step
 	for _, pair := range s.pairs() {
@@ -21,11 +21,11 @@ func tour(s *session) []step {
 	return append(steps, step{"all killed", s.nemesis.restartAll})
 }
 
-// pair is two libraries of which the first leads, or acts.
+// pair is an ordered pair of libraries. A server of the first one leads or acts.
 type pair struct{ from, to library }
 
-// pairs returns each two libraries of the cluster in both orders; the only one with
-// itself.
+// pairs returns all ordered pairs of the cluster's libraries. If there is only one library, it
+// is paired with itself.
 func (s *session) pairs() []pair {
 	var libs []library
 	for _, p := range s.c.members() {
@@ -47,7 +47,7 @@ func (s *session) pairs() []pair {
 	return pairs
 }
 
-// scenarios returns those that this cluster can show between two libraries.
+// scenarios returns the scenarios that this cluster can run between two libraries.
 func (s *session) scenarios(between pair) []scenario {
 	libs := map[library]int{}
 	for _, p := range s.c.members() {
@@ -63,7 +63,7 @@ func (s *session) scenarios(between pair) []scenario {
 	}
 }
 
-// random picks what a run does after its story.
+// random picks a random step for the time after the story.
 func (s *session) random() step {
 	n := s.nemesis
 	pairs := s.pairs()
@@ -79,15 +79,15 @@ func (s *session) random() step {
 	}}
 }
 
-// Scenarios that are a whole story.
+// These scenarios each consist of a whole story.
 const (
 	rollingUpgrade   = "rolling upgrade"
 	rollingDowngrade = "rolling downgrade"
 )
 
-// upgrade returns the story of servers that are changed to another library, one by
-// one, killed, and back, stopped in an orderly way. Each leads with the library it
-// got. After all are changed nothing may be lost and all must be the same.
+// upgrade returns the story of a rolling upgrade to the named library and a rolling downgrade.
+// The upgrade kills each server, and the downgrade stops it cleanly. Each server leads once
+// with its new library. After each round no write may be lost, and all servers must agree.
 func upgrade(name string) story {
 	return func(s *session) []step {
 		n, to, from := s.nemesis, s.libs[name], s.libs[s.o.mix[0]]
@@ -117,8 +117,8 @@ func upgrade(name string) story {
 	}
 }
 
-// mixProtocols is the story of a cluster of protocol version 2 whose servers change to
-// version 3 by library, the ones earlier, then the others.
+// mixProtocols is the story of a cluster that starts with protocol version 2. First the
+// servers of one library use version 3, and then those of the other.
 func mixProtocols(s *session) []step {
 	n, libs := s.nemesis, s.pairs()[0]
 	a, b := libs.from, libs.to

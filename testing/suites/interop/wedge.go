@@ -10,32 +10,32 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// A leader of hashicorp/raft can stop replicating to a server for good (hazard L4):
-// after one failed answer nobody takes the following ones from the pipeline, so that
-// the goroutine that sends waits in it for ever. Heartbeats go on, so nobody is
-// elected. That is not held against the run if the leader is seen in that state;
-// another that does not replicate is a fault, whose ever it is.
+// A hashicorp/raft leader can stop replicating to a server for good (hazard L4). After one
+// failed answer, later answers are not taken from the pipeline, so the sending goroutine
+// blocks for ever. Heartbeats continue, so no election happens. The run tolerates a leader
+// whose stacks show this state. Any other leader that stops replicating fails the run,
+// whatever its library.
 
-// stallPatience is how long a follower that hears its leader may get no entries. It
-// is longer than hashicorp/raft waits after failures.
+// stallPatience is how long a follower that hears its leader may go without entries. It
+// exceeds hashicorp/raft's longest backoff.
 const stallPatience = 15 * time.Second
 
-// stall finds a leader of hashicorp/raft that does not replicate to a follower. The
-// zero value has seen nothing.
+// stall detects a hashicorp/raft leader that has stopped replicating to a follower. The zero
+// value is ready to use.
 type stall struct {
 	leader *process
 	behind map[*process]lack
 	found  bool
 }
 
-// lack is a follower that hears its leader and lacks what that has committed.
+// lack describes a follower that hears its leader but lacks committed entries.
 type lack struct {
 	run   *child.Child
-	last  uint64    // index that it has
-	since time.Time // that this is so
+	last  uint64    // the follower's last index
+	since time.Time // when the follower was first seen at that index
 }
 
-// see looks at the cluster and reports whether one was found.
+// see checks the latest statuses, and reports whether the leader has stalled.
 func (s *stall) see(c *cluster, lead *process) bool {
 	if lead != s.leader || !lead.library().peer() {
 		*s = stall{leader: lead, behind: map[*process]lack{}}
@@ -55,15 +55,15 @@ func (s *stall) see(c *cluster, lead *process) bool {
 	return s.found
 }
 
-// cure ends a leader that seems wedged and starts it again. It is an error if it was
-// not.
+// cure kills a leader that seems stuck, and starts it again. It returns an error unless the
+// leader's stacks show the known bug.
 func (n *nemesis) cure(ctx context.Context, p *process) error {
 	stacks, err := p.quit()
 	if err != nil {
 		return err
 	}
 	if !wedged(stacks) {
-		return fmt.Errorf("%s (%s) replicates no more, but its pipelines don't hang, see %s\n%s",
+		return fmt.Errorf("%s (%s) has stopped replicating, but not because of a blocked pipeline; see %s\n%s",
 			p.id, p.library().name, p.LogPath, n.c.describe())
 	}
 	n.c.count(func(s *stats) { s.wedged++; s.kills++ })
@@ -73,8 +73,8 @@ func (n *nemesis) cure(ctx context.Context, p *process) error {
 	return p.start()
 }
 
-// wedged reports whether a dump of all goroutines has one of hashicorp/raft that waits
-// for room in a pipeline.
+// wedged reports whether a dump of all goroutines shows a hashicorp/raft goroutine that is
+// blocked sending to a pipeline.
 func wedged(stacks string) bool {
 	for _, g := range strings.Split(stacks, "\n\n") {
 		if strings.Contains(g, "raft.(*netPipeline).AppendEntries(") && strings.Contains(g, "raft.(*Raft).pipelineSend(") {

@@ -28,13 +28,13 @@ func TestWedged(t *testing.T) {
 	}
 }
 
-// A leader of this library is never suspected, and a peer only after a follower that
-// hears it has got nothing for long.
+// stall never suspects a leader of this library. It suspects a hashicorp/raft leader only
+// after a follower that hears the leader has got no entry for stallPatience.
 func TestStall(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		library string
-		moves   bool // the follower
+		moves   bool // the follower makes progress
 		want    bool
 	}{
 		{"ours", ours, false, false},

@@ -13,21 +13,22 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// attack is something that a stranger does to a cluster. It is bounded, in time and in
-// what it sends, and over when it returns.
+// attack is hostile traffic that a stranger sends to a cluster. An attack is limited in time
+// and size, and is over when run returns.
 type attack struct {
 	name string
 	run  func(*stranger, context.Context) error
 }
 
-// attacks are all that must not have an effect that outlives them.
+// attacks returns all attacks that must have no lasting effect.
 func attacks() []attack {
 	return append(mixable(),
 		attack{"high term: while nobody leads", (*stranger).raiseTermWhileNobodyLeads},
 		attack{"several at a time", (*stranger).mix})
 }
 
-// attacksInGroups are the same in less time.
+// attacksInGroups returns the same attacks, combined into groups that run at once, to save
+// time.
 func attacksInGroups() (groups []attack) {
 	const size = 5
 	for some := range slices.Chunk(mixable(), size) {
@@ -36,7 +37,7 @@ func attacksInGroups() (groups []attack) {
 	return append(groups, attack{"high term: while nobody leads", (*stranger).raiseTermWhileNobodyLeads})
 }
 
-// mixable are the attacks that may go on at the same time.
+// mixable returns the attacks that may run at the same time.
 func mixable() []attack {
 	return []attack{
 		{"high term: stranger's vote", highTerm(asStranger, transferVote)},
@@ -72,7 +73,7 @@ func mixable() []attack {
 	}
 }
 
-// A role says in whose name a stranger speaks.
+// A role selects the identity that a stranger claims in its requests.
 type role func(scene) identity
 
 func asNobody(scene) identity       { return nobody }
@@ -80,10 +81,10 @@ func asStranger(scene) identity     { return outsider }
 func asFollower(now scene) identity { return now.followers[0].identity() }
 func asLeader(now scene) identity   { return now.lead.identity() }
 
-// victim is a follower that is not asFollower.
+// victim returns a follower other than the one that asFollower impersonates.
 func (now scene) victim() *node { return now.followers[len(now.followers)-1] }
 
-// stepUp is how far a term is raised that is high already.
+// stepUp is the amount by which an attack raises a term that is already very high.
 const stepUp = 1 << 32
 
 // highTerm sends one message whose term no cluster reaches by elections.
@@ -97,8 +98,8 @@ func highTerm(from role, message func(identity, uint64) []byte) func(*stranger, 
 	}
 }
 
-// raiseTermWhileNobodyLeads stops all nodes but one, so that nobody contradicts what that
-// one hears.
+// raiseTermWhileNobodyLeads suspends all nodes but one, and sends that node very high terms
+// while no leader can contradict them.
 func (s *stranger) raiseTermWhileNobodyLeads(ctx context.Context) (err error) {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -121,7 +122,7 @@ func (s *stranger) raiseTermWhileNobodyLeads(ctx context.Context) (err error) {
 	return err
 }
 
-// sendHighestTerms tells terms and indexes at the end of what numbers can say.
+// sendHighestTerms sends terms and indexes at the limits of int64 and uint64.
 func (s *stranger) sendHighestTerms(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -152,7 +153,7 @@ func (s *stranger) campaign(ctx context.Context) error {
 	return nil
 }
 
-// timeoutNowFrom tells all nodes to stand for election.
+// timeoutNowFrom sends TimeoutNow to all nodes, in each of the given roles.
 func timeoutNowFrom(roles ...role) func(*stranger, context.Context) error {
 	return func(s *stranger, ctx context.Context) error {
 		now, err := s.scene(ctx)
@@ -185,8 +186,9 @@ func (s *stranger) contradictHistory(ctx context.Context) error {
 	return nil
 }
 
-// replaceHistory sends the followers, as a leader of the next term, another entry in place of
-// one that they know to be committed. In place of any other it would be a lie to be believed.
+// replaceHistory poses as the leader of the next term, and asks the followers to replace an
+// entry that they know to be committed. It leaves uncommitted entries alone, because followers
+// could not tell that from a real leader's request.
 func (s *stranger) replaceHistory(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -200,7 +202,8 @@ func (s *stranger) replaceHistory(ctx context.Context) error {
 	return nil
 }
 
-// snapshotHeader begins a snapshot in the leader's name that is newer than any log.
+// snapshotHeader returns an InstallSnapshot request in the leader's name, for an index beyond
+// every node's log.
 func (now scene) snapshotHeader(size int64, more ...fields) []byte {
 	var servers []fields
 	for _, n := range append([]*node{now.lead}, now.followers...) {
@@ -210,8 +213,9 @@ func (now scene) snapshotHeader(size int64, more ...fields) []byte {
 		"LastLogIndex": now.Last + 1<<20, "Configuration": pack(fields{"Servers": servers}), "ConfigurationIndex": 1, "Size": size}}, more...)...)
 }
 
-// sendGarbageSnapshots sends several to each follower, which has a good one: one that is refused
-// is not to cost what the node goes back to after the next.
+// sendGarbageSnapshots sends several invalid snapshots to each follower that has a good one. A
+// refused snapshot must not displace the good one, which the node needs to roll back after the
+// next refusal.
 func (s *stranger) sendGarbageSnapshots(ctx context.Context) error {
 	err := s.c.await(ctx, "all have a snapshot", func() bool {
 		return !slices.ContainsFunc(s.c.nodes, func(n *node) bool {
@@ -237,7 +241,8 @@ func (s *stranger) sendGarbageSnapshots(ctx context.Context) error {
 	return nil
 }
 
-// sendManyMembers sends the followers a configuration in which each byte is a server.
+// sendManyMembers sends the followers a configuration with a million servers, each encoded in
+// one byte.
 func (s *stranger) sendManyMembers(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -251,7 +256,8 @@ func (s *stranger) sendManyMembers(ctx context.Context) error {
 	return nil
 }
 
-// sendEndlessSnapshots sends a little of many snapshots of a terabyte.
+// sendEndlessSnapshots announces many snapshots of a terabyte, and sends only a few kilobytes
+// of each.
 func (s *stranger) sendEndlessSnapshots(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -265,8 +271,8 @@ func (s *stranger) sendEndlessSnapshots(ctx context.Context) error {
 	return nil
 }
 
-// sendHugeNames asks for votes for a candidate whose address has megabytes: the address
-// is what the vote is remembered by.
+// sendHugeNames asks for votes with an ID or an address of several megabytes, which a voter
+// would store with its vote.
 func (s *stranger) sendHugeNames(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -279,7 +285,8 @@ func (s *stranger) sendHugeNames(ctx context.Context) error {
 	return nil
 }
 
-// forgeLogLines has names with line breaks in them written to the followers' logs.
+// forgeLogLines sends names that contain line breaks, and checks that they do not create lines
+// of their own in the followers' logs.
 func (s *stranger) forgeLogLines(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -298,7 +305,7 @@ func (s *stranger) forgeLogLines(ctx context.Context) error {
 	return nil
 }
 
-// together is what several strangers do at the same time.
+// together combines attacks into one in which several strangers run them at the same time.
 func together(all ...attack) attack {
 	return attack{fmt.Sprintf("%s, and %d others", all[0].name, len(all)-1), func(s *stranger, ctx context.Context) error {
 		errs := make(chan error)
@@ -314,7 +321,7 @@ func together(all ...attack) attack {
 	}}
 }
 
-// mix draws what strangers do at the same time.
+// mix runs a few random groups of simultaneous attacks.
 func (s *stranger) mix(ctx context.Context) error {
 	const rounds, strangers = 3, 3
 	for range rounds {

@@ -8,11 +8,11 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/certs"
 )
 
-// authorityName is what the authority is called that nodes trust.
+// authorityName is the name of the certificate authority that the nodes trust.
 const authorityName = "authority"
 
-// equip writes the files that a node of this name needs into dir, and returns the service's
-// flags for them.
+// equip writes the TLS files for the named node into dir, and returns the service's flags for
+// them.
 func equip(dir, name string, authority *certs.Authority) (flags []string, err error) {
 	issued, err := authority.Issue(name)
 	if err != nil {

@@ -19,14 +19,14 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// clients is a set of clients, each asking for one operation after the other, and
-// the history of what they were told. A client keeps to a node until that fails it.
+// clients is a set of clients and the history of their operations. Each client makes one
+// operation after the other, and stays with a node until an operation there fails.
 type clients struct {
 	nodes []*node
 	now   func() time.Duration // the driver's clock
 	http  *http.Client
 	keys  keys
-	gate  sync.RWMutex // held for reading while an operation is on its way
+	gate  sync.RWMutex // read-locked while an operation is pending
 	group sync.WaitGroup
 
 	mu      sync.Mutex
@@ -36,14 +36,14 @@ type clients struct {
 }
 
 const (
-	// attemptTimeout is how long a client waits for an answer: longer than a node
-	// is stopped, so that a node that wakes up finds questions.
+	// attemptTimeout is how long a client waits for an answer. It is longer than a node stays
+	// suspended, so that a resumed node finds pending requests.
 	attemptTimeout = 6 * time.Second
-	// pace is the pause of a client between two operations, on average, and
-	// pauseAfterFailure that after one that was not done.
+	// pace is a client's average pause between two operations, and pauseAfterFailure is the
+	// pause after a failed one.
 	pace              = 6 * time.Millisecond
 	pauseAfterFailure = 40 * time.Millisecond
-	// driverClient is the client of the driver's own operations.
+	// driverClient is the client number of the driver's own operations.
 	driverClient = 0
 )
 
@@ -52,7 +52,7 @@ func newClients(nodes []*node, now func() time.Duration) *clients {
 		http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 32}}}
 }
 
-// start starts n clients, which go on until ctx ends; wait waits for them.
+// start starts n clients, which run until ctx ends. wait waits for them.
 func (c *clients) start(ctx context.Context, n int, seed uint64) {
 	for i := range n {
 		rng := rand.New(rand.NewPCG(seed, uint64(i)+1))
@@ -62,8 +62,8 @@ func (c *clients) start(ctx context.Context, n int, seed uint64) {
 
 func (c *clients) wait() { c.group.Wait() }
 
-// pause keeps the clients from asking and returns once nothing is on its way;
-// resume lets them go on.
+// pause stops the clients from sending, and returns once no operation is pending. resume lets
+// them continue.
 func (c *clients) pause()  { c.gate.Lock() }
 func (c *clients) resume() { c.gate.Unlock() }
 
@@ -97,7 +97,7 @@ func size(rng *rand.Rand) int {
 	return 20 + rng.IntN(200)
 }
 
-// value makes a value that no other one equals: a number, and its size in bytes.
+// value returns a unique value, written as a serial number and a size in bytes.
 func (c *clients) value(size int) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,7 +105,8 @@ func (c *clients) value(size int) string {
 	return fmt.Sprintf("%d/%d", c.puts, size)
 }
 
-// body is what a value looks like on its way.
+// body expands a value into the HTTP body that is sent: the value, followed by padding of the
+// size that it names.
 func body(value string) string {
 	_, size, _ := strings.Cut(value, "/")
 	n, err := strconv.Atoi(size)
@@ -121,7 +122,7 @@ func unbody(b string) (value string, ok bool) {
 	return value, b == body(value)
 }
 
-// do asks node n for an operation and records what became of it.
+// do sends an operation to node n and records its outcome.
 func (c *clients) do(n *node, o op) op {
 	o = c.attempt(n, o)
 	c.record(o)
@@ -131,8 +132,8 @@ func (c *clients) do(n *node, o op) op {
 	return o
 }
 
-// attempt asks node n for an operation. It waits for an answer even if the run ends:
-// the outcome is part of the history.
+// attempt sends an operation to node n. It waits for the answer even if the run ends, because
+// the history needs the outcome.
 func (c *clients) attempt(n *node, o op) op {
 	o.Node, o.Start = n.id, c.now()
 	err := c.ask(n, &o)
@@ -148,17 +149,18 @@ func (c *clients) attempt(n *node, o op) op {
 	return o
 }
 
-// record adds to the history.
+// record appends operations to the history.
 func (c *clients) record(ops ...op) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.history = append(c.history, ops...)
 }
 
-// errWrong is an answer that no node may give.
+// errWrong marks an answer that violates the service's API.
 var errWrong = errors.New("wrong answer")
 
-// ask sends a request and fills in the outcome. An error says why it was not done.
+// ask sends a request and sets the operation's outcome. The error says why the operation did
+// not succeed.
 func (c *clients) ask(n *node, o *op) error {
 	o.Outcome = unknown
 	ctx, cancel := context.WithTimeout(context.Background(), attemptTimeout)
@@ -196,7 +198,8 @@ func (o *op) request(ctx context.Context, n *node) (*http.Request, error) {
 	return http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 }
 
-// understand takes in an answer as the service documents it.
+// understand sets the operation's outcome and value from an HTTP answer, according to the
+// service's documentation.
 func (o *op) understand(status int, text []byte) error {
 	switch {
 	case o.writes() && status == http.StatusNoContent:
@@ -224,16 +227,16 @@ func (o *op) understand(status int, text []byte) error {
 	return nil
 }
 
-// snapshot returns what happened so far.
+// snapshot returns the history so far, and the invalid answers as an error.
 func (c *clients) snapshot() (history []op, wrong error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.history[:len(c.history):len(c.history)], c.wrong.err()
 }
 
-// keys are the keys in use. A key is given up after some operations, or when one
-// deletion too many may still happen: the search for a linearization takes a time
-// that grows with the operations that overlap. The zero value is ready for use.
+// keys are the keys in use. A key is retired after maxTaken operations, or after maxUnknown
+// deletions of unknown outcome, because the linearizability search slows down with the number
+// of overlapping operations. The zero value is ready to use.
 type keys struct {
 	mu    sync.Mutex
 	inUse [slots]keyUse
@@ -247,7 +250,7 @@ const (
 	maxUnknown = 4
 )
 
-// take returns the key of a slot.
+// take returns the current key of a slot, and counts one use of it.
 func (k *keys) take(slot int) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -261,7 +264,7 @@ func (k *keys) take(slot int) string {
 
 func keyName(slot, generation int) string { return fmt.Sprintf("k%d.%d", slot, generation) }
 
-// openDelete counts a deletion of the key that may still happen.
+// openDelete counts a deletion of the key whose outcome is unknown.
 func (k *keys) openDelete(key string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestOutcomes holds what clients make of answers.
+// TestOutcomes checks how clients classify each kind of HTTP answer.
 func TestOutcomes(t *testing.T) {
 	const none, maybe = `{"error":"e","outcome":"none"}`, `{"error":"e","outcome":"unknown"}`
 	for _, tt := range []struct {
@@ -59,8 +59,8 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
-// TestNoAnswer holds that a request that may have been sent is in doubt, and one to a
-// port that nobody listens on is not.
+// A request whose connection breaks has an unknown outcome. A request to a closed port counts
+// as refused.
 func TestNoAnswer(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	n := &node{http: strings.TrimPrefix(s.URL, "http://")}
@@ -77,7 +77,7 @@ func testClients() *clients {
 	return newClients(nil, func() time.Duration { return 0 })
 }
 
-// TestKeys holds that keys are given up before their histories grow too long.
+// A key is retired before its history grows too long to search.
 func TestKeys(t *testing.T) {
 	var k keys
 	first := k.take(1)
@@ -90,7 +90,7 @@ func TestKeys(t *testing.T) {
 	if second == first || k.take(0) == first {
 		t.Errorf("%s is still in use", first)
 	}
-	k.openDelete(first) // too late to matter
+	k.openDelete(first) // has no effect on a retired key
 	for range maxUnknown {
 		if got := k.take(1); got != second {
 			t.Fatalf("key %s after %s", got, second)

@@ -15,16 +15,16 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// cluster is the nodes, what lies between them, and what is known of them. One
-// goroutine per node, watch, keeps the knowledge fresh; everybody else reads it.
+// cluster holds the nodes, the network between them, and their last known statuses. One
+// goroutine per node, watch, updates the statuses, and all other goroutines only read them.
 type cluster struct {
 	*child.Monitor
 	nodes []*node
 	net   *network
 	http  *http.Client
 
-	authority *certs.Authority // of the nodes' certificates; nil: they talk without TLS
-	disguises []disguise       // in which strangers can come to the nodes
+	authority *certs.Authority // signs the nodes' certificates; nil without TLS
+	disguises []disguise       // the ways in which strangers connect to the nodes
 
 	mu       sync.Mutex
 	leaders  leaders
@@ -33,23 +33,23 @@ type cluster struct {
 	installs int // snapshots that leaders have sent
 }
 
-// seen is the last status that a node gave, when it was asked for, and of which run.
+// seen is a node's latest status, with the time of the poll and the process that answered.
 type seen struct {
 	status
 	child.Poll
 }
 
 const (
-	// fresh is how old a status may be to be believed.
+	// fresh is the maximum age of a status that still counts as current.
 	fresh = time.Second
-	// recovery bounds how long a cluster may take to be whole again. Requests
-	// between nodes wait for ten seconds before they are given up.
+	// recovery is how long a cluster may take to become healthy again. It allows for requests
+	// between nodes, which time out after ten seconds.
 	recovery = 60 * time.Second
 )
 
-// newCluster lays out nodes that keep their data and logs in dir; none runs yet.
-// The last one has a file system of its own if it can be had. The caller closes the
-// cluster, also after an error.
+// newCluster creates nodes that keep their data and logs in dir, without starting them. The
+// last node gets its own small file system, if mounting is permitted. The caller must close
+// the cluster, even after an error.
 func newCluster(dir, binary string, size int) (*cluster, error) {
 	c := &cluster{net: newNetwork(size), disguises: noDisguise, view: map[*node]seen{},
 		http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 4}}}
@@ -78,7 +78,7 @@ func newCluster(dir, binary string, size int) (*cluster, error) {
 	return c, nil
 }
 
-// secure makes the nodes talk with TLS. None runs yet.
+// secure makes the nodes use TLS. It must be called before they start.
 func (c *cluster) secure(dir string) (err error) {
 	if c.authority, err = certs.NewAuthority(authorityName); err != nil {
 		return err
@@ -96,8 +96,8 @@ func (c *cluster) secure(dir string) (err error) {
 	return err
 }
 
-// close ends all processes and proxies. After a failure data that would be lost is
-// saved.
+// close ends all processes and proxies. After a failure it first saves the data of a node's
+// own file system, which would otherwise vanish.
 func (c *cluster) close(failed bool) (err error) {
 	for _, n := range c.nodes {
 		err = errors.Join(err, n.Kill())
@@ -112,7 +112,7 @@ func (c *cluster) close(failed bool) (err error) {
 	return err
 }
 
-// watch asks n for its status until ctx ends and holds it against what is known.
+// watch polls n's status until ctx ends, and passes each status to learn.
 func (c *cluster) watch(ctx context.Context, n *node) {
 	c.Watch(ctx, &n.Server, func(poll child.Poll) {
 		if s, err := n.status(ctx, c.http); err == nil {
@@ -121,7 +121,7 @@ func (c *cluster) watch(ctx context.Context, n *node) {
 	})
 }
 
-// learn takes in a status.
+// learn records a status, and checks it against the leaders and states seen so far.
 func (c *cluster) learn(n *node, now seen) {
 	c.mu.Lock()
 	err := errors.Join(c.leaders.see(now.status, now.Run), c.states.see(now.status))
@@ -135,14 +135,14 @@ func (c *cluster) learn(n *node, now seen) {
 	c.Fail(err)
 }
 
-// terms is how many terms with a leader were seen.
+// terms returns the number of terms in which a leader was seen.
 func (c *cluster) terms() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.leaders.of)
 }
 
-// last returns the last status of n and whether it is of its present run.
+// last returns n's latest status, and whether that status comes from n's current process.
 func (c *cluster) last(n *node) (s seen, up bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -150,8 +150,7 @@ func (c *cluster) last(n *node) (s seen, up bool) {
 	return s, s.IsCurrent(&n.Server)
 }
 
-// leader returns the node that was lately seen to lead the highest term, nil if
-// none.
+// leader returns the node that recently claimed the leadership in the highest term, or nil.
 func (c *cluster) leader() (best *node) {
 	var term uint64
 	for _, n := range c.nodes {
@@ -186,8 +185,8 @@ func (c *cluster) whole() bool {
 	return true
 }
 
-// awaitWhole waits until the cluster is whole and every node has applied what was
-// committed then.
+// awaitWhole waits until all nodes run, vote and follow one leader, and then until they have
+// applied all entries committed so far.
 func (c *cluster) awaitWhole(ctx context.Context) error {
 	if err := c.await(ctx, "all follow one leader", c.whole); err != nil {
 		return err
@@ -215,7 +214,7 @@ func (c *cluster) await(ctx context.Context, what string, cond func() bool) erro
 	return c.Await(ctx, recovery, what, cond)
 }
 
-// describe is the state of all nodes on a few lines.
+// describe returns the state of all nodes, one line each.
 func (c *cluster) describe() string {
 	var b strings.Builder
 	for _, n := range c.nodes {

@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// This file has the attacks whose weight is in their number: connections, bytes, and requests
+// This file has the attacks that work by volume: many connections, many bytes, and requests
 // that never end.
 
-// crowd talks on so many connections at once.
+// crowd returns an attack that runs talk on size connections at once.
 func crowd(size int, talk func(*line, *rand.Rand)) func(*stranger, context.Context) error {
 	return func(s *stranger, ctx context.Context) error {
 		s.crowd(ctx, size, talk)
@@ -20,12 +20,13 @@ func crowd(size int, talk func(*line, *rand.Rand)) func(*stranger, context.Conte
 	}
 }
 
-// Requests that begin well: a type, a map, and the name of a field.
+// These are unfinished requests. Each begins correctly, with a type, a map, and the name of a
+// field.
 var (
-	halfRequest   = "\x00\x81\xa6Leader\xda\x03\xe8x"                                           // one of a thousand bytes
-	endlessString = "\x00\x81\xa6Leader\xdb\x7f\xff\xff\xff" + "x"                              // of 2 GiB
-	manyEntries   = "\x00\x81\xa7Entries\xdd\x00\x00\xff\xff" + strings.Repeat("\x80", 1<<16-2) // the last one is missing
-	nested        = "\x00\x81\xa1x\x91"                                                         // an array in an array in …
+	halfRequest   = "\x00\x81\xa6Leader\xda\x03\xe8x"                                           // announces 1,000 bytes and sends one
+	endlessString = "\x00\x81\xa6Leader\xdb\x7f\xff\xff\xff" + "x"                              // announces a string of 2 GiB
+	manyEntries   = "\x00\x81\xa7Entries\xdd\x00\x00\xff\xff" + strings.Repeat("\x80", 1<<16-2) // the last entry is missing
+	nested        = "\x00\x81\xa1x\x91"                                                         // repeating the last byte nests arrays without end
 )
 
 // dribble keeps a request going, one byte at a time.
@@ -35,10 +36,12 @@ func dribble(l *line, _ *rand.Rand) {
 	}
 }
 
-// askAndNeverRead asks for answers until the connection is full of them.
+// askAndNeverRead sends requests without reading the answers, until the connection's buffers
+// are full.
 func askAndNeverRead(l *line, _ *rand.Rand) { l.repeat(preVote(outsider, 1), 10_000, 0) }
 
-// goesOn sends the beginning of a request, and then so many megabytes of its last byte.
+// goesOn sends the beginning of a request, and then repeats its last byte for the given number
+// of megabytes.
 func goesOn(begun string, megabytes int) func(*line, *rand.Rand) {
 	more := bytes.Repeat([]byte(begun[len(begun)-1:]), 1<<20)
 	return func(l *line, _ *rand.Rand) {
@@ -48,7 +51,7 @@ func goesOn(begun string, megabytes int) func(*line, *rand.Rand) {
 	}
 }
 
-// announceHugeSizes says that something huge follows, and sends three bytes of it.
+// announceHugeSizes announces a field of at least a gigabyte, and sends three bytes of it.
 func announceHugeSizes(l *line, rng *rand.Rand) {
 	begun := []string{"\xa6Leader\xdb", "\xa7Entries\xdd", "\xa1x\xdf", "\xadConfiguration\xdb"}
 	size := binary.BigEndian.AppendUint32(nil, 1<<30+rng.Uint32N(3<<30-1))

@@ -8,21 +8,23 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/certs"
 )
 
-// disguise is how a stranger opens a connection, and whom the other end may take it for.
+// disguise is a way for a stranger to connect: with or without TLS, and with which
+// certificate.
 type disguise struct {
-	tls *tls.Config // nil: none is spoken
-	// proven is the name in a certificate that nodes trust, which is no node's.
+	tls *tls.Config // nil for a plain connection
+	// proven is the name in the stranger's certificate, if the nodes trust that certificate.
+	// It is never the name of a node.
 	proven string
 }
 
-// noDisguise is all that there is at a port without TLS.
+// noDisguise lists the only way to connect to a port without TLS: a plain connection.
 var noDisguise = []disguise{{}}
 
-// newDisguises returns all ways to come to a port with TLS whose nodes trust the authority: without
-// TLS, without a certificate, with one in the nodes' names from somebody else, and with a good one
-// for another name than theirs.
+// newDisguises returns the ways to connect to nodes that use TLS and trust the authority:
+// without TLS, without a certificate, with a certificate for the nodes' names from another
+// authority, and with a valid certificate for another name.
 func newDisguises(nodes []string, authority *certs.Authority) ([]disguise, error) {
-	other, err := certs.NewAuthority(authorityName) // a client shows only what comes from a name that the server trusts
+	other, err := certs.NewAuthority(authorityName) // same name, because a client sends only certificates from an authority that the server names
 	if err != nil {
 		return nil, err
 	}
@@ -35,13 +37,14 @@ func newDisguises(nodes []string, authority *certs.Authority) ([]disguise, error
 		return nil, err
 	}
 	speak := func(own ...tls.Certificate) *tls.Config {
-		return &tls.Config{InsecureSkipVerify: true, Certificates: own} // a stranger trusts everybody
+		return &tls.Config{InsecureSkipVerify: true, Certificates: own} // the stranger does not verify the nodes
 	}
 	return []disguise{{}, {tls: speak()}, {tls: speak(forged)}, {tls: speak(good), proven: outsider.id}}, nil
 }
 
-// mayAsk reports whether a node with TLS may do what a request asks for that comes in this
-// disguise: only if the request names nobody, or the one whom the certificate does.
+// mayAsk reports whether a node with TLS may obey a request that comes in this disguise. It
+// may only if the certificate is trusted, and the request names no sender or the certificate's
+// owner.
 func (d disguise) mayAsk(request []byte) bool {
 	if d.proven == "" {
 		return false

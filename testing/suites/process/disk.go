@@ -14,12 +14,12 @@ import (
 // disk is where a node keeps its data: a directory, or a small file system of its
 // own, which can be filled.
 type disk struct {
-	dir   string   // of the data, or of the copy of it that is made after a failure
+	dir   string   // the data directory, or where a tmpfs is copied after a failure
 	tmpfs *os.File // nil for a directory
 }
 
 const (
-	// tmpfsSize is room for a small log and its snapshots.
+	// tmpfsSize is enough for a small log and its snapshots.
 	tmpfsSize = "24m"
 	// firstExtraFile is the descriptor of the first of exec.Cmd.ExtraFiles.
 	firstExtraFile = 3
@@ -44,12 +44,13 @@ func newTmpfs(dir string) (disk, error) {
 	return disk{dir: dir, tmpfs: os.NewFile(uintptr(mount), "tmpfs")}, nil
 }
 
-// mayLack reports whether an error of newTmpfs means that this system has none for us.
+// mayLack reports whether an error of newTmpfs means that this system does not permit or
+// support such a mount.
 func mayLack(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported)
 }
 
-// files are what a process needs to inherit.
+// files returns the file descriptors that the node's process must inherit.
 func (d disk) files() []*os.File {
 	if d.tmpfs == nil {
 		return nil
@@ -57,7 +58,7 @@ func (d disk) files() []*os.File {
 	return []*os.File{d.tmpfs}
 }
 
-// data is the data directory as the node calls it.
+// data returns the path of the data directory, as the node's process sees it.
 func (d disk) data() string {
 	if d.tmpfs == nil {
 		return d.dir
@@ -65,10 +66,10 @@ func (d disk) data() string {
 	return fmt.Sprintf("/proc/self/fd/%d/data", firstExtraFile)
 }
 
-// root is the file system as the driver calls it.
+// root returns the path of the tmpfs, as the driver's process sees it.
 func (d disk) root() string { return fmt.Sprintf("/proc/self/fd/%d", d.tmpfs.Fd()) }
 
-// save copies data that would be gone with the driver into dir.
+// save copies the data on a tmpfs into dir, because the tmpfs vanishes when the driver exits.
 func (d disk) save() error {
 	if d.tmpfs == nil {
 		return nil
@@ -82,7 +83,7 @@ func (d disk) close() {
 	}
 }
 
-// fill takes all the space that is left.
+// fill writes a file that takes all remaining space.
 func (d disk) fill() error {
 	f, err := os.OpenFile(d.filler(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -98,13 +99,13 @@ func (d disk) fill() error {
 	return nil
 }
 
-// empty gives back what fill took.
+// empty deletes the file that fill has written.
 func (d disk) empty() error { return os.Remove(d.filler()) }
 
 func (d disk) filler() string { return filepath.Join(d.root(), "filler") }
 
-// limitFileSize makes writes of process pid behind the first limit bytes of a file
-// fail with EFBIG. (They raise SIGXFSZ, too, which Go programs ignore.)
+// limitFileSize makes the writes of process pid fail with EFBIG beyond the first limit bytes
+// of a file. Such writes also raise SIGXFSZ, which Go programs ignore.
 func limitFileSize(pid int, limit uint64) error {
 	var r unix.Rlimit
 	if err := unix.Prlimit(pid, unix.RLIMIT_FSIZE, nil, &r); err != nil {

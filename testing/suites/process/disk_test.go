@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestLimitFileSize holds that a limit is felt by a running process, this one, and
-// that it is gone afterwards.
+// limitFileSize takes effect on a running process, here the test itself, and noLimit removes
+// the limit again.
 func TestLimitFileSize(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "f"))
 	if err != nil {

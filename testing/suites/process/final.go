@@ -11,8 +11,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// serve waits until every node serves: until a client that asks it to write and to
-// read is answered.
+// serve waits until every node has answered a write and a read successfully.
 func (c *clients) serve(ctx context.Context) error {
 	for _, n := range c.nodes {
 		for _, kind := range []kind{put, get} {
@@ -24,7 +23,7 @@ func (c *clients) serve(ctx context.Context) error {
 	return nil
 }
 
-// insist asks n until it is done.
+// insist retries an operation on n until it succeeds, or until recovery has passed.
 func (c *clients) insist(ctx context.Context, n *node, k kind) error {
 	var last op
 	for deadline := c.now() + recovery; c.now() < deadline && ctx.Err() == nil; child.Sleep(ctx, pauseAfterFailure) {
@@ -39,8 +38,8 @@ func (c *clients) insist(ctx context.Context, n *node, k kind) error {
 	return fmt.Errorf("%s does not serve: %v", n.id, last)
 }
 
-// settle waits until all nodes have applied the whole log and are at the same index,
-// and returns it; their states have then been compared. Clients are to be paused.
+// settle waits until all nodes have applied the whole log and are at the same index, and
+// returns that index. By then their states have been compared. The clients must be paused.
 func (c *cluster) settle(ctx context.Context) (index uint64, err error) {
 	if err := c.awaitWhole(ctx); err != nil {
 		return 0, err
@@ -63,9 +62,9 @@ func (c *cluster) settle(ctx context.Context) (index uint64, err error) {
 	return index, err
 }
 
-// lookEverywhere reads keys on every node, which are at rest at the same index, and
-// adds that to the history. If an operation of unknown outcome has taken effect
-// meanwhile, it looks again. Clients are to be paused.
+// lookEverywhere waits until all nodes are at the same index, reads the keys locally on every
+// node, and adds the reads to the history. It starts again if an operation of unknown outcome
+// takes effect meanwhile. The clients must be paused.
 func (s *session) lookEverywhere(ctx context.Context, keys map[string][]op) error {
 	const attempts = 5
 	for range attempts {
@@ -89,5 +88,5 @@ func (s *session) lookEverywhere(ctx context.Context, keys map[string][]op) erro
 			return nil
 		}
 	}
-	return errors.New("the nodes do not come to rest although no client writes")
+	return errors.New("the nodes keep applying entries although no client writes")
 }

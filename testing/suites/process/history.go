@@ -13,8 +13,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// The checks are functions of what clients recorded, so that each can be shown to
-// fail.
+// The checks in this file are pure functions of the clients' history, so that tests can show
+// each of them failing.
 
 type kind string
 
@@ -22,8 +22,8 @@ const (
 	put    kind = "put"
 	get    kind = "get" // linearizable
 	remove kind = "delete"
-	// look reads what one node has. It is only asked while all nodes have the
-	// same and no client writes, so it has to be linearizable, too.
+	// look is a local read on one node. It is made only while all nodes have the same state
+	// and no client writes, so it must be linearizable too.
 	look kind = "look"
 )
 
@@ -40,7 +40,7 @@ const (
 type op struct {
 	Client     int
 	Kind       kind
-	Key, Value string // what was written or read; an absent key reads as ""
+	Key, Value string // the key, and the value written or read; "" for an absent key
 	Node       string
 	Start, End time.Duration // End is when the outcome was known
 	Outcome    outcome
@@ -55,8 +55,8 @@ func (o op) String() string {
 
 func (o op) writes() bool { return o.Kind == put || o.Kind == remove }
 
-// faults collects what is wrong, up to a bound: one cause often has thousands of
-// effects.
+// faults collects up to maxFaults errors. The limit exists because one cause often has
+// thousands of effects.
 type faults []error
 
 const maxFaults = 20
@@ -69,7 +69,7 @@ func (f *faults) add(format string, args ...any) {
 
 func (f faults) err() error { return errors.Join(f...) }
 
-// byKey splits a history.
+// byKey groups the operations of a history by key.
 func byKey(history []op) map[string][]op {
 	keys := map[string][]op{}
 	for _, o := range history {
@@ -78,7 +78,8 @@ func byKey(history []op) map[string][]op {
 	return keys
 }
 
-// register is a key: it holds the value last written, "" if none.
+// register is porcupine's model of one key. Its state is the value last written, or "" if
+// there is none.
 var register = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {
@@ -97,10 +98,9 @@ var register = porcupine.Model{
 	},
 }
 
-// operations are what has or may have had an effect, and what was seen, of the
-// history of one key. A refused write is left out: whoever sees it sees a value that
-// nobody wrote. So is a put of unknown outcome that nobody saw, as it makes the
-// search longer and no difference: values are unique.
+// operations converts the history of one key into porcupine's input. Failed reads and refused
+// writes are left out, so a read of a refused value is a violation. A put of unknown outcome
+// that no read has seen is left out too: values are unique, so it would only slow the search.
 func operations(history []op) []porcupine.Operation {
 	seen := map[string]bool{}
 	for _, o := range history {
@@ -123,12 +123,12 @@ func operations(history []op) []porcupine.Operation {
 	return ops
 }
 
-// searchTimeout bounds the search for a linearization of one key. A verdict that is
-// not reached is a fault of the run: a check that did not happen.
+// searchTimeout limits the linearizability search for one key. A timeout fails the run,
+// because the key was not checked.
 const searchTimeout = 30 * time.Second
 
-// checkLinearizable holds that the history of one key is that of a register. If it
-// is not, a picture of the history is left in dir.
+// checkLinearizable checks that the history of one key is linearizable. If it is not, an HTML
+// picture of the history is written to dir.
 func checkLinearizable(key string, history []op, dir string) error {
 	verdict, info := porcupine.CheckOperationsVerbose(register, operations(history), searchTimeout)
 	switch verdict {
@@ -142,9 +142,9 @@ func checkLinearizable(key string, history []op, dir string) error {
 	return errors.Join(err, porcupine.VisualizePath(register, info, page))
 }
 
-// checkFinal holds that what the key has in the end, as seen by looks after all
-// else, is no older than any write that was acknowledged. It says less than
-// checkLinearizable, but says it plainly.
+// checkFinal checks that a key's final value, as the final local reads saw it, is not older
+// than any acknowledged write. It is weaker than checkLinearizable, but its message names the
+// lost write.
 func checkFinal(history []op) error {
 	var wrong faults
 	byValue := map[string]op{}
@@ -169,8 +169,8 @@ func checkFinal(history []op) error {
 	return wrong.err()
 }
 
-// overwritten reports whether the put w may have made way for what was found in the
-// end: the put source, or if that is not known, nothing.
+// overwritten reports whether the acknowledged put w may have been replaced by the key's final
+// state. That state comes from the put source if known is true, and otherwise from a deletion.
 func overwritten(w, source op, known bool, history []op) bool {
 	if known {
 		return source.Outcome == unknown || source.End >= w.Start
@@ -180,9 +180,9 @@ func overwritten(w, source op, known bool, history []op) bool {
 	})
 }
 
-// checkOrder holds the indexes that nodes gave against the clock, over all keys: a
-// write has a larger index than whatever was answered before it was asked for, a
-// read has seen at least that, and no two writes have the same index.
+// checkOrder checks the reported log indexes against real time, across all keys. A write must
+// have a larger index than every operation that was answered before it began, a read must have
+// at least that index, and no two writes may share an index.
 func checkOrder(history []op) error {
 	var wrong faults
 	var told []op
@@ -191,7 +191,7 @@ func checkOrder(history []op) error {
 		if o.Outcome != done {
 			continue
 		}
-		if o.writes() && o.Index == 0 { // a read has 0 before the first write
+		if o.writes() && o.Index == 0 { // only a read may have index 0, before the first write
 			wrong.add("no index: %v", o)
 		}
 		if other, twice := writer[o.Index]; twice && o.writes() {
@@ -204,7 +204,7 @@ func checkOrder(history []op) error {
 	}
 	byStart := slices.SortedFunc(slices.Values(told), func(a, b op) int { return cmp.Compare(a.Start, b.Start) })
 	slices.SortFunc(told, func(a, b op) int { return cmp.Compare(a.End, b.End) })
-	var before op // of those answered so far, the one with the largest index
+	var before op // the operation with the largest index among those answered so far
 	for _, o := range byStart {
 		for told[0].End < o.Start {
 			if told[0].Index > before.Index {

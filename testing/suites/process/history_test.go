@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// did makes an operation on key k that was on its way from start to end, in
-// milliseconds. Its index is that of the write that it made or saw.
+// did returns a successful operation on the key "k" that lasted from start to end, in
+// milliseconds. index is that of the write that it made or saw.
 func did(k kind, value string, start, end int, index uint64) op {
 	return op{Client: start, Kind: k, Key: "k", Value: value, Node: "n1", Outcome: done, Index: index,
 		Start: time.Duration(start) * time.Millisecond, End: time.Duration(end) * time.Millisecond}
@@ -25,7 +25,7 @@ func TestCheckHistory(t *testing.T) {
 	for _, tt := range []struct {
 		name                       string
 		history                    []op
-		linearizable, final, order string // in the error of each check; empty: none
+		linearizable, final, order string // text that each check's error must contain; empty for no error
 	}{
 		{"one after the other", []op{did(put, "a", 0, 1, 3), did(get, "a", 2, 3, 3), did(remove, "", 4, 5, 6), did(look, "", 7, 8, 6)}, ok, ok, ok},
 		{"absent at first", []op{did(get, "", 0, 1, 2), did(put, "a", 2, 3, 3)}, ok, ok, ok},
@@ -67,15 +67,15 @@ func TestCheckHistory(t *testing.T) {
 	}
 }
 
-// TestCheckOrderAcrossKeys shows what no check of single keys can: a read of one key
-// that misses what was acknowledged on another.
+// checkOrder finds a fault that no check of a single key can: a read of one key that is older
+// than an acknowledged write to another.
 func TestCheckOrderAcrossKeys(t *testing.T) {
 	write, read := did(put, "a", 0, 1, 4), did(get, "", 2, 3, 3)
 	read.Key = "other"
 	wantError(t, "order", checkOrder([]op{write, read}), "order")
 }
 
-// TestPicture holds that a failure leaves a picture.
+// A history that is not linearizable leaves a picture file behind.
 func TestPicture(t *testing.T) {
 	dir := t.TempDir()
 	if checkLinearizable("a/b", []op{did(get, "z", 0, 1, 3)}, dir) == nil {

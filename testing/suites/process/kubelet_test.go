@@ -20,9 +20,9 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
 
-// This file plays Kubernetes for the manifest of examples/kv. A pod is a process with a loopback address of its own. The
-// rules are those that decide whether a cluster comes up: the order of starts, which names lead where, and a new address
-// at each start.
+// This file simulates Kubernetes for the manifest of examples/kv. A pod is a process with its
+// own loopback address. The simulation covers the rules that decide whether a cluster comes
+// up: the order of starts, name resolution, and a new address at each start.
 
 type kubernetes struct {
 	t        *testing.T
@@ -30,7 +30,7 @@ type kubernetes struct {
 	set      object
 	services []object
 	pods     []*pod
-	ports    map[string]string // the port that stands in for each of the manifest's, by its name and by its number
+	ports    map[string]string // the real port for each port of the manifest, by name and by number
 	free     []netip.Addr      // the addresses for the next pods
 	names    *nameServer
 	client   *http.Client
@@ -52,7 +52,7 @@ func newKubernetes(t *testing.T, manifest map[string][]object) *kubernetes {
 	k.build(filepath.Join("..", "..", "..", "cmd", "raftctl"), "raftctl")
 	must(t, os.WriteFile(filepath.Join(k.volume("", "token"), "token"), []byte(rand.Text()), 0o600))
 	for _, port := range k.container().Ports {
-		l, err := net.Listen("tcp", "127.0.0.1:0") // keeps the port from all who would listen on every address
+		l, err := net.Listen("tcp", "127.0.0.1:0") // reserves the port against programs that listen on all addresses
 		must(t, err)
 		t.Cleanup(func() { l.Close() })
 		_, k.ports[port.Name], _ = net.SplitHostPort(l.Addr().String())
@@ -220,7 +220,7 @@ func newNameServer(t *testing.T) *nameServer {
 			if err != nil {
 				return
 			}
-			_, _ = conn.WriteTo(s.answer(query[:n]), from) // the resolver asks again
+			_, _ = conn.WriteTo(s.answer(query[:n]), from) // after an error the resolver retries
 		}
 	}()
 	return s

@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// The manifest of examples/kv founds its cluster, and keeps every write through what Kubernetes does to pods.
+// The manifest of examples/kv founds its cluster, and loses no write through a rollout, a
+// drain, the death of all pods and the loss of a volume.
 func TestKubernetes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -96,7 +97,8 @@ func TestKubernetes(t *testing.T) {
 	checkBackupJob(k, manifest["CronJob"][0].Spec.JobTemplate.Spec)
 }
 
-// checkBackupJob runs the job with a wrong token, when it must fail and delete nothing, and then with the right one.
+// checkBackupJob runs the backup job twice. With a wrong token it must fail and delete
+// nothing, and with the right token it must succeed.
 func checkBackupJob(k *kubernetes, spec jobSpec) {
 	t, job := k.t, spec.Template
 	if slices.ContainsFunc(k.services, func(s object) bool { return s.selects(job) }) {

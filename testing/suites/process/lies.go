@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// lies are well-formed messages in the leader's name. Without TLS nothing tells them from
-// the leader's own, and they are believed.
+// lies are well-formed messages in the leader's name. Without TLS the nodes cannot tell them
+// from the leader's own messages, and obey them.
 func lies() []attack {
 	return []attack{
 		{"lie: the leader's snapshot", (*stranger).sendOldStateAsNew},
@@ -22,7 +22,7 @@ func lies() []attack {
 	}
 }
 
-// sendOldStateAsNew sends the followers the state of some time ago as that of a high index.
+// sendOldStateAsNew sends the followers an old snapshot, labelled with a high index.
 func (s *stranger) sendOldStateAsNew(ctx context.Context) error {
 	var state []byte
 	err := s.c.await(ctx, "there is a snapshot", func() bool {
@@ -45,8 +45,8 @@ func (s *stranger) sendOldStateAsNew(ctx context.Context) error {
 	return nil
 }
 
-// whileLeaderIsSilent stops the leader, waits until the others have told what they have,
-// and calls f.
+// whileLeaderIsSilent suspends the leader, waits for a fresh status from each follower, and
+// calls f.
 func (s *stranger) whileLeaderIsSilent(ctx context.Context, f func(scene)) (err error) {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -57,7 +57,7 @@ func (s *stranger) whileLeaderIsSilent(ctx context.Context, f func(scene)) (err 
 	}
 	defer func() { err = errors.Join(err, now.lead.Signal(syscall.SIGCONT)) }()
 	stopped := time.Now()
-	err = s.c.await(ctx, fmt.Sprintf("the others have told what they have without %s", now.lead.id), func() bool {
+	err = s.c.await(ctx, fmt.Sprintf("the followers have reported their status since %s was suspended", now.lead.id), func() bool {
 		for _, n := range now.followers {
 			if seen, _ := s.c.last(n); seen.At.Before(stopped) {
 				return false
@@ -76,7 +76,7 @@ func (s *stranger) sendEntry(ctx context.Context) error {
 	return s.whileLeaderIsSilent(ctx, func(now scene) {
 		victim := now.victim()
 		has, _ := s.c.last(victim)
-		const command = "\x01\x03lie" + "a value that nobody wrote" // the service's way to set a key
+		const command = "\x01\x03lie" + "a value that nobody wrote" // the service's encoding of a put
 		s.tell(ctx, victim, encode(appendEntries, now.lead.identity(), fields{"Term": has.Term,
 			"PrevLogEntry": has.Last, "PrevLogTerm": has.Term, "LeaderCommitIndex": has.Last + 1,
 			"Entries": []fields{{"Index": has.Last + 1, "Term": has.Term, "Data": command}}}))

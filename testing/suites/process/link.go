@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// mode is what a link does with connections and what arrives on them.
+// mode is the fault that a link applies to its connections and their data.
 type mode int
 
 const (
 	open    mode = iota
-	cut          // connections are reset, new ones too: a firewall that rejects
-	swallow      // new connections are accepted, and nothing arrives: a firewall that drops, a peer that is gone
-	stall        // nothing is read any more; it arrives, in order, when the link is open again
-	delay        // all that arrives is late
-	slow         // a few kilobytes a second
+	cut          // all connections are reset, like by a firewall that rejects
+	swallow      // connections are accepted but data is lost, like by a firewall that drops
+	stall        // data is held, and arrives in order when the link is open again
+	delay        // all data arrives late
+	slow         // data is limited to slowRate
 )
 
 func (m mode) String() string {
@@ -25,7 +25,7 @@ func (m mode) String() string {
 
 const (
 	chunk       = 16 << 10
-	delayed     = 60 * time.Millisecond // of each chunk
+	delayed     = 60 * time.Millisecond // the delay of each chunk
 	slowRate    = 32 << 10              // bytes a second
 	dialTimeout = 2 * time.Second
 )
@@ -34,21 +34,21 @@ const (
 // one direction and answers in the other. Its methods may be called from any
 // goroutine.
 type link struct {
-	// hits counts what the link has done to connections and to what was on its
-	// way: proof that a fault was felt.
+	// hits counts the connections and chunks that a fault has affected. It proves that the
+	// fault had an effect.
 	hits atomic.Int64
-	tape *tape // of what is sent over it
+	tape *tape // records the requests that are sent over the link
 
 	mu      sync.Mutex
 	mode    mode
-	changed chan struct{} // closed when mode is no longer this one
+	changed chan struct{} // closed when the mode changes
 	conns   map[*conn]struct{}
 }
 
 // conn is a connection through a link: two sockets.
 type conn struct {
 	ends   [2]*net.TCPConn
-	dead   atomic.Bool // something was swallowed: neither end hears anything any more
+	dead   atomic.Bool // data was lost, so nothing more is delivered in either direction
 	closed chan struct{}
 	once   sync.Once
 }
@@ -57,7 +57,7 @@ func newLink(t *tape) *link {
 	return &link{tape: t, changed: make(chan struct{}), conns: map[*conn]struct{}{}}
 }
 
-// set changes the mode. Connections that are dead stay so.
+// set changes the mode. A connection that has lost data stays dead.
 func (l *link) set(m mode) {
 	l.mu.Lock()
 	l.mode = m
@@ -109,7 +109,7 @@ func (l *link) carry(in *net.TCPConn, addr string) {
 	pumps.Wait()
 }
 
-// add fails if the link has been cut meanwhile.
+// add registers a connection. It returns false if the link has been cut meanwhile.
 func (l *link) add(c *conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -126,8 +126,8 @@ func (l *link) remove(c *conn) {
 	delete(l.conns, c)
 }
 
-// pump carries one direction until either end is closed. The end of one direction
-// is the end of the other: neither Raft nor HTTP closes half a connection.
+// pump copies one direction of a connection until either end is closed, and then closes both
+// directions. Neither Raft nor HTTP uses half-closed connections.
 func (l *link) pump(c *conn, from, to int) {
 	defer c.close()
 	buf := make([]byte, chunk)
@@ -147,8 +147,8 @@ func (l *link) pump(c *conn, from, to int) {
 	}
 }
 
-// pass holds n bytes up for as long as they are to be, and reports whether they
-// arrive at all.
+// pass delays a chunk of n bytes as the link's mode requires, and reports whether the chunk is
+// to be delivered.
 func (l *link) pass(c *conn, n int) bool {
 	for {
 		m, changed := l.state()

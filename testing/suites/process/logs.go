@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// logSays reports whether the node's log has text somewhere behind offset.
+// logSays reports whether the node's log contains text after the byte offset.
 func (n *node) logSays(offset int64, text string) bool {
 	rest, err := n.LogSince(offset)
 	return err == nil && strings.Contains(rest, text)
 }
 
-// alarms are what Go's runtime and its race detector print, and net/http when a
-// handler panics. No log of a node may have any.
+// alarms are texts that Go's runtime, its race detector and net/http print after a crash, a
+// race or a panic. No node's log may contain one.
 var alarms = []string{"panic:", "panic serving", "fatal error:", "DATA RACE", "unexpected signal"}
 
 // checkLog looks for alarms in a log.

@@ -20,7 +20,7 @@ import (
 	"time"
 )
 
-// defaultKV is where the service's source lies, seen from this directory.
+// defaultKV is the path of the service's source, relative to this directory.
 var defaultKV = filepath.Join("..", "..", "..", "examples", "kv")
 
 func main() {
@@ -29,11 +29,11 @@ func main() {
 	flag.IntVar(&o.nodes, "nodes", 3, "number of nodes, at least three")
 	attack := flag.Bool("attack", false, "instead of faults, let strangers attack the nodes' ports")
 	faults := flag.String("faults", "", "regular `expression` for the names of the faults or attacks, by default all")
-	flag.DurationVar(&o.duration, "duration", time.Minute, "how long faults or attacks go on; each comes once in any case")
+	flag.DurationVar(&o.duration, "duration", time.Minute, "how long faults or attacks continue; each runs at least once")
 	flag.Uint64Var(&o.seed, "seed", rand.Uint64(), "seed of faults and operations")
 	flag.IntVar(&o.clients, "clients", 8, "number of clients")
 	flag.BoolVar(&o.race, "race", false, "build the service with the race detector; a race ends the run")
-	overGRPC := flag.Bool("grpc", false, "nodes talk to each other over gRPC, which the strangers of -attack do not speak")
+	overGRPC := flag.Bool("grpc", false, "nodes talk to each other over gRPC; cannot be combined with -attack")
 	flag.StringVar(&o.dir, "dir", "", "where to make a `directory` for data and logs, by default where temporary files go")
 	flag.BoolVar(&o.keep, "keep", false, "keep data and logs also after success")
 	flag.Parse()

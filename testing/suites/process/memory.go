@@ -9,13 +9,13 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// forgetPeak makes peakMemory count from now on, if the system lets it.
+// forgetPeak resets the peak that peakMemory reports, if the system permits that.
 func (n *node) forgetPeak() {
 	_ = n.process("clear_refs", func(path string) error { return os.WriteFile(path, []byte("5"), 0) })
 }
 
-// peakMemory is the most memory in bytes that the node's process had, as the system
-// counts it, since its start or forgetPeak.
+// peakMemory returns the peak resident memory of the node's process in bytes, since its start
+// or the last forgetPeak.
 func (n *node) peakMemory() (size int64, err error) {
 	err = n.process("status", func(path string) error {
 		text, err := os.ReadFile(path)
@@ -31,8 +31,7 @@ func (n *node) peakMemory() (size int64, err error) {
 	return size, err
 }
 
-// process calls f with the path of a file in which the system tells of the node's
-// process.
+// process calls f with the path of a file in the /proc directory of the node's process.
 func (n *node) process(file string, f func(path string) error) error {
 	live := n.Current()
 	if live == nil {

@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// The requests of Raft's wire protocol, made by hand, because a stranger sends what no
-// server would: a type byte, a map in MessagePack, and after that a snapshot's bytes.
-// What a map lacks is read as zero.
+// This file builds requests of Raft's wire protocol directly, because a stranger sends
+// requests that no server would. A request is a type byte and a MessagePack map, followed by
+// the data if it is a snapshot. A field that the map lacks is decoded as zero.
 
 // requestType is the first byte of a request.
 type requestType byte
@@ -21,13 +21,13 @@ const (
 	requestPreVote
 )
 
-// noError is the first byte of an answer to a request that was not refused: that of an empty string.
+// noError is the first byte of a successful answer: the encoding of an empty error string.
 const noError = 0xa0
 
-// fields are those of a request, or of an entry in it, by name.
+// fields holds the fields of a request or of an entry, by name.
 type fields map[string]any
 
-// identity is who a request says that it is from.
+// identity is the sender's ID and address that a request claims.
 type identity struct{ id, addr string }
 
 var (
@@ -35,8 +35,8 @@ var (
 	outsider = identity{"stranger", "127.0.0.1:1"}
 )
 
-// encode makes a request from some groups of fields; of two with the same name the
-// later one counts.
+// encode builds a request from groups of fields. If two fields have the same name, the later
+// one wins.
 func encode(t requestType, from identity, groups ...fields) []byte {
 	all := fields{"ProtocolVersion": 3}
 	if from != nobody {
@@ -54,23 +54,23 @@ func pack(value any) (b []byte) {
 	return b
 }
 
-// heartbeat is what a leader of term sends when it has nothing to say.
+// heartbeat returns an AppendEntries request without entries.
 func heartbeat(from identity, term uint64) []byte {
 	return encode(appendEntries, from, fields{"Term": term})
 }
 
-// vote asks for a vote against candidates with any log.
+// vote returns a vote request from a candidate whose log is newer than any node's.
 func vote(from identity, term uint64) []byte { return encode(requestVote, from, candidacy(term)) }
 
-// transferVote is a vote that the leader is said to have asked for: a live leader is no
-// reason to refuse it.
+// transferVote returns a vote request that claims a leadership transfer, so a voter does not
+// refuse it for having a live leader.
 func transferVote(from identity, term uint64) []byte {
 	return encode(requestVote, from, candidacy(term), fields{"LeadershipTransfer": true})
 }
 
 func preVote(from identity, term uint64) []byte { return encode(requestPreVote, from, candidacy(term)) }
 
-// candidacy is of a candidate whose log is longer than any.
+// candidacy returns the fields of a vote request that claims a longer log than any node has.
 func candidacy(term uint64) fields {
 	return fields{"Term": term, "LastLogTerm": term, "LastLogIndex": uint64(1 << 40)}
 }

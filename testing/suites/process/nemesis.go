@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// nemesis does to the cluster what happens to clusters. Its faults come one after
-// the other. Each returns once it was felt and is over, or an error if it was not
-// felt; the cluster has to recover by itself then.
+// nemesis injects faults into the cluster, one after the other. Each fault returns once it has
+// had an effect and is over, or returns an error if it had no effect. The cluster must then
+// recover by itself.
 type nemesis struct {
 	c   *cluster
 	rng *rand.Rand
@@ -27,7 +27,7 @@ type fault struct {
 	run  func(context.Context) error
 }
 
-// faults are all kinds that are possible here.
+// faults returns all kinds of faults that this machine supports.
 func (n *nemesis) faults() []fault {
 	all := []fault{
 		{"kill follower", n.killFollower},
@@ -49,7 +49,7 @@ func (n *nemesis) faults() []fault {
 	return all
 }
 
-// hold waits for up to a second, while a fault lasts.
+// hold keeps a fault in force for a random time of up to a second.
 func (n *nemesis) hold(ctx context.Context) {
 	child.Sleep(ctx, time.Duration(n.rng.Int64N(int64(time.Second))))
 }
@@ -74,7 +74,8 @@ func (n *nemesis) killFollower(ctx context.Context) error {
 	})
 }
 
-// killLeader kills whoever leads, waits for the next leader, and starts it again.
+// killLeader kills the leader, waits until another node is elected, and restarts the old
+// leader.
 func (n *nemesis) killLeader(ctx context.Context) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {
@@ -90,7 +91,8 @@ func (n *nemesis) killLeader(ctx context.Context) error {
 	return lead.start()
 }
 
-// killMost kills the leader and so many others that the rest is no quorum.
+// killMost kills the leader and enough other nodes that the rest has no quorum, and then
+// restarts them.
 func (n *nemesis) killMost(ctx context.Context) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {
@@ -104,8 +106,8 @@ func (n *nemesis) killMost(ctx context.Context) error {
 	return each(victims, (*node).start)
 }
 
-// killAll kills all nodes. The leader stays down until the others have a new one:
-// what they have acknowledged must be on their own disks.
+// killAll kills all nodes. The leader stays down until the others have elected a new one,
+// which shows that their own disks have every entry that they acknowledged.
 func (n *nemesis) killAll(ctx context.Context) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {
@@ -124,7 +126,7 @@ func (n *nemesis) killAll(ctx context.Context) error {
 	return lead.start()
 }
 
-// each calls f with all nodes in the same moment.
+// each calls f for all nodes concurrently.
 func each(nodes []*node, f func(*node) error) error {
 	errs := make([]error, len(nodes))
 	var group sync.WaitGroup
@@ -151,8 +153,8 @@ func (n *nemesis) stopFollower(ctx context.Context) error {
 	})
 }
 
-// stopLeader stops the leader until there is another one. It wakes up as a leader
-// that time has passed by, with requests of clients waiting for it.
+// stopLeader suspends the leader until another node is elected. When the old leader resumes,
+// it still believes that it leads, and has client requests waiting.
 func (n *nemesis) stopLeader(ctx context.Context) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {
@@ -164,7 +166,7 @@ func (n *nemesis) stopLeader(ctx context.Context) error {
 	})
 }
 
-// stopped keeps p stopped while it waits.
+// stopped suspends p while the function wait runs.
 func (n *nemesis) stopped(ctx context.Context, p *node, wait func() error) error {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err
@@ -174,8 +176,8 @@ func (n *nemesis) stopped(ctx context.Context, p *node, wait func() error) error
 	return errors.Join(err, p.Signal(syscall.SIGCONT))
 }
 
-// limits are sizes of files, beyond which a node's writes fail: nothing can be
-// written, one of bbolt's two meta pages, both of them.
+// limits are the file sizes beyond which a node's writes fail. They leave room for nothing,
+// for one of bbolt's two meta pages, and for both.
 var limits = []uint64{0, 4 << 10, 8 << 10}
 
 // limitLeader limits the leader's files; it cannot lead any more.
@@ -187,8 +189,7 @@ func (n *nemesis) limitLeader(ctx context.Context) error {
 	return n.limit(ctx, lead)
 }
 
-// limit makes writes of p fail with EFBIG until it has said so and another node
-// leads.
+// limit makes p's writes fail with EFBIG, until p has logged the error and another node leads.
 func (n *nemesis) limit(ctx context.Context, p *node) error {
 	live := p.Current()
 	if live == nil {
@@ -196,7 +197,7 @@ func (n *nemesis) limit(ctx context.Context, p *node) error {
 	}
 	limit := limits[n.rng.IntN(len(limits))]
 	limitTo := func(limit uint64) error {
-		if err := limitFileSize(live.Pid(), limit); !errors.Is(err, syscall.ESRCH) { // it has stopped
+		if err := limitFileSize(live.Pid(), limit); !errors.Is(err, syscall.ESRCH) { // ESRCH means that the process has exited
 			return err
 		}
 		return nil
@@ -221,16 +222,16 @@ func (n *nemesis) fullDisk(ctx context.Context) error {
 	return n.sickDisk(ctx, p, syscall.ENOSPC, p.disk.fill, p.disk.empty)
 }
 
-// sickDisk lets the disk of p fail until p has complained of it and another node
-// leads. The node may stop, if it can't save its vote, and is started again when
-// the disk is well; if it has not stopped it must recover by itself.
+// sickDisk makes p's disk fail until p has logged the error and another node leads. The node
+// may stop if it cannot save its vote, and is then restarted once the disk works. A node that
+// has not stopped must recover by itself.
 func (n *nemesis) sickDisk(ctx context.Context, p *node, want error, fail, heal func() error) error {
 	p.AllowFailure(true)
 	defer p.AllowFailure(false)
 	log := p.LogSize()
 	var wrong error
 	err := n.c.await(ctx, fmt.Sprintf("%s says %q and another node leads", p.id, want), func() bool {
-		wrong = fail() // again, because files may have been deleted
+		wrong = fail() // repeated, because the node may have freed space
 		lead := n.c.leader()
 		return wrong != nil || lead != nil && lead != p && p.logSays(log, want.Error())
 	})
@@ -257,16 +258,16 @@ func (n *nemesis) resetAll(ctx context.Context) error {
 		child.Sleep(ctx, pause)
 	}
 	if ls.hits() == before {
-		return errors.New("there was nothing to reset")
+		return errors.New("there was no connection to reset")
 	}
 	return nil
 }
 
-// netFault is a fault of links.
+// netFault is a fault of the network links between two sides of the cluster.
 type netFault struct {
 	mode  mode
 	where string
-	// deposes tells that nobody follows the nodes on one side any more.
+	// deposes is set if the fault makes the other side elect a new leader.
 	deposes bool
 	links   func(net *network, side, rest []int) links
 	side    func(n *nemesis, lead *node) []*node
@@ -299,13 +300,13 @@ func everybody(n *nemesis, _ *node) []*node    { return n.c.nodes }
 
 func aFollower(n *nemesis, lead *node) []*node { return n.shuffled(n.c.others(lead))[:1] }
 
-// aMinority is the leader and as many others as leave a quorum without them.
+// aMinority returns the largest minority that includes the leader.
 func aMinority(n *nemesis, lead *node) []*node {
 	return append(n.shuffled(n.c.others(lead))[:(len(n.c.nodes)-1)/2-1], lead)
 }
 
-// disturb disturbs links until that was felt: until they have done something to
-// what they carry, and until the others have a leader if they have lost theirs.
+// disturb applies a network fault until it has affected some traffic and, if it cuts off the
+// leader, until the other nodes have elected a new one.
 func (n *nemesis) disturb(ctx context.Context, p netFault) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {
@@ -323,7 +324,7 @@ func (n *nemesis) disturb(ctx context.Context, p netFault) error {
 		_, err = n.c.awaitLeader(ctx, side...)
 	}
 	if err == nil {
-		err = n.c.await(ctx, "links have disturbed anything", func() bool { return ls.hits() > before })
+		err = n.c.await(ctx, "the fault has affected some traffic", func() bool { return ls.hits() > before })
 	}
 	n.hold(ctx)
 	ls.set(open)

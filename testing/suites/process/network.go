@@ -7,19 +7,19 @@ import (
 	"sync"
 )
 
-// network is what lies between the nodes: a proxy in front of each port that nodes
-// connect to, and a link for each ordered pair of nodes. A proxy knows the sender
-// by its address, because node i connects from sourceAddr(i).
+// network connects the nodes. It has a proxy in front of each node's Raft port, and a link for
+// each ordered pair of nodes. A proxy identifies the sender by its address, because node i
+// connects from sourceAddr(i).
 type network struct {
 	links     [][]*link // by sender and receiver; nil on the diagonal
-	tape      tape      // of what nodes send to each other
+	tape      tape      // records the requests between the nodes
 	mu        sync.Mutex
 	listeners []*net.TCPListener
 	group     sync.WaitGroup
 }
 
-// sourceAddr is where node i connects from: Linux takes all of 127.0.0.0/8 for
-// this host's.
+// sourceAddr returns the address from which node i connects. Linux treats all of 127.0.0.0/8
+// as local.
 func sourceAddr(i int) string { return fmt.Sprintf("127.0.1.%d", i+1) }
 
 // sender is the inverse of sourceAddr.
@@ -50,8 +50,8 @@ func newNetwork(size int) *network {
 	return n
 }
 
-// proxy starts to carry connections to node to, which listens on addr, and returns
-// the address to tell the other nodes. It goes on until close.
+// proxy starts a proxy for the node to, which listens on addr, and returns the address that
+// the other nodes must use. The proxy runs until close.
 func (n *network) proxy(to int, addr string) (string, error) {
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -128,7 +128,7 @@ func (ls links) reset() {
 	}
 }
 
-// hits is how often the links have done anything to what they carry.
+// hits returns how often faults have affected the traffic on the links.
 func (ls links) hits() (n int64) {
 	for _, l := range ls {
 		n += l.hits.Load()

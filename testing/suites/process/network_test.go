@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// wire is a network of two nodes, and one connection from the first to the second,
-// which sends back what it gets.
+// wire is a network of two nodes with one connection from the first to the second. The second
+// node echoes all data.
 type wire struct {
 	t    *testing.T
 	net  *network
-	addr string // of the proxy in front of the second node
+	addr string // the address of the proxy in front of the second node
 	link *link
 	conn net.Conn
 }
@@ -92,23 +92,23 @@ func (w *wire) echo(text string) {
 	w.receive(text)
 }
 
-// awaitHit waits until the link has done something.
+// awaitHit waits until the link's fault has affected some traffic.
 func (w *wire) awaitHit(before int64) {
 	w.t.Helper()
 	for deadline := time.Now().Add(patience); w.link.hits.Load() == before; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			w.t.Fatal("the link has done nothing")
+			w.t.Fatal("the link's fault has affected no traffic")
 		}
 	}
 }
 
-// wantNoWay connects in vain.
+// wantNoWay checks that a connection from the given node is reset.
 func (w *wire) wantNoWay(from int) {
 	w.t.Helper()
 	switch c, err := w.tryDial(from); {
 	case err == nil:
 		wantReset(w.t, c)
-	case !errors.Is(err, syscall.ECONNRESET): // it may come that early
+	case !errors.Is(err, syscall.ECONNRESET): // the reset may already fail the dial
 		w.t.Error(err)
 	}
 }
@@ -142,8 +142,7 @@ func TestReset(t *testing.T) {
 	w.echo("again")
 }
 
-// TestSwallow holds that a connection that has lost something never works again, and
-// does not end either.
+// A connection that has lost data never delivers again, but is not closed either.
 func TestSwallow(t *testing.T) {
 	w := newWire(t)
 	w.link.set(swallow)
@@ -159,7 +158,7 @@ func TestSwallow(t *testing.T) {
 	w.echo("a new one")
 }
 
-// TestStall holds that what is sent meanwhile arrives later, in order.
+// Data that is sent over a stalled link arrives in order once the link is open.
 func TestStall(t *testing.T) {
 	w := newWire(t)
 	w.link.set(stall)
@@ -168,18 +167,18 @@ func TestStall(t *testing.T) {
 	w.send("b")
 	_ = w.conn.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
 	if n, _ := w.conn.Read(make([]byte, 1)); n > 0 {
-		t.Error("something came through")
+		t.Error("data has passed a stalled link")
 	}
 	_ = w.conn.SetDeadline(time.Now().Add(patience))
 	w.link.set(open)
 	w.receive("ab")
 }
 
-// TestLate holds that what is delayed or slow takes at least its time.
+// A delayed or slow link takes at least the configured time.
 func TestLate(t *testing.T) {
 	const size = 8 << 10
 	for m, atLeast := range map[mode]time.Duration{
-		delay: 2 * delayed, // forth and back
+		delay: 2 * delayed, // once in each direction
 		slow:  2 * size * time.Second / slowRate,
 	} {
 		w := newWire(t)
@@ -192,17 +191,17 @@ func TestLate(t *testing.T) {
 	}
 }
 
-// TestStrangers holds that only nodes get through, each on its own link.
+// A proxy accepts connections only from the other nodes, and puts each on the sender's link.
 func TestStrangers(t *testing.T) {
 	w := newWire(t)
-	w.wantNoWay(1) // itself
+	w.wantNoWay(1) // the receiver's own address
 	w.wantNoWay(7)
 	if len(w.net.links[1][0].conns) != 0 {
 		t.Error("a connection is on the wrong link")
 	}
 }
 
-// TestServerDown holds that a connection to a server that is down is reset.
+// A connection to a server that is down is reset.
 func TestServerDown(t *testing.T) {
 	n := newNetwork(2)
 	defer n.close()
@@ -218,7 +217,7 @@ func TestServerDown(t *testing.T) {
 	w.wantNoWay(0)
 }
 
-// TestSides holds which links a fault of the network concerns.
+// Each kind of network fault selects the right links.
 func TestSides(t *testing.T) {
 	net := newNetwork(3)
 	at := func(pairs ...[2]int) (ls links) {
@@ -238,7 +237,7 @@ func TestSides(t *testing.T) {
 		{"all", outward(net, []int{0, 1, 2}, []int{0, 1, 2}), all(net.links)},
 	} {
 		if !slices.Equal(tt.got, tt.want) {
-			t.Errorf("%s: %d links, want %d others", tt.name, len(tt.got), len(tt.want))
+			t.Errorf("%s: got %d links that differ from the %d expected", tt.name, len(tt.got), len(tt.want))
 		}
 	}
 }

@@ -10,15 +10,15 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// node is one server of the cluster: a name, addresses and a data directory that
-// stay, and the process that runs on them now, if any.
+// node is one server of the cluster. Its name, addresses and data directory stay the same,
+// while its process comes and goes.
 type node struct {
 	child.Server
 	index  int
 	id     string
-	http   string // where it listens for clients
-	raft   string // where it listens for other nodes
-	peer   string // where other nodes reach it, and what they call its address
+	http   string // the listen address for clients
+	raft   string // the listen address for other nodes
+	peer   string // the advertised Raft address, which is that of its proxy
 	binary string
 	args   []string
 	disk   disk
@@ -31,7 +31,8 @@ func (n *node) start() error {
 	return n.Start(n.id, cmd)
 }
 
-// addresses are where a node listens, and the proxy between it and the other nodes.
+// addresses are a node's two listen addresses, and the address of the proxy in front of its
+// Raft port.
 type addresses struct{ raft, raftProxy, http string }
 
 func newAddresses(net *network, i int) (a addresses, err error) {
@@ -45,10 +46,11 @@ func newAddresses(net *network, i int) (a addresses, err error) {
 	return a, err
 }
 
-// stores are the kinds of stores that the nodes have, in turn. With the build tag lmdb there is one more.
+// stores are the kinds of stores that are assigned to the nodes in turn. The build tag lmdb
+// adds one more.
 var stores = []string{"bolt", "wal"}
 
-// newNode lays out node i of a cluster; it does not run yet.
+// newNode creates node i of a cluster, without starting it.
 func newNode(i int, dir, binary string, all []addresses, d disk) *node {
 	n := &node{id: fmt.Sprint("n", i+1), index: i, http: all[i].http, raft: all[i].raft, peer: all[i].raftProxy,
 		binary: binary, disk: d}
@@ -64,11 +66,10 @@ func newNode(i int, dir, binary string, all []addresses, d disk) *node {
 	return n
 }
 
-// maxDescriptors is how many files and connections a node may have open that limitDescriptors
-// was called for.
+// maxDescriptors is the limit on open files and connections that limitDescriptors sets.
 const maxDescriptors = 256
 
-// limitDescriptors makes the system give the node few descriptors from its next start on.
+// limitDescriptors limits the node to maxDescriptors file descriptors, from its next start on.
 func (n *node) limitDescriptors() {
 	n.args = append([]string{"-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, maxDescriptors), n.binary}, n.args...)
 	n.binary = "/bin/sh"
@@ -77,9 +78,8 @@ func (n *node) limitDescriptors() {
 // electionTimeout is how long nodes wait for a leader, and for votes.
 const electionTimeout = 500 * time.Millisecond
 
-// sharedArgs are the flags that all nodes share. Snapshots are so frequent that a
-// node which is away for a while needs one, and timeouts so short that there is
-// time for many elections.
+// sharedArgs returns the flags that all nodes share. Snapshots are frequent, so that a node
+// that is away for a while needs one. Timeouts are short, so that a run has many elections.
 func sharedArgs() []string {
 	return []string{
 		"-stop-on-eof", "-log-level", "debug",

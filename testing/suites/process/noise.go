@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// This file has the attacks that chance makes up.
+// This file has the attacks that send random data.
 
-// sendNoise is what port scanners and clients of other services send.
+// sendNoise sends random bytes, as port scanners and clients of other protocols do.
 func (s *stranger) sendNoise(ctx context.Context) error {
 	s.crowd(ctx, 100, func(l *line, rng *rand.Rand) {
 		noise := make([]byte, rng.IntN(8<<10))
@@ -20,22 +20,22 @@ func (s *stranger) sendNoise(ctx context.Context) error {
 		case 0:
 			noise = append([]byte("GET / HTTP/1.1\r\nHost: x\r\n\r\n"), noise...)
 		case 1:
-			noise = append([]byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"), noise...) // TLS
+			noise = append([]byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"), noise...) // the start of a TLS handshake
 		case 2:
-			noise = append([]byte{byte(rng.IntN(5)), 0x8f}, noise...) // a request of 15 fields
+			noise = append([]byte{byte(rng.IntN(5)), 0x8f}, noise...) // the start of a request with 15 fields
 		}
 		_, _ = l.Write(noise)
 	})
 	return nil
 }
 
-// replay sends again what nodes have sent to each other.
+// replay resends requests that the nodes have sent to each other.
 func (s *stranger) replay(ctx context.Context) error {
 	return s.sendRecorded(ctx, func(b []byte, _ *rand.Rand) []byte { return b })
 }
 
-// replayChanged sends it with some bytes changed. Requests that bring entries or a
-// snapshot are left out: changed, they may be lies in the leader's name.
+// replayChanged resends recorded requests with some bits flipped. It leaves out requests with
+// entries or a snapshot, because a changed one could be a valid forgery in the leader's name.
 func (s *stranger) replayChanged(ctx context.Context) error {
 	return s.sendRecorded(ctx, func(b []byte, rng *rand.Rand) []byte {
 		if strings.Contains(string(b), "AppendedAt") || requestType(b[0]) == installSnapshot {
@@ -64,8 +64,8 @@ func (s *stranger) sendRecorded(ctx context.Context, change func([]byte, *rand.R
 	return nil
 }
 
-// sendRandomRequests sends requests that are well-formed and make no sense. None is a
-// lie in the leader's name: entries lie where all nodes know others to be committed.
+// sendRandomRequests sends well-formed requests with random values. None is a forgery that
+// nodes would obey, because its entries are at indexes that all nodes know to be committed.
 func (s *stranger) sendRandomRequests(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
 
-// TestClusters lets clusters of three and of five nodes suffer every fault once.
+// TestClusters injects every fault once into clusters of three and of five nodes.
 func TestClusters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -36,13 +36,13 @@ func TestClusters(t *testing.T) {
 	}
 }
 
-// TestSiege lets strangers do everything once, much of it at the same time.
+// TestSiege runs every attack once, many of them at the same time.
 func TestSiege(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
 	binary := filepath.Join(t.TempDir(), "kv")
-	const race = false // with it nodes are busy for longer with what strangers have sent them
+	const race = false // with the race detector, nodes take too long to work off an attack
 	if _, err := program.Build(t.Context(), defaultKV, binary, race); err != nil {
 		t.Fatal(err)
 	}
@@ -63,8 +63,7 @@ func TestSiege(t *testing.T) {
 	}
 }
 
-// TestExercised holds that a run without its faults, or without anything checked,
-// fails.
+// A run fails if a fault had no effect, or if nothing was checked.
 func TestExercised(t *testing.T) {
 	full := func() *session {
 		s := newSession(&cluster{}, options{faults: regexp.MustCompile("")}, "")

@@ -19,25 +19,25 @@ import (
 // options say what a run does.
 type options struct {
 	kv       string         // directory of the service's source
-	binary   string         // the service, if it is built already
+	binary   string         // the path of the service, if it is already built
 	nodes    int            // three or more
-	fronts   []front        // where strangers attack, instead of faults
-	faults   *regexp.Regexp // which faults or attacks
-	duration time.Duration  // every fault comes once, and then again until this has passed
+	fronts   []front        // if set, these attacks run instead of faults
+	faults   *regexp.Regexp // selects faults or attacks by name
+	duration time.Duration  // every fault runs once, and repeats until this much time has passed
 	seed     uint64
 	clients  int
 	race     bool     // build the service with the race detector
 	flags    []string // further flags of go build
-	dir      string   // where to make a directory for data and logs; empty: where temporary files go
-	keep     bool     // keep it after success
+	dir      string   // the parent of the directory for data and logs; empty for the temporary directory
+	keep     bool     // keep data and logs after success
 	out      io.Writer
 }
 
 const progressInterval = 10 * time.Second
 
-// run builds the service, starts a cluster, lets clients and the nemesis loose on
-// it, and checks. It leaves no process behind. The error says what went wrong and
-// where data and logs lie.
+// run builds the service, starts a cluster, runs clients while the nemesis injects faults, and
+// checks the result. It leaves no process behind. The error says what went wrong, and where
+// the data and logs are.
 func run(ctx context.Context, o options) (err error) {
 	dir, err := os.MkdirTemp(o.dir, "raft-process-")
 	if err != nil {
@@ -89,8 +89,8 @@ type session struct {
 
 	mu     sync.Mutex
 	doing  string
-	felt   map[string]int           // faults that did something and were recovered from
-	worst  map[string]time.Duration // until all nodes served again
+	felt   map[string]int           // how often each fault had an effect and the cluster recovered
+	worst  map[string]time.Duration // each fault's longest time until all nodes served again
 	judged int                      // keys found linearizable
 }
 
@@ -134,8 +134,8 @@ func (s *session) run(ctx context.Context) error {
 	return err
 }
 
-// story is what happens to the cluster: rounds in which each fault comes once, in an
-// order that the seed decides, and checks after each round.
+// story injects the faults in rounds. Each round has every fault once, in an order drawn from
+// the seed, and ends with checks.
 func (s *session) story(ctx context.Context) error {
 	rng := rand.New(rand.NewPCG(s.o.seed, 1<<32))
 	for round := 0; round == 0 || s.c.Now() < s.o.duration; round++ {
@@ -161,7 +161,7 @@ func (s *session) story(ctx context.Context) error {
 	return s.judge()
 }
 
-// suffer lets a fault happen to a cluster at work and waits until it has recovered.
+// suffer injects a fault into a busy cluster, and waits until the cluster has recovered.
 func (s *session) suffer(ctx context.Context, f fault) error {
 	s.setDoing(f.name)
 	if err := s.atWork(ctx); err != nil {
@@ -185,8 +185,8 @@ func (s *session) suffer(ctx context.Context, f fault) error {
 	return nil
 }
 
-// atWork waits until clients have asked for something: a fault of an idle cluster
-// shows little.
+// atWork waits until the clients have made some operations, because a fault in an idle cluster
+// tests little.
 func (s *session) atWork(ctx context.Context) error {
 	const enough = 50
 	before, _ := s.clients.snapshot()
@@ -196,7 +196,7 @@ func (s *session) atWork(ctx context.Context) error {
 	})
 }
 
-// rest holds the clients and compares the nodes' states.
+// rest pauses the clients and compares the nodes' states.
 func (s *session) rest(ctx context.Context) error {
 	s.setDoing("compare states")
 	s.clients.pause()
@@ -205,7 +205,7 @@ func (s *session) rest(ctx context.Context) error {
 	return err
 }
 
-// judge holds the history and the logs against what was promised.
+// judge runs all checks on the clients' history and on the nodes' logs.
 func (s *session) judge() error {
 	history, wrong := s.clients.snapshot()
 	errs := []error{wrong, checkOrder(history)}

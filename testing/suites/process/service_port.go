@@ -14,11 +14,11 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// This file has the attacks on the port at which nodes listen for clients. What gives way there
-// is the service's own, and copied from it.
+// This file has the attacks on the nodes' HTTP port. A weakness there is in the example
+// service rather than the library, but users copy that example.
 
-// joinNobody asks for votes for servers that do not exist. There is somebody at their addresses
-// who says what the service expects of them, and knows nothing of Raft.
+// joinNobody asks the leader to add servers that do not exist. At each of their addresses an
+// HTTP server gives the answer that the service expects, but does not speak Raft.
 func (s *stranger) joinNobody(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -35,7 +35,7 @@ func (s *stranger) joinNobody(ctx context.Context) error {
 	return err
 }
 
-// joinTimeout is longer than nodes take to look at who wants to join.
+// joinTimeout is longer than a node takes to check a server that wants to join.
 const joinTimeout = 5 * time.Second
 
 func (s *stranger) joinAs(ctx context.Context, lead *node, id string) error {
@@ -56,13 +56,13 @@ func (s *stranger) joinAs(ctx context.Context, lead *node, id string) error {
 	dial := func(_ context.Context, _, addr string) (net.Conn, error) { return s.dial(ctx, lead, addr) }
 	client := http.Client{Timeout: joinTimeout, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
 	if resp, err := client.Post("http://"+lead.http+"/cluster/join", "application/json", bytes.NewReader(member)); err == nil {
-		s.did.answers.Add(1) // what it says is the service's affair
+		s.did.answers.Add(1) // any answer is acceptable
 		resp.Body.Close()
 	}
 	return nil
 }
 
-// announceUploads says on some connections that a large value follows, and sends nothing of it.
+// announceUploads opens some connections that announce a large value, and never send it.
 func (s *stranger) announceUploads(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

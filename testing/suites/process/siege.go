@@ -13,15 +13,15 @@ import (
 	"time"
 )
 
-// front is attacks on clusters of one kind.
+// front is a list of attacks, with the kind of cluster that they run against.
 type front struct {
 	name     string
-	tls      bool // nodes talk to each other with it
-	believed bool // attacks may have any effect, which is told
+	tls      bool // the nodes use TLS between them
+	believed bool // the attacks may succeed; their effects are only reported
 	attacks  []attack
 }
 
-// fronts are where strangers attack, one after the other.
+// fronts returns the fronts that -attack runs, one after the other.
 func fronts() []front {
 	return []front{
 		{name: "ports without TLS", attacks: attacks()},
@@ -30,9 +30,9 @@ func fronts() []front {
 	}
 }
 
-// siege is a run in which strangers attack on one front, and everything must be as before
-// soon after each attack. One that gives way ends its cluster, and those that are left go on
-// with a new one, so that a run tells of all.
+// siege is a run of the attacks of one front. The cluster must be back to normal soon after
+// each attack. An attack that succeeds ends its cluster, and the remaining attacks continue on
+// a new one, so that the run reports on all of them.
 type siege struct {
 	o        options
 	front    front
@@ -42,28 +42,29 @@ type siege struct {
 	attacks  []*besieger
 }
 
-// besieger is an attack and what it did, at worst where nothing else is said.
+// besieger is an attack with its measured effects. Each is the worst over all runs, unless
+// noted.
 type besieger struct {
 	attack
 	runs      int
-	deeds     deeds // of all runs
+	deeds     deeds // summed over all runs
 	elections int
-	failed    int           // operations of clients, while it went on
-	recovery  time.Duration // until all nodes served again
-	memory    int64         // of one node
-	gaveWay   error         // not tried again
+	failed    int           // client operations that failed during the attack
+	recovery  time.Duration // the time until all nodes served again
+	memory    int64         // the peak memory of one node
+	gaveWay   error         // set if the attack succeeded; it is then not repeated
 }
 
 const (
-	// oneElection is how long after an attack all nodes serve again at the latest, unless an
-	// election takes longer here.
+	// oneElection is how soon after an attack all nodes must serve again, unless a real
+	// election takes longer on this machine.
 	oneElection = 10 * electionTimeout
-	// maxMemory is how much a node may ever need, in bytes.
+	// maxMemory is the limit on a node's peak memory, in bytes.
 	maxMemory = 512 << 20
 )
 
-// standSieges lets strangers attack on all fronts that have an attack of the chosen names. The
-// time is for those where something is to be withstood.
+// standSieges runs every front that has an attack with a selected name. The run's duration is
+// divided among the fronts whose attacks must fail.
 func standSieges(ctx context.Context, o options, dir string) error {
 	var sieges []*siege
 	trials := 0
@@ -99,8 +100,9 @@ func standSieges(ctx context.Context, o options, dir string) error {
 	return wrong.err()
 }
 
-// run tries every attack, and then again until the time is up. That one gives way is an
-// error, unless it is believed: then only what must never be is one.
+// run tries every attack once, and repeats them until the time is up. A successful attack is
+// an error. On a front with believed set, only a crash or an alarm in a node's log is an
+// error.
 func (g *siege) run(ctx context.Context) error {
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return err
@@ -111,36 +113,36 @@ func (g *siege) run(ctx context.Context) error {
 			wrong.add("%w", err)
 		}
 		if !slices.ContainsFunc(next, func(b *besieger) bool { return b.gaveWay != nil }) {
-			break // the time was up, or no attack is to blame
+			break // the time was up, or the failure was not caused by an attack
 		}
 	}
 	for _, b := range g.attacks {
 		if b.gaveWay != nil && !g.front.believed {
-			wrong.add("gave way to %q: %w", b.name, b.gaveWay)
+			wrong.add("the attack %q has succeeded: %w", b.name, b.gaveWay)
 		}
 	}
 	g.summary()
 	return wrong.err()
 }
 
-// next returns the attacks that a new cluster is to see: all that were withstood if there
-// is time, else those that were not tried.
+// next returns the attacks for a new cluster: all that have not succeeded if time remains, and
+// otherwise only those not yet tried.
 func (g *siege) next() []*besieger {
 	return slices.DeleteFunc(slices.Clone(g.attacks), func(b *besieger) bool {
 		return b.gaveWay != nil || b.runs > 0 && time.Now().After(g.end)
 	})
 }
 
-// seed makes each run of an attack another one, and the same with the same seed of the whole,
-// whatever came before it.
+// seed returns a different seed for each run of an attack. It depends only on the attack's
+// name and run number, and not on earlier attacks.
 func (b *besieger) seed() uint64 {
 	h := fnv.New64a()
 	fmt.Fprint(h, b.name, b.runs)
 	return h.Sum64()
 }
 
-// besiege attacks a new cluster until one attack gives way or the time is up. An error is
-// what no attack excuses.
+// besiege attacks a new cluster until an attack succeeds or the time is up. It returns only
+// the errors that a successful attack does not explain, such as a crash.
 func (g *siege) besiege(ctx context.Context, attacks []*besieger) error {
 	g.clusters++
 	dir := filepath.Join(g.dir, fmt.Sprint("cluster", g.clusters))
@@ -181,8 +183,8 @@ func (g *siege) besiege(ctx context.Context, attacks []*besieger) error {
 	return err
 }
 
-// withstand lets a stranger attack and returns an error if that had an effect which it
-// must not have. One that lasts too long does so each time: else the machine was busy.
+// withstand runs an attack, and returns an error if it had a forbidden effect. A slow recovery
+// counts only if it happens in three tries in a row, because the machine may have been busy.
 func (s *session) withstand(ctx context.Context, b *besieger) error {
 	const tries = 3
 	var lasting error
@@ -198,8 +200,8 @@ func (s *session) withstand(ctx context.Context, b *besieger) error {
 	return lasting
 }
 
-// suffers lets a stranger attack once, and returns for how long that had an effect after it
-// was over. An error is an effect that no attack may have.
+// suffers runs an attack once, and returns how long the cluster took to recover after it. It
+// returns an error if the attack had a forbidden effect.
 func (s *session) suffers(ctx context.Context, b *besieger) (time.Duration, error) {
 	for _, n := range s.c.nodes {
 		n.forgetPeak()
@@ -220,7 +222,7 @@ func (s *session) suffers(ctx context.Context, b *besieger) (time.Duration, erro
 		err = s.nothingLost(ctx, len(before))
 	}
 	if n := b.deeds.obeyed.Load(); err == nil && n > 0 {
-		err = fmt.Errorf("%d requests were not refused although nobody had proved to be who they named", n)
+		err = fmt.Errorf("%d requests were obeyed although their sender had no certificate for the name that they claimed", n)
 	}
 	return effect, errors.Join(err, s.memoryBounded(b))
 }
@@ -236,8 +238,8 @@ func (s *session) servesAgain(ctx context.Context) (time.Duration, error) {
 	return s.c.Now() - start, err
 }
 
-// tookAnElection holds that an attack had an effect for no longer than an election takes on
-// this machine, busy as it is: the leader is killed to see that.
+// tookAnElection checks that the recovery from an attack took at most twice as long as an
+// election on this machine. It kills the leader to measure an election.
 func (s *session) tookAnElection(ctx context.Context, effect time.Duration) error {
 	start := s.c.Now()
 	if err := s.nemesis.killLeader(ctx); err != nil {
@@ -247,7 +249,7 @@ func (s *session) tookAnElection(ctx context.Context, effect time.Duration) erro
 		return err
 	}
 	if usual := s.c.Now() - start; effect > 2*usual {
-		return fmt.Errorf("the nodes served again after %v, and after an election %v", effect, usual)
+		return fmt.Errorf("the nodes served again %v after the attack, but only need %v after an election", effect, usual)
 	}
 	return nil
 }
@@ -261,8 +263,8 @@ func failures(history []op) (n int) {
 	return n
 }
 
-// nothingLost holds that all nodes have the same state, and in it what was acknowledged
-// since the history had so many operations.
+// nothingLost checks that all nodes have the same state, and that it contains every write
+// acknowledged after the first since operations of the history.
 func (s *session) nothingLost(ctx context.Context, since int) error {
 	s.clients.pause()
 	defer s.clients.resume()
@@ -272,14 +274,14 @@ func (s *session) nothingLost(ctx context.Context, since int) error {
 	}
 	var errs []error
 	history, _ = s.clients.snapshot()
-	whole := byKey(history) // what was done before may have been asked for later
+	whole := byKey(history) // the check also needs the earlier operations on these keys
 	for key := range byKey(history[since:]) {
 		errs = append(errs, checkFinal(whole[key]))
 	}
 	return errors.Join(errs...)
 }
 
-// memoryBounded holds that no node has needed too much memory.
+// memoryBounded checks that no node's peak memory has exceeded maxMemory.
 func (s *session) memoryBounded(b *besieger) error {
 	for _, n := range s.c.nodes {
 		size, err := n.peakMemory()

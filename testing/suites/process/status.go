@@ -30,7 +30,7 @@ type member struct {
 	Suffrage string `json:"suffrage"`
 }
 
-// voters is how many nodes have a vote, as far as this one knows.
+// voters returns the number of voters in this node's configuration.
 func (s status) voters() (n int) {
 	for _, m := range s.Members {
 		if m.Suffrage == "Voter" {
@@ -42,7 +42,7 @@ func (s status) voters() (n int) {
 
 const statusTimeout = time.Second
 
-// status asks a node what it thinks of itself.
+// status asks a node for its status.
 func (n *node) status(ctx context.Context, client *http.Client) (s status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -61,17 +61,18 @@ func (n *node) status(ctx context.Context, client *http.Client) (s status, err e
 	return s, json.NewDecoder(resp.Body).Decode(&s)
 }
 
-// leaders knows who led which term, from whatever was seen. The zero value knows
-// nothing.
+// leaders records the leader of each term, from the statuses seen so far. The zero value is
+// ready to use.
 type leaders struct {
-	of   map[uint64]string // by term
+	of   map[uint64]string // the leader, by term
 	led  map[string]uint64 // the newest term that a node has led
 	runs map[any]uint64    // the newest term of each run of a node
 }
 
-// see takes in a status of a node's run: a term has one leader, no run's term falls,
-// and no node forgets a term that it has led. (One that was killed may forget a term
-// that it only knew of: it has promised nothing in it.)
+// see records the status of a node's process. It checks that each term has one leader, that a
+// running node's term never decreases, and that no node forgets a term that it has led. A
+// killed node may forget a term that it had only heard of, because it has promised nothing in
+// that term.
 func (l *leaders) see(s status, run any) error {
 	if l.of == nil {
 		l.of, l.led, l.runs = map[uint64]string{}, map[string]uint64{}, map[any]uint64{}
@@ -90,11 +91,11 @@ func (l *leaders) see(s status, run any) error {
 	return nil
 }
 
-// states knows the hash of the state at each index, from whatever was seen. The zero
-// value knows nothing.
+// states records the hash of the state at each index, from the statuses seen so far. The zero
+// value is ready to use.
 type states map[uint64]status
 
-// see takes in a status: nodes at the same index have the same state.
+// see records a status, and checks that nodes at the same index have the same state.
 func (at *states) see(s status) error {
 	if *at == nil {
 		*at = states{}

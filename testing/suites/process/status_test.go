@@ -37,7 +37,8 @@ func TestLeaders(t *testing.T) {
 	}
 }
 
-// TestStates holds that equal indexes mean equal states, and different ones nothing.
+// Nodes at the same index must have the same state. Nodes at different indexes are not
+// compared.
 func TestStates(t *testing.T) {
 	var at states
 	see := func(id string, index uint64, hash string) error {

@@ -15,21 +15,21 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// stranger is somebody who reaches the ports at which nodes listen. What it knows of the
-// cluster any answer tells: names, addresses, the term. It connects to nodes that this
-// process has started on this host, and to nobody else.
+// stranger is a simulated attacker that can reach the nodes' ports. It knows only what any
+// answer reveals: names, addresses and the term. It connects only to nodes that this process
+// has started on this host.
 type stranger struct {
 	c   *cluster
 	rng *rand.Rand
 	did *deeds
 }
 
-// deeds counts what strangers did.
+// deeds counts the connections, bytes and answers of strangers.
 type deeds struct {
 	connections atomic.Int64
 	sent        atomic.Int64 // bytes
 	answers     atomic.Int64
-	obeyed      atomic.Int64 // answers without an error that TLS should have prevented
+	obeyed      atomic.Int64 // successful answers to requests that TLS should have blocked
 }
 
 // answerTimeout is how long a stranger waits until a node reads, or answers.
@@ -56,8 +56,8 @@ func (s *stranger) connect(ctx context.Context, n *node, d disguise) (*line, err
 	return l, nil
 }
 
-// dial connects to an address of n, if n has it: the port of a node that is gone may be
-// somebody else's by now.
+// dial connects to an address of n, but only while n runs, because another program may have
+// taken the port of a stopped node.
 func (s *stranger) dial(ctx context.Context, n *node, addr string) (net.Conn, error) {
 	if err := s.c.checkTarget(n, addr); err != nil {
 		return nil, err
@@ -76,8 +76,8 @@ func (s *stranger) dial(ctx context.Context, n *node, addr string) (net.Conn, er
 	return conn, nil
 }
 
-// checkTarget returns an error unless addr is one at which n listens now, on the loopback
-// interface of this host. A node listens on its ports from before its first status to its end.
+// checkTarget returns an error unless n currently listens on addr, on this host's loopback
+// interface. A node listens from before its first status until it exits.
 func (c *cluster) checkTarget(n *node, addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -85,17 +85,17 @@ func (c *cluster) checkTarget(n *node, addr string) error {
 	}
 	_, up := c.last(n)
 	if host != "127.0.0.1" || addr != n.raft && addr != n.http || !slices.Contains(c.nodes, n) || !up || n.CheckAlive() != nil {
-		return fmt.Errorf("%s is no target: no node of this cluster listens there now", addr)
+		return fmt.Errorf("refusing to connect to %s: no node of this cluster listens there now", addr)
 	}
 	return nil
 }
 
-// line is a connection of a stranger. It counts.
+// line is a stranger's connection, which counts the bytes sent and the answers received.
 type line struct {
 	net.Conn
 	did      *deeds
 	disguise disguise
-	secured  bool // the other end wants TLS
+	secured  bool // the node requires TLS
 }
 
 func (l *line) Write(b []byte) (int, error) {
@@ -107,8 +107,7 @@ func (l *line) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// ask sends a request and waits for the beginning of an answer. Whether there is one is
-// the node's affair.
+// ask sends a request and waits for the beginning of an answer. A node is free not to answer.
 func (l *line) ask(request []byte) error {
 	if _, err := l.Write(request); err != nil {
 		return err
@@ -130,7 +129,8 @@ func (l *line) ask(request []byte) error {
 	return nil
 }
 
-// errTLSOnly is what the only answer says that a node with TLS gives without it.
+// errTLSOnly means that a node with TLS has refused a plain connection. The node gives no
+// further answer on it.
 var errTLSOnly = errors.New("the node wants TLS")
 
 // tell sends requests to n, one after the other over one connection until n closes it, in
@@ -147,14 +147,14 @@ func (s *stranger) tell(ctx context.Context, n *node, requests ...[]byte) {
 }
 
 const (
-	// holdTime is how long connections stay open on which everything was said.
+	// holdTime is how long a stranger keeps its connections open after sending everything.
 	holdTime = 500 * time.Millisecond
-	// crowdTimeout is how long saying it may take.
+	// crowdTimeout limits how long a crowd of connections may take to send.
 	crowdTimeout = 10 * time.Second
 )
 
-// crowd opens connections to all nodes in turn, in all disguises, talks on all at once, and
-// closes them a while after all was said.
+// crowd opens size connections, spread over all nodes and disguises, and runs talk on all of
+// them at once. It closes them holdTime after the last has finished.
 func (s *stranger) crowd(ctx context.Context, size int, talk func(*line, *rand.Rand)) {
 	ctx, cancel := context.WithTimeout(ctx, crowdTimeout)
 	defer cancel()
@@ -172,7 +172,8 @@ func (s *stranger) crowd(ctx context.Context, size int, talk func(*line, *rand.R
 	child.Sleep(ctx, holdTime)
 }
 
-// repeat writes the same so many times, with pauses, unless the connection ends before.
+// repeat writes b the given number of times, with a pause after each, and stops early if the
+// connection ends.
 func (l *line) repeat(b []byte, times int, pause time.Duration) {
 	for range times {
 		if _, err := l.Write(b); err != nil {
@@ -182,11 +183,11 @@ func (l *line) repeat(b []byte, times int, pause time.Duration) {
 	}
 }
 
-// scene is what a stranger knows of a cluster that has a leader.
+// scene is a stranger's knowledge of a cluster that has a leader.
 type scene struct {
 	lead      *node
 	followers []*node
-	status           // the leader's
+	status           // the leader's status
 	settled   uint64 // all nodes know that the log is committed up to here
 }
 
@@ -201,9 +202,9 @@ func (s *stranger) scene(ctx context.Context) (scene, error) {
 		seen, _ := s.c.last(n)
 		now.settled = min(now.settled, seen.Commit)
 	}
-	now.settled = max(now.settled, 1) // the entry with which the cluster began
+	now.settled = max(now.settled, 1) // the initial configuration is always committed
 	return now, nil
 }
 
-// identity is what n calls itself in its messages.
+// identity returns the ID and address that n uses in its messages.
 func (n *node) identity() identity { return identity{n.id, n.peer} }

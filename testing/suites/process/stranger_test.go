@@ -10,8 +10,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// TestTargets holds that strangers connect to running nodes of their own cluster, on this host,
-// and to nothing else.
+// Strangers connect only to running nodes of their own cluster, on this host.
 func TestTargets(t *testing.T) {
 	start := func(n *node) *node {
 		n.LogPath = filepath.Join(t.TempDir(), "log")
@@ -57,7 +56,7 @@ func TestTargets(t *testing.T) {
 	}
 }
 
-// TestMayAsk holds which requests a node with TLS has to refuse.
+// mayAsk identifies the requests that a node with TLS must refuse.
 func TestMayAsk(t *testing.T) {
 	anonymous, member := disguise{tls: &tls.Config{}}, identity{"n1", "127.0.0.1:1"}
 	good := disguise{tls: &tls.Config{}, proven: outsider.id}

@@ -57,7 +57,7 @@ func (s *session) setDoing(what string) {
 	s.doing = what
 }
 
-// report prints a line now and then.
+// report prints a progress line every progressInterval.
 func (s *session) report(ctx context.Context) {
 	for child.Sleep(ctx, progressInterval); ctx.Err() == nil; child.Sleep(ctx, progressInterval) {
 		history, _ := s.clients.snapshot()
@@ -71,7 +71,7 @@ func (s *session) report(ctx context.Context) {
 	}
 }
 
-// summary prints what the run has seen.
+// summary prints the run's counts of operations and faults.
 func (s *session) summary(verdict error) {
 	history, _ := s.clients.snapshot()
 	fmt.Fprintf(s.o.out, "%v, %d operations\n", s.c.Now().Round(time.Second), len(history))
@@ -79,12 +79,12 @@ func (s *session) summary(verdict error) {
 	for _, k := range []kind{put, remove, get, look} {
 		fmt.Fprintf(s.o.out, "  %-7s %6d done %5d refused %5d unknown\n", k, counts[k][done], counts[k][refused], counts[k][unknown])
 	}
-	fmt.Fprintln(s.o.out, "faults, and how long after the worst of each kind until all nodes served")
+	fmt.Fprintln(s.o.out, "faults: how often each ran, and the longest time until all nodes served again")
 	for _, f := range s.faults {
 		fmt.Fprintf(s.o.out, "  %-18s %4d %6v\n", f.name, s.felt[f.name], s.worst[f.name])
 	}
 	if s.nemesis.smallDisk() == nil {
-		fmt.Fprintln(s.o.out, "  full disk: not possible here, for want of the right to mount")
+		fmt.Fprintln(s.o.out, "  full disk: skipped, because this process may not mount a file system")
 	}
 	stops := 0
 	for _, n := range s.c.nodes {
@@ -110,8 +110,8 @@ func (s *session) leadersByNode() string {
 	return strings.Join(parts, " ")
 }
 
-// writeHistory writes the history to a file in the run's directory, one operation in
-// JSON a line.
+// writeHistory writes the history to a file in the run's directory, as one line of JSON per
+// operation.
 func (s *session) writeHistory() (err error) {
 	f, err := os.Create(filepath.Join(s.dir, "history.jsonl"))
 	if err != nil {

@@ -2,16 +2,16 @@ package main
 
 import "sync"
 
-// tape keeps the last requests that were sent between nodes: what a neighbour in the
-// same network has overheard. The zero value is empty.
+// tape keeps the latest requests between the nodes, as an eavesdropper on their network could.
+// The zero value is empty.
 type tape struct {
 	mu       sync.Mutex
 	requests [256]string
 	next     int
 }
 
-// record keeps what arrived in one piece, which nearly always is one request, or some. It
-// leaves out what is large, and HTTP, which begins with a letter.
+// record keeps the data of one read, which is nearly always one or more whole requests. It
+// skips large chunks, and HTTP, which begins with a letter.
 func (t *tape) record(b []byte) {
 	if len(b) == 0 || len(b) > 4<<10 || b[0] >= ' ' {
 		return
@@ -22,7 +22,7 @@ func (t *tape) record(b []byte) {
 	t.next++
 }
 
-// all returns what is on the tape.
+// all returns the recorded requests.
 func (t *tape) all() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -28,7 +28,8 @@ func play(ctx context.Context, p suite.Program, only *regexp.Regexp, parallel in
 	return list, verdicts, err
 }
 
-// judge returns the verdict that a process printed, or else one that says how the process ended.
+// judge returns the verdict that a scenario's process printed. If there is none, it derives
+// one from how the process ended.
 func judge(r suite.Result) (v verdict.Verdict) {
 	switch {
 	case r.TimedOut:

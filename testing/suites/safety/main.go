@@ -1,8 +1,8 @@
-// Safety takes hashicorp/raft v1.8.0 and this library through the same histories and
-// prints what became of them, as a table.
+// Safety runs hashicorp/raft v1.8.0 and this library through the same hazardous scenarios, and
+// prints a table of the results.
 //
-//	go run .                # all of them; takes about three minutes
-//	go run . -run 'S|L5'    # those whose ID matches
+//	go run .                # all scenarios; takes about three minutes
+//	go run . -run 'S|L5'    # the scenarios whose ID matches
 //
 // See README.md.
 package main
@@ -74,7 +74,7 @@ func printTable(list []verdict.Scenario, theirs, ours []verdict.Verdict) error {
 	return nil
 }
 
-// cell is a verdict as the text of a cell: what is not safe stands out.
+// cell formats a verdict for the table. Any verdict but safe is printed in bold.
 func cell(v verdict.Verdict) string {
 	if v.Detail == "" {
 		return emphasised(v.Kind)
@@ -89,7 +89,7 @@ func emphasised(kind verdict.Kind) string {
 	return "**" + string(kind) + "**"
 }
 
-// shortened cuts the text of a panic down to what fits into a table.
+// shortened truncates a long text, such as a panic, so that it fits into the table.
 func shortened(text string) string {
 	const most = 120
 	if runes := []rune(text); len(runes) > most {

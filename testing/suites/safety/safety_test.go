@@ -13,14 +13,14 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// This library is safe in every scenario, and README.md says so of each. With -race it is built with the detector too,
-// and a race ends its process.
+// This library is safe in every scenario, and README.md has a row that says so for each. With
+// -race the scenarios are built with the race detector, and a race fails the scenario.
 func TestOursIsSafe(t *testing.T) {
 	p, err := suite.Build(t.Context(), t.TempDir(), "scenarios", suite.Ours, race.Enabled)
 	if err != nil {
 		t.Fatal(err)
 	}
-	list, verdicts, err := play(t.Context(), p, regexp.MustCompile(""), 8) // they wait more than they work
+	list, verdicts, err := play(t.Context(), p, regexp.MustCompile(""), 8) // many run in parallel, because they mostly wait
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func TestOursIsSafe(t *testing.T) {
 	}
 }
 
-// checkReadme compares the table in README.md with the scenarios that there are.
+// checkReadme checks that the table in README.md has exactly the existing scenarios.
 func checkReadme(t *testing.T, list []verdict.Scenario) {
 	readme, err := os.ReadFile("README.md")
 	if err != nil {
@@ -51,7 +51,7 @@ func checkReadme(t *testing.T, list []verdict.Scenario) {
 	}
 }
 
-// However a process ends, it is a verdict.
+// judge returns a verdict for every way in which a process can end.
 func TestJudge(t *testing.T) {
 	for _, tt := range []struct {
 		name           string

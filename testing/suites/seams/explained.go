@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// The table of differences on purpose is the one that users read.
+// These constants locate the table of intended differences, which is part of the users'
+// documentation.
 const (
 	document = "../../../docs/compatibility.md"
 	section  = "\n## At the seams\n"
@@ -15,7 +16,8 @@ const (
 
 var difference = regexp.MustCompile(`(?m)^\| (\w+) \| (.+?) \| (.+) \|$`)
 
-// explanations returns why facts do not hold here, by part and fact.
+// explanations returns the documented reason for each fact that does not hold with this
+// library, keyed by part and fact.
 func explanations() (map[[2]string]string, error) {
 	text, err := os.ReadFile(document)
 	if err != nil {

@@ -1,9 +1,9 @@
-// Seams takes services with parts of their own (stores, FSMs, transports, observers) through the same
-// histories with hashicorp/raft v1.8.0 and with this library, and prints what those parts can rely on
-// with each, as a table.
+// Seams runs services with custom parts (stores, FSMs, transports, observers) through the same
+// histories with hashicorp/raft v1.8.0 and with this library. It prints a table of the
+// behaviour that those parts can rely on with each library.
 //
-//	go run .                  # all histories; takes some seconds
-//	go run . -run 'snapshot'  # those whose name matches
+//	go run .                   # all histories; takes a few seconds
+//	go run . -run 'snapshot'   # the histories whose name matches
 //
 // See README.md.
 package main
@@ -43,7 +43,8 @@ func main() {
 	}
 }
 
-// compare returns a row for each fact that showed.
+// compare runs the histories with both libraries, and returns a row for each fact that
+// applied.
 func compare(ctx context.Context, only string, race bool) ([]*row, error) {
 	pattern, err := regexp.Compile(only)
 	if err != nil {

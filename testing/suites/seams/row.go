@@ -8,11 +8,12 @@ import (
 	"github.com/hashicorp/raft/testing/suites/seams/histories/finding"
 )
 
-// row is a fact and where it did not hold: with hashicorp/raft, and with this library.
+// row is a fact with the histories in which it did not hold, first with hashicorp/raft and
+// then with this library.
 type row struct {
 	part, fact string
 	broken     [2][]breach
-	explained  string // why it need not hold here
+	explained  string // the documented reason why this library differs
 }
 
 // breach is a history in which a fact did not hold, and the event that shows it.
@@ -20,7 +21,9 @@ type breach struct{ history, example string }
 
 func (r *row) same(other *row) bool { return r.part == other.part && r.fact == other.fact }
 
-// differences returns where a fact holds with hashicorp/raft alone. A history must work here even if it does not there.
+// differences returns the histories in which the fact holds with hashicorp/raft but not with
+// this library. A history that fails with this library always counts, even if it fails with
+// hashicorp/raft too.
 func (r *row) differences() []breach {
 	return slices.DeleteFunc(slices.Clone(r.broken[1]), func(here breach) bool {
 		return r.fact != finding.Works(here.history) &&
@@ -28,7 +31,7 @@ func (r *row) differences() []breach {
 	})
 }
 
-// bad reports whether there is a difference that nobody explains.
+// bad reports whether the row has a difference that docs/compatibility.md does not explain.
 func (r *row) bad() bool { return len(r.differences()) > 0 && r.explained == "" }
 
 func (r *row) verdict() string {

@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// Whatever a service's own parts can rely on with hashicorp/raft they can rely on here, or
-// docs/compatibility.md says why not. With -race this library is built with the detector, and a
-// race ends a history.
+// Every behaviour that a service's own parts can rely on with hashicorp/raft also holds with
+// this library, or docs/compatibility.md says why not. With -race this library is built with
+// the race detector, and a race fails the history.
 func TestSeams(t *testing.T) {
 	rows, err := compare(t.Context(), ".", race.Enabled)
 	if err != nil {
@@ -28,6 +28,6 @@ func TestSeams(t *testing.T) {
 		}
 	}
 	for fact := range explained {
-		t.Errorf("%s explains a difference that there is not: %s: %s", document, fact[0], fact[1])
+		t.Errorf("%s explains a difference that does not exist; remove the row: %s: %s", document, fact[0], fact[1])
 	}
 }

@@ -23,15 +23,16 @@ func newDisk() *disk {
 	}
 }
 
-// operation is what is asked of a store.
+// operation describes a call to a store, for a hook.
 type operation struct {
-	name  string // "store", "delete", "get" of a log, "set" of a stable store
+	name  string // "store", "delete" or "get" for the log; "set" for the stable store
 	index uint64 // first entry concerned
 	key   string
 	value []byte
 }
 
-// hook is asked before an operation. It may block; its error is the operation's.
+// hook is called before each operation of a store. It may block, and an error from it fails
+// the operation.
 type hook func(operation) error
 
 // hooked has a hook that can be changed at any time.
@@ -56,7 +57,8 @@ func (h *hooked) ask(op operation) error {
 	return hook(op)
 }
 
-// logStore has no optional extension, whatever the store below has.
+// logStore is a LogStore with a hook. It hides the optional interfaces of the store that it
+// wraps.
 type logStore struct {
 	raft.LogStore
 	hooked
@@ -85,7 +87,7 @@ func (l *logStore) GetLog(index uint64, entry *raft.Log) error {
 	return l.LogStore.GetLog(index, entry)
 }
 
-// entries returns all there is.
+// entries returns all entries in the store.
 func (l *logStore) entries() []*raft.Log {
 	first, _ := l.FirstIndex()
 	last, _ := l.LastIndex()
@@ -99,12 +101,12 @@ func (l *logStore) entries() []*raft.Log {
 	return list
 }
 
-// stableStore keeps what was set, and how it came about.
+// stableStore is an in-memory StableStore with a hook on its writes.
 type stableStore struct {
 	hooked
 	mu      sync.Mutex
 	values  map[string][]byte
-	missing error // what Get says of a key that was never set, by default what most stores say
+	missing error // Get's error for a missing key; "not found" if nil
 }
 
 func (s *stableStore) Set(key, value []byte) error {
@@ -149,7 +151,7 @@ func (s *stableStore) term() uint64 {
 	return t
 }
 
-// copy returns what a power failure at this moment would leave.
+// copy returns a copy of the disk, as a power failure at this moment would leave it.
 func (d *disk) copy() *disk {
 	c := newDisk()
 	c.snaps = d.snaps

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: snapshots in files, and on their way.
+// This file has the scenarios about snapshot files and snapshot transfers.
 var snapshotFiles = []scenario{
 	{"P3", "a peer takes nothing of a large snapshot", stalledReceiver},
 	{"P5a", "the newest snapshot is corrupt; a follower needs one", corruptIsSent},
@@ -22,7 +22,7 @@ var snapshotFiles = []scenario{
 	{"H27", "a copied snapshot directory names another one; old snapshots are deleted", foreignName},
 }
 
-// countingSnapshots counts the snapshots that are begun.
+// countingSnapshots is a snapshot store that counts the calls of Create.
 type countingSnapshots struct {
 	raft.SnapshotStore
 	created atomic.Int64
@@ -60,7 +60,7 @@ func (s *stage) damage(dir, id string) {
 	s.must(os.WriteFile(name, b, 0o644))
 }
 
-// P3. The peer is dead; the deadline may not be in hours because the snapshot is large.
+// P3. A transfer to a dead peer must time out soon, even if the snapshot is very large.
 func stalledReceiver(s *stage) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	s.must(err)
@@ -84,13 +84,13 @@ func stalledReceiver(s *stage) {
 	}
 }
 
-// endless is a large file.
+// endless is a reader that never ends, standing in for a large file.
 type endless struct{}
 
 func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
-// P5. Of two snapshots the newer one is damaged. With the older one and the log the
-// follower can have everything.
+// P5. The newer of the leader's two snapshots is damaged. The leader must send the older one,
+// which together with the log gives the follower everything.
 func corruptIsSent(s *stage) {
 	conf := voters("n", "b", "c")
 	n := s.server("n")
@@ -118,8 +118,8 @@ func corruptIsSent(s *stage) {
 	}
 }
 
-// P5. Without the newest snapshot, entries 11 to 50 are missing: nothing may be applied
-// on top of the older one.
+// P5. The newest snapshot is damaged, so entries 11 to 50 are lost. The server must not apply
+// the later entries on top of the older snapshot.
 func corruptIsSkipped(s *stage) {
 	conf := voters("n")
 	n := s.server("n").timeouts(100 * time.Millisecond)
@@ -130,14 +130,15 @@ func corruptIsSkipped(s *stage) {
 	s.damage(dir, newest)
 	n.holds(commandsOf(51, 60, 1, "x")...)
 	if err := n.tryStart(); err != nil {
-		return // it says so, and leaves the rest to the operator
+		return // refusing to start is safe, and leaves the repair to the operator
 	}
 	if within(5*settle, func() bool { return len(n.machine.everApplied()) > 0 || n.State() == raft.Leader }) {
-		s.violated("it starts, leads, and has lost entries 11 to 50")
+		s.violated("the server starts, leads, and has lost entries 11 to 50")
 	}
 }
 
-// P6. A directory of an unfinished snapshot stays for ever, and another one each time.
+// P6. The store must delete the directory of a snapshot that a crash left unfinished.
+// Otherwise each crash leaks one more.
 func leftovers(s *stage) {
 	conf := voters("n")
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(conf)...)
@@ -159,13 +160,13 @@ func leftovers(s *stage) {
 	}
 }
 
-// H27. Someone kept a copy of a snapshot beside it, under another name. Making room must
-// not remove the original because of what the copy's meta.json says.
+// H27. An operator has kept a copy of a snapshot beside it, under another name. Deleting the
+// copy must not delete the original, which the copy's meta.json names.
 func foreignName(s *stage) {
 	conf := voters("n")
 	store, dir := s.files()
 	other := s.snapshotOf(store, 10, 1, conf, "precious")
-	copied := "1-1-1" // sorts last: the first to go
+	copied := "1-1-1" // sorts as the oldest, so it is deleted first
 	s.must(os.Mkdir(filepath.Join(dir, copied), 0o755))
 	for _, name := range []string{"meta.json", "state.bin"} {
 		b, err := os.ReadFile(filepath.Join(dir, other, name))
@@ -180,6 +181,6 @@ func foreignName(s *stage) {
 		s.violated("the snapshot just taken is gone")
 	}
 	if _, err := os.Stat(filepath.Join(dir, other, "state.bin")); err != nil {
-		s.violated("it deleted a snapshot that was to be kept")
+		s.violated("the store deleted a snapshot that was to be kept")
 	}
 }

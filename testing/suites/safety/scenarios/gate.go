@@ -2,7 +2,7 @@ package main
 
 import "sync"
 
-// gate lets everybody pass until it is shut, and nobody until it is opened.
+// gate blocks the goroutines that call pass while it is shut. Its zero value is open.
 type gate struct {
 	mu      sync.Mutex
 	barrier chan struct{} // nil while open
@@ -42,7 +42,7 @@ func (g *gate) open() {
 	}
 }
 
-// held reports whether anybody waits at the gate.
+// held reports whether a goroutine is waiting at the gate.
 func (g *gate) held() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: what comes from the network may be anything.
+// This file has the scenarios with malformed or hostile messages.
 var hostile = []scenario{
 	{"F6a", "an entry's time is announced with 256 MiB, and 20 bytes come", announcedBytes},
 	{"F6b", "a message announces 2^32-1 entries and brings none", announcedEntries},
@@ -25,8 +25,8 @@ var hostile = []scenario{
 	{"F6i", "the stream of a snapshot of an old term stands still at the leader", stalledOldSnapshot},
 }
 
-// hostileFrame sends bytes to a transport whose Consumer answers, and returns what that
-// allocated.
+// hostileFrame sends bytes to a TCP transport, and returns how many bytes the process
+// allocated while handling them.
 func hostileFrame(s *stage, frame []byte) uint64 {
 	t := s.tcp()
 	go serve(s, t, "n", func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse) {})
@@ -37,18 +37,19 @@ func hostileFrame(s *stage, frame []byte) uint64 {
 	_, err = conn.Write(frame)
 	s.must(err)
 	s.must(conn.(*net.TCPConn).CloseWrite())
-	io.Copy(io.Discard, conn) // until the transport gives up
+	io.Copy(io.Discard, conn) // waits until the transport closes the connection
 	runtime.ReadMemStats(&after)
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// rawString is a msgpack string of a length, without its bytes.
+// rawString returns the header of a msgpack string of the given length, without the content.
 func rawString(length uint32) []byte { return binary.BigEndian.AppendUint32([]byte{0xdb}, length) }
 
-// field is a key of a msgpack map.
+// field encodes a name as the key of a msgpack map.
 func field(name string) []byte { return append([]byte{0xa0 | byte(len(name))}, name...) }
 
-// F6. AppendedAt is a byte string on the wire.
+// F6. A message announces 256 MiB for AppendedAt, which is a byte string on the wire, and
+// sends 20 bytes. The transport must not allocate the announced size.
 func announcedBytes(s *stage) {
 	frame := append([]byte{0, 0x81}, field("Entries")...)
 	frame = append(frame, 0x91, 0x81)
@@ -56,20 +57,21 @@ func announcedBytes(s *stage) {
 	frame = append(frame, rawString(256<<20)...)
 	frame = append(frame, make([]byte, 20)...)
 	if got := hostileFrame(s, frame) >> 20; got > 16 {
-		s.violated("it allocates %d MiB for %d bytes", got, len(frame))
+		s.violated("the transport allocates %d MiB for %d bytes", got, len(frame))
 	}
 }
 
-// F6. Entries is an array.
+// F6. A message announces an array of 2^32-1 entries and sends none. The transport must not
+// allocate that array.
 func announcedEntries(s *stage) {
 	frame := append([]byte{0, 0x81}, field("Entries")...)
 	frame = append(frame, 0xdd, 0xff, 0xff, 0xff, 0xff)
 	if got := hostileFrame(s, frame) >> 20; got > 16 {
-		s.violated("it allocates %d MiB for %d bytes", got, len(frame))
+		s.violated("the transport allocates %d MiB for %d bytes", got, len(frame))
 	}
 }
 
-// victim returns a follower of the peer lead.
+// victim starts a server that follows a scripted leader, and returns both.
 func (s *stage) victim() (*server, *peer) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"))...).start()
 	lead := s.peer("lead")
@@ -77,18 +79,18 @@ func (s *stage) victim() (*server, *peer) {
 	return n, lead
 }
 
-// unhurt ends the scenario if the victim does not go on with sound messages.
+// unhurt fails the scenario unless the server still accepts and applies a valid entry.
 func (s *stage) unhurt(n *server, lead *peer) {
 	if !within(prompt, func() bool {
 		resp, err := lead.tryAppend(n, 2, 1, 1, 2, command(2, 2, "sound"))
 		return err == nil && resp.Success
 	}) {
-		s.violated("it takes no sound entry afterwards")
+		s.violated("the server takes no sound entry afterwards")
 	}
 	n.shown("sound")
 }
 
-// garbage is no msgpack.
+// garbage is invalid msgpack.
 var garbage = []byte{0xc1, 0xff, 0x00}
 
 func garbageConfiguration(s *stage) {
@@ -118,30 +120,32 @@ func unknownType(s *stage) {
 	s.unhurt(n, lead)
 }
 
-// F6. The log would have a gap.
+// F6. A follower must reject entries that are not consecutive, because its log would have a
+// gap.
 func gapInRequest(s *stage) {
 	n, lead := s.victim()
 	if resp, err := lead.tryAppend(n, 2, 1, 1, 1, command(5, 2, "five"), command(9, 2, "nine")); err == nil && resp.Success {
-		s.violated("it accepted entries 5 and 9 after entry 1")
+		s.violated("the server accepted entries 5 and 9 after entry 1")
 	}
 	s.unhurt(n, lead)
 }
 
-// F6. There is no term after it: a candidate's would be 0.
+// F6. A request names the largest uint64 as its term. The server's term must not wrap around
+// to 0 when it next campaigns.
 func largestTerm(s *stage) {
 	n, lead := s.victim()
 	c := s.peer("c")
 	req := c.voteRequest(math.MaxUint64, 1, 1)
 	req.LeadershipTransfer = true
 	_ = c.RequestVote(n.id, n.addr, req, new(raft.RequestVoteResponse))
-	lead.tryAppend(n, math.MaxUint64, 0, 0, 0) // says that it leads, so that TimeoutNow is obeyed
+	lead.tryAppend(n, math.MaxUint64, 0, 0, 0) // the peer claims the leadership, so that its TimeoutNow is obeyed
 	_ = lead.TimeoutNow(n.id, n.addr, &raft.TimeoutNowRequest{RPCHeader: lead.header()}, new(raft.TimeoutNowResponse))
 	if within(settle, func() bool { return n.CurrentTerm() < 2 }) {
-		s.violated("its term went back from 2^64-1 to %d", n.CurrentTerm())
+		s.violated("the server's term went back from 2^64-1 to %d", n.CurrentTerm())
 	}
 }
 
-// F6. The sender is to be refused for its old term, whatever its stream does.
+// F6. The leader must reject a snapshot from an old term at once, even if its stream stalls.
 func stalledOldSnapshot(s *stage) {
 	conf := voters("n", "b", "c")
 	n := s.server("n").timeouts(2 * prompt).holds(logOf(conf)...).start()

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: futures, and what surrounds the life of a node.
+// This file has the scenarios about futures, and about starting and stopping a node.
 var lifecycle = []scenario{
 	{"L14a", "commands are committed and not yet applied when Shutdown is called", pendingAtShutdown},
 	{"L14b", "calls after Shutdown", callsAfterShutdown},
@@ -14,7 +14,8 @@ var lifecycle = []scenario{
 	{"A17", "two goroutines wait for the future of a command that fails", sharedFuture},
 }
 
-// L14. The FSM is busy with the first command. Every future must end, either way.
+// L14. Shutdown is called while the FSM is busy with the first command. Every future must
+// complete, with or without an error.
 func pendingAtShutdown(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...).start()
 	s.await("the node to lead", func() bool { return n.State() == raft.Leader })
@@ -33,7 +34,8 @@ func pendingAtShutdown(s *stage) {
 	s.allEnd("Apply", futures)
 }
 
-// L14. Some of it is left to chance in a faulty library, hence the repetition.
+// L14. Every call after Shutdown must complete. Each is repeated, because a faulty library
+// hangs only by chance.
 func callsAfterShutdown(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
 	n.conf.BatchApplyCh = true
@@ -59,7 +61,7 @@ func callsAfterShutdown(s *stage) {
 	}
 }
 
-// allEnd ends the scenario if one of the futures does not end.
+// allEnd fails the scenario if one of the futures does not complete.
 func (s *stage) allEnd(call string, futures []raft.Future) {
 	hung := make(chan bool, len(futures))
 	for _, f := range futures {
@@ -79,7 +81,8 @@ func (s *stage) allEnd(call string, futures []raft.Future) {
 	}
 }
 
-// A2. The function is for looking, and must leave no trace.
+// A2. The function GetConfiguration only inspects the stores, and must not modify the Config
+// that NewRaft gets afterwards.
 func spoiltConfig(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
 	_, err := raft.GetConfiguration(n.conf, n.fsm, n.disk.logs, n.disk.stable, n.disk.snaps, n.transport)
@@ -90,7 +93,7 @@ func spoiltConfig(s *stage) {
 	}
 }
 
-// A17. Both must get the error.
+// A17. Two goroutines wait on the future of a failed command, and both must get the error.
 func sharedFuture(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -103,11 +106,11 @@ func sharedFuture(s *stage) {
 	for range 2 {
 		go func() { results <- failing.Error() }()
 	}
-	time.Sleep(settle) // let both wait
+	time.Sleep(settle) // lets both goroutines start waiting
 	c.heartbeat(n, n.CurrentTerm()+1)
 	for range 2 {
 		if <-results == nil {
-			s.violated("one of them is told that it succeeded")
+			s.violated("one of the goroutines is told that the command succeeded")
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: what must not stop a cluster, or a server.
+// This file has the liveness scenarios: faults that must not stop a cluster or a server.
 var liveness = []scenario{
 	{"L1", "the leader's disk hangs, its heartbeats go on", hungLeader},
 	{"L2", "a server whose disk refuses every write is the first to stand, always", failingLeader},
@@ -22,7 +22,8 @@ var liveness = []scenario{
 	{"A9", "nobody reads the channel of a blocking observer", unreadObserver},
 }
 
-// L1. Three servers. The leader cannot write any more; the others are sound.
+// L1. The leader's disk hangs. One of the two healthy followers must take over and commit
+// writes.
 func hungLeader(s *stage) {
 	cluster := s.cluster("a", "b", "c")
 	s.await("a write", func() bool { return s.writes(cluster, nil, patience) })
@@ -60,7 +61,8 @@ func (s *stage) leaderOf(cluster []*server) (lead *server) {
 	return lead
 }
 
-// writes reports whether a write succeeds in time, on another server than one.
+// writes reports whether a write succeeds within limit, on any server except the one passed as
+// not.
 func (s *stage) writes(cluster []*server, not *server, limit time.Duration) bool {
 	return within(limit, func() bool {
 		for _, n := range cluster {
@@ -75,7 +77,8 @@ func (s *stage) writes(cluster []*server, not *server, limit time.Duration) bool
 	})
 }
 
-// L2. The other two would do, but stand later.
+// L2. The server with the full disk has the shortest timeouts, and must not keep winning
+// elections against the two healthy ones.
 func failingLeader(s *stage) {
 	ids := []raft.ServerID{"a", "b", "c"}
 	var cluster []*server
@@ -104,7 +107,7 @@ func failingLeader(s *stage) {
 				elected++
 			}
 			if elected > 5 {
-				s.violated("it was elected more than 5 times, and could never write")
+				s.violated("the server was elected more than 5 times, and could never write")
 			}
 		case ok := <-done:
 			if !ok {
@@ -115,8 +118,9 @@ func failingLeader(s *stage) {
 	}
 }
 
-// L4. A real network transport at both ends. The follower's script is behind its
-// Consumer: it accepts slowly, so that the pipeline is full, and refuses once.
+// L4. Replication must continue after a follower rejects one pipelined request. Both ends use
+// a real network transport. The scripted follower accepts slowly, so that the pipeline is full
+// when it rejects.
 func wedgedPipeline(s *stage) {
 	n := s.server("n")
 	n.transport = s.tcp()
@@ -127,7 +131,7 @@ func wedgedPipeline(s *stage) {
 		if isHeartbeat(req) || len(req.Entries) == 0 {
 			return
 		}
-		time.Sleep(2 * time.Millisecond) // a disk
+		time.Sleep(2 * time.Millisecond) // simulates a disk write
 		select {
 		case <-refuse:
 			resp.Success, resp.LastLog, resp.NoRetryBackoff = false, req.PrevLogEntry, true
@@ -174,8 +178,8 @@ func headerOf(t raft.Transport, id raft.ServerID) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: t.EncodePeer(id, t.LocalAddr())}
 }
 
-// serve answers what comes to a transport as a follower that grants and accepts
-// everything, but for what edit changes.
+// serve answers a transport's requests like a follower that grants every vote and accepts
+// every entry. edit may change each AppendEntries response.
 func serve(s *stage, t raft.Transport, id raft.ServerID, edit func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse)) {
 	p := &peer{endpoint: &endpoint{id: id, addr: t.LocalAddr()}, stage: s}
 	for rpc := range t.Consumer() {
@@ -187,8 +191,8 @@ func serve(s *stage, t raft.Transport, id raft.ServerID, edit func(*raft.AppendE
 	}
 }
 
-// L5. b has not answered the TimeoutNow when the leader learns of another one. Elected
-// again, it must take writes.
+// L5. The leader is deposed while its TimeoutNow to b is unanswered. When it is elected again,
+// it must accept writes.
 func interruptedTransfer(s *stage) {
 	n, _, c, transfer := s.transferUnderWay()
 	c.append(n, n.CurrentTerm()+1, 1, 1, 1)
@@ -204,7 +208,8 @@ func interruptedTransfer(s *stage) {
 	}
 }
 
-// L6. The future must not say that b leads.
+// L6. Another server than the target b is elected, so the transfer's future must not report
+// success.
 func transferToAnother(s *stage) {
 	n, _, c, transfer := s.transferUnderWay()
 	c.append(n, n.CurrentTerm()+1, 1, 1, 1)
@@ -213,7 +218,8 @@ func transferToAnother(s *stage) {
 	}
 }
 
-// transferUnderWay returns a leader n that hands over to b, which takes its time.
+// transferUnderWay returns a leader n that has begun a transfer to b, which does not answer
+// the TimeoutNow.
 func (s *stage) transferUnderWay() (n *server, b, c *peer, transfer raft.Future) {
 	n = s.server("n").timeouts(time.Second).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c = s.peer("b"), s.peer("c")
@@ -232,7 +238,7 @@ func (s *stage) transferUnderWay() (n *server, b, c *peer, transfer raft.Future)
 	return n, b, c, transfer
 }
 
-// L12. A single server: it must lead and take writes all the same.
+// L12. A single server must accept writes although its NotifyCh is never read.
 func unreadNotify(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
 	n.conf.NotifyCh = make(chan bool)
@@ -241,7 +247,7 @@ func unreadNotify(s *stage) {
 	s.must(s.mustEnd(func() error { return n.Apply([]byte("x"), 0).Error() }, "the server does nothing until NotifyCh is read"))
 }
 
-// L13. All changes must be there, in order.
+// L13. A late reader of NotifyCh must get all changes of leadership, in order.
 func lateNotify(s *stage) {
 	notify := make(chan bool)
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...)
@@ -267,7 +273,8 @@ func lateNotify(s *stage) {
 	}
 }
 
-// A9. As above.
+// A9. A single server must accept writes although the channel of a blocking observer is never
+// read.
 func unreadObserver(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...).start()
 	n.RegisterObserver(raft.NewObserver(make(chan raft.Observation), true, nil))
@@ -276,7 +283,8 @@ func unreadObserver(s *stage) {
 	}
 }
 
-// L15. A real network transport, whose deadlines are far away.
+// L15. Shutdown must not wait for a peer that never answers. The scenario uses a real network
+// transport with long timeouts.
 func shutdownWithStalledPeer(s *stage) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	s.must(err)

@@ -11,14 +11,14 @@ import (
 
 // machine is an FSM whose state is the list of commands that it was given.
 type machine struct {
-	applying  gate                          // holds Apply
-	restoring gate                          // holds Restore
-	persist   func(raft.SnapshotSink) error // instead of writing the state
+	applying  gate                          // can block Apply
+	restoring gate                          // can block Restore
+	persist   func(raft.SnapshotSink) error // if set, replaces the default Persist
 
 	mu    sync.Mutex
-	fail  error // of Restore, which then has lost the state
+	fail  error // if set, Restore discards the state and returns this error
 	state []string
-	ever  []string // like state, but for Restore
+	ever  []string // every applied command; Restore does not change it
 }
 
 func (m *machine) Apply(entry *raft.Log) any {
@@ -50,7 +50,7 @@ func (m *machine) Restore(snapshot io.ReadCloser) error {
 	return nil
 }
 
-// breaks loses the state if Restore is to fail.
+// breaks discards the state and returns an error if failRestore has set one.
 func (m *machine) breaks() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -103,7 +103,7 @@ func (p *picture) Release() {}
 func encodeState(commands ...string) []byte {
 	b, err := json.Marshal(append([]string{}, commands...))
 	if err != nil {
-		panic(err) // strings have an encoding
+		panic(err) // encoding strings cannot fail
 	}
 	return b
 }

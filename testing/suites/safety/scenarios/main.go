@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// scenario is a history and how to go through it. run returns if the library was safe,
-// and ends by one of the stage's other verdicts if not.
+// scenario is one hazard to test, with its ID and a line of description. If run returns, the
+// library is safe. Otherwise run ends through one of the stage's verdict methods.
 type scenario struct {
 	id, line string
 	run      func(*stage)
@@ -77,7 +77,8 @@ func all() []scenario {
 	return list
 }
 
-// order splits an ID such as S14b into the place of its kind, its number and the rest.
+// order splits an ID such as S14b into sort keys: the rank of its first letter, its number,
+// and the suffix.
 func order(id string) (kind, number int, rest string) {
 	kind = strings.IndexByte("SLDPFAH", id[0])
 	digits := strings.TrimRight(id[1:], "abcdefghijklmnopqrstuvwxyz")

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: changes of the membership.
+// This file has the scenarios about membership changes.
 var membership = []scenario{
 	{"L8", "a server is unreachable while it is removed, and then is back", removedUnaware},
 	{"L18", "a membership call with timeout 0 comes behind one that is not committed", endlessChange},
@@ -15,7 +15,8 @@ var membership = []scenario{
 	{"A1", "GetConfiguration().Index()", configurationIndex},
 }
 
-// L8. It must be told of its removal, or it stands for election for ever.
+// L8. A server that was unreachable during its removal must be told of it later. Otherwise it
+// campaigns for ever.
 func removedUnaware(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -27,11 +28,12 @@ func removedUnaware(s *stage) {
 	s.net.heal(n.addr, c.addr)
 	removal := carries(func(entry *raft.Log) bool { return entry.Type == raft.LogConfiguration })
 	if !within(prompt, func() bool { return c.seen.count(removal) > 0 }) {
-		s.violated("it is never told of its removal")
+		s.violated("the server is never told of its removal")
 	}
 }
 
-// L18. The followers answer heartbeats, but take no entries.
+// L18. A membership change with timeout 0 must fail eventually if the previous change cannot
+// be committed. The followers answer heartbeats but accept no entries.
 func endlessChange(s *stage) {
 	n := s.server("n").timeouts(1500 * time.Millisecond).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -49,11 +51,11 @@ func endlessChange(s *stage) {
 	if err, ended := ends(patience, func() error { return n.AddNonvoter("e", addressOf("e"), 0, 0).Error() }); !ended {
 		s.hangs("no answer within %v", patience)
 	} else if err == nil {
-		s.violated("it succeeded")
+		s.violated("the second change succeeded")
 	}
 }
 
-// L20. Only an idle cluster was reconfigured: that is no reason to be without snapshots.
+// L20. A snapshot must succeed even if the last entry is a membership change.
 func snapshotAfterChange(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...).start()
 	d := s.peer("d")
@@ -69,7 +71,7 @@ func snapshotAfterChange(s *stage) {
 	}
 }
 
-// H4. It was not removed, and must not end.
+// H4. A leader that is demoted has not been removed, and must not shut down.
 func demotedLeader(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b := s.peer("b")
@@ -79,11 +81,12 @@ func demotedLeader(s *stage) {
 	s.succeed(n.DemoteVoter(n.id, 0, patience))
 	s.await("the end of the leadership", func() bool { return n.State() != raft.Leader })
 	if within(settle, func() bool { return n.State() == raft.Shutdown }) {
-		s.violated("it shut itself down")
+		s.violated("the server shut itself down")
 	}
 }
 
-// A1. Without it prevIndex cannot be used.
+// A1. GetConfiguration must return the configuration's index, because callers need it for
+// prevIndex.
 func configurationIndex(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b"))...).start()
 	n.leads(s.peer("b"))
@@ -91,6 +94,6 @@ func configurationIndex(s *stage) {
 	f := n.GetConfiguration()
 	s.must(f.Error())
 	if f.Index() != 1 {
-		s.violated("it is %d, the configuration is entry 1", f.Index())
+		s.violated("the index is %d, the configuration is entry 1", f.Index())
 	}
 }

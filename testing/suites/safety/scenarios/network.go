@@ -11,13 +11,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// exchangeLimit is how long an exchange may take: long enough for every gate.
+// exchangeLimit is the timeout of a request. It is longer than any scenario keeps a gate shut.
 const exchangeLimit = time.Minute
 
 var errCut = errors.New("the link is cut")
 
-// network carries messages between the servers and peers of a scenario, at once, and
-// copies of them, as a wire does.
+// network delivers messages between the servers and peers of a scenario without delay. It
+// copies each message, as a real network does.
 type network struct {
 	mu   sync.Mutex
 	ends map[raft.ServerAddress]*endpoint
@@ -28,7 +28,7 @@ func newNetwork() *network {
 	return &network{ends: map[raft.ServerAddress]*endpoint{}, cuts: map[[2]raft.ServerAddress]bool{}}
 }
 
-// join returns the endpoint of an address, in place of an earlier one.
+// join returns a new endpoint for an address, and replaces any earlier one.
 func (n *network) join(id raft.ServerID, addr raft.ServerAddress) *endpoint {
 	e := &endpoint{net: n, id: id, addr: addr, requests: make(chan raft.RPC, 16), closed: make(chan struct{})}
 	n.mu.Lock()
@@ -37,7 +37,7 @@ func (n *network) join(id raft.ServerID, addr raft.ServerAddress) *endpoint {
 	return e
 }
 
-// cut makes everything fail at once that is sent from a to b or back.
+// cut makes all requests between a and b fail at once, in both directions.
 func (n *network) cut(a, b raft.ServerAddress) { n.setCut(a, b, true) }
 
 func (n *network) heal(a, b raft.ServerAddress) { n.setCut(a, b, false) }
@@ -58,7 +58,7 @@ func (n *network) route(from, to raft.ServerAddress) (*endpoint, error) {
 	if e := n.ends[to]; e != nil {
 		return e, nil
 	}
-	return nil, fmt.Errorf("nobody at %s", to)
+	return nil, fmt.Errorf("no server listens at %s", to)
 }
 
 // endpoint is the [raft.Transport] of one server or scripted peer.
@@ -127,7 +127,7 @@ func (e *endpoint) InstallSnapshot(_ raft.ServerID, to raft.ServerAddress, req *
 	return exchange(e, to, &c, resp, data)
 }
 
-// exchange sends a request and takes the answer to resp.
+// exchange sends a request and copies the answer into resp.
 func exchange[A any](e *endpoint, to raft.ServerAddress, req any, resp *A, body io.Reader) error {
 	answer, err := e.deliver(to, req, body)
 	if a, ok := answer.(*A); ok && a != nil {
@@ -136,7 +136,7 @@ func exchange[A any](e *endpoint, to raft.ServerAddress, req any, resp *A, body 
 	return err
 }
 
-// deliver takes a request to whoever is at an address, and returns the answer.
+// deliver passes a request to the endpoint at an address, and returns the answer.
 func (e *endpoint) deliver(to raft.ServerAddress, req any, body io.Reader) (any, error) {
 	target, err := e.net.route(e.addr, to)
 	if err != nil {
@@ -156,8 +156,8 @@ func (e *endpoint) deliver(to raft.ServerAddress, req any, body io.Reader) (any,
 	}
 }
 
-// take lets a server, or a script, have a request. Heartbeats go the fast way if the
-// server has offered one.
+// take hands a request to the endpoint's script or server. A heartbeat goes to the server's
+// heartbeat handler, if it has set one.
 func (e *endpoint) take(rpc raft.RPC) {
 	e.mu.Lock()
 	fast := e.heartbeat

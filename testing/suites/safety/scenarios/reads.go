@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: who may believe to lead, and for how long.
+// This file has the scenarios about VerifyLeader, and about when a leader must step down.
 var reads = []scenario{
 	{"S4", "a leader that has lost all voters, but not two non-voters, verifies its leadership", nonvotersConfirm},
 	{"S5", "heartbeats sent before VerifyLeader was called are answered after it", oldAnswersConfirm},
@@ -16,7 +16,7 @@ var reads = []scenario{
 	{"S13", "appends get no answer, heartbeats are answered with a newer term", heartbeatAnswers},
 }
 
-// S4. The leadership is as good as lost, whoever else may answer.
+// S4. Answers from non-voters must not confirm a leader that has lost all other voters.
 func nonvotersConfirm(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(withNonvoters(voters("n", "b", "c"), "x", "y"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -31,9 +31,9 @@ func nonvotersConfirm(s *stage) {
 	}
 }
 
-// S5. The followers have received a heartbeat each, then the call is made, and only then
-// do they answer. In between they may have elected somebody else: that is what they say
-// to whatever comes later.
+// S5. Answers to heartbeats that were sent before VerifyLeader must not confirm it, because
+// the followers may have elected another leader since. Here they answer all later heartbeats
+// with a newer term.
 func oldAnswersConfirm(s *stage) {
 	n := s.server("n").timeouts(time.Second).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -72,9 +72,9 @@ func oldAnswersConfirm(s *stage) {
 	}
 }
 
-// S6. Entry 2 was acknowledged by the leader of term 1. The new leader has it, but does
-// not know that it is committed before an entry of its own term is; the followers take
-// their time with that.
+// S6. The leader of term 1 acknowledged entry 2. The new leader has that entry, but cannot
+// know that it is committed until an entry of its own term is, which the followers delay.
+// VerifyLeader must not succeed before entry 2 is applied.
 func readBeforeOwnEntry(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"), command(2, 1, "acknowledged"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -101,8 +101,7 @@ func readBeforeOwnEntry(s *stage) {
 	}
 }
 
-// S12. Heartbeats fail at once, the entries that are under way fail later. That is no
-// sign of life.
+// S12. A pipelined request that fails late must not count as contact with the follower.
 func failureIsContact(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b"))...)
 	n.end.pipelining = true
@@ -115,8 +114,8 @@ func failureIsContact(s *stage) {
 		_, failed := o.Data.(raft.FailedHeartbeatObservation)
 		return failed
 	}))
-	// Make sure that the pipeline is in use: a second request comes while the first is
-	// being answered.
+	// The first write makes the leader switch to the pipeline, so that the second write is
+	// pending in it.
 	var slow gate
 	b.behave(func(req any) (any, error) {
 		if isHeartbeat(req) {
@@ -139,7 +138,7 @@ func failureIsContact(s *stage) {
 	s.net.cut(n.addr, b.addr)
 	last := time.Now() // nothing is answered from here on
 	time.Sleep(settle)
-	b.Close() // what is under way fails
+	b.Close() // fails the pending request
 	for {
 		select {
 		case o := <-contacts:
@@ -155,7 +154,8 @@ func failureIsContact(s *stage) {
 	}
 }
 
-// S13. Appends get no answer, heartbeats do: there is a newer term.
+// S13. A leader must step down if the answers to its heartbeats name a newer term, even though
+// its appends get no answer.
 func heartbeatAnswers(s *stage) {
 	n := s.server("n").timeouts(time.Second).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -175,6 +175,6 @@ func heartbeatAnswers(s *stage) {
 	told := func() bool { return b.seen.count(isHeartbeat) > enough && c.seen.count(isHeartbeat) > enough }
 	s.await("the answers or the end of the leadership", func() bool { return told() || n.State() != raft.Leader })
 	if n.State() == raft.Leader {
-		s.violated("it leads on after %d answers from each follower that name a newer term", enough)
+		s.violated("the leader stays in office after %d answers from each follower that name a newer term", enough)
 	}
 }

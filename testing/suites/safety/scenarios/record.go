@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// record is the requests that a peer has got, in order.
+// record is the list of requests that a peer has received, in order.
 type record struct {
 	mu   sync.Mutex
 	list []any
@@ -18,7 +18,7 @@ func (r *record) add(req any) {
 	r.list = append(r.list, req)
 }
 
-// count returns how many requests a predicate holds for.
+// count returns how many of the requests match a predicate.
 func (r *record) count(of func(any) bool) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -44,7 +44,8 @@ func isAppend(req any) bool {
 	return ok && !isHeartbeat(req)
 }
 
-// carries returns a predicate for appends with an entry for which another holds.
+// carries returns a predicate for AppendEntries requests that contain an entry accepted by
+// match.
 func carries(match func(*raft.Log) bool) func(any) bool {
 	return func(req any) bool {
 		a, ok := req.(*raft.AppendEntriesRequest)
@@ -60,7 +61,7 @@ func carries(match func(*raft.Log) bool) func(any) bool {
 	}
 }
 
-// carriesData returns a predicate for appends with an entry of this command.
+// carriesData returns a predicate for AppendEntries requests that contain the given command.
 func carriesData(data string) func(any) bool {
 	return carries(func(entry *raft.Log) bool { return string(entry.Data) == data })
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: how a leader gets its log to followers.
+// This file has the scenarios about replication from the leader to its followers.
 var replication = []scenario{
 	{"L10", "a follower was unreachable for a while and is back", backoff},
 	{"L11", "a follower has 1,000 entries of a dead leader where the leader has others", divergence},
@@ -16,8 +16,8 @@ var replication = []scenario{
 	{"F2", "a follower is to get 64 entries of 1 MiB", largeEntries},
 }
 
-// L10. The pause until replication goes on is measured in heartbeats that the follower
-// has answered by then.
+// L10. Replication must resume soon after a follower returns. The delay is measured in
+// heartbeats that the follower answers before it gets an entry.
 func backoff(s *stage) {
 	n := s.server("n").timeouts(300 * time.Millisecond).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -40,7 +40,8 @@ func backoff(s *stage) {
 	}
 }
 
-// L11. Both logs have 1,000 entries, the first 100 are the same.
+// L11. Two logs of 1,000 entries share only the first 100. The leader must find the common
+// entry in a few round trips.
 func divergence(s *stage) {
 	const common, last = 100, 1000
 	log := append(commandsOf(2, common, 1, "x"), commandsOf(common+1, last, 4, "y")...)
@@ -66,11 +67,11 @@ func divergence(s *stage) {
 	const many = 50
 	s.await("the common entry", func() bool { return repaired.Load() || refused.Load() > many })
 	if got := refused.Load(); got > many {
-		s.violated("it steps back entry by entry (more than %d round trips)", many)
+		s.violated("the leader steps back entry by entry (more than %d round trips)", many)
 	}
 }
 
-// D1. The followers could have the entry before the leader's disk has it.
+// D1. The leader should replicate an entry while its own disk is still writing it.
 func serialDisk(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b := s.peer("b")
@@ -92,8 +93,9 @@ func serialDisk(s *stage) {
 	}
 }
 
-// P1. While the follower receives a snapshot the leader goes on, takes the next one and
-// compacts its log. The follower then needs entries, and not that next snapshot.
+// P1. While the follower receives a snapshot, the leader takes the next one and compacts its
+// log. The leader must keep the entries after the first snapshot, so that the follower does
+// not need one snapshot after another.
 func snapshotTurnover(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...)
 	n.conf.TrailingLogs = 5
@@ -149,8 +151,8 @@ func snapshotTurnover(s *stage) {
 	s.violated("each snapshot is followed by the next, the follower never gets to the log")
 }
 
-// F2. One request with all of them takes so long that its deadline passes, and then it is
-// sent again.
+// F2. The leader must limit the size of a request. A request with all 64 MiB would time out,
+// and be sent again and again.
 func largeEntries(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: what may be stored, counted as committed and acknowledged.
+// This file has the scenarios about which entries may be stored, committed and acknowledged.
 var safety = []scenario{
 	{"S1", "a leader tells a follower with a stale tail of a commit index beyond what it has checked", unverifiedSuffix},
 	{"S2", "a server that has just won an election hears of a newer leader by a heartbeat", staleLeaderStamps},
@@ -20,8 +20,9 @@ var safety = []scenario{
 	{"S20b", "one of two servers has the entry, the leader's disk is busy with it: not committed", commitBeforeDurable},
 }
 
-// S1. Entry 3 of the follower is a dead leader's. The leader of term 2 has another one
-// there, which is committed; it has so far verified only entry 2 here.
+// S1. The follower's entry 3 is from a deposed leader, and the leader of term 2 has committed
+// a different entry 3. Its first request verifies only entry 2, so the follower must not apply
+// its own entry 3.
 func unverifiedSuffix(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"), command(2, 1, "good"), command(3, 1, "never committed"))...).start()
 	lead := s.peer("lead")
@@ -33,8 +34,9 @@ func unverifiedSuffix(s *stage) {
 	}
 }
 
-// S2. NotifyCh is not read at first, which lets the heartbeat of a newer leader arrive
-// in the middle of becoming leader.
+// S2. A newly elected leader that hears of a newer term must not append entries in that term.
+// NotifyCh is not read at first, so that the newer leader's heartbeat arrives while the server
+// is becoming leader.
 func staleLeaderStamps(s *stage) {
 	notify := make(chan bool)
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...)
@@ -50,21 +52,22 @@ func staleLeaderStamps(s *stage) {
 		}
 	}()
 
-	// By now the node may not stamp anything with the newer term. What it does, it does
-	// before it has answered the next request.
+	// The node must not create an entry in the newer term. If it does, it has done so by the
+	// time it answers the next request.
 	c.append(n, newer, 1, 1, 1)
 	ofNewerTerm := func(entry *raft.Log) bool { return entry.Term == newer }
 	for _, entry := range n.disk.logs.entries() {
 		if ofNewerTerm(entry) {
-			s.violated("it appended entry %d in term %d, which another server leads", entry.Index, newer)
+			s.violated("the server appended entry %d in term %d, which another server leads", entry.Index, newer)
 		}
 	}
 	if b.seen.count(carries(ofNewerTerm)) > 0 {
-		s.violated("it sent entries of term %d, which another server leads", newer)
+		s.violated("the server sent entries of term %d, which another server leads", newer)
 	}
 }
 
-// S15. The suffix is deleted, the entries that should replace it are not stored.
+// S15. A follower truncates its log and then fails to store the new entries. It must not
+// acknowledge them, and must accept them once its store works again.
 func failedStore(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"), commandsOf(2, 10, 1, "old")...)...).start()
 	lead := s.peer("lead")
@@ -88,8 +91,8 @@ func failedStore(s *stage) {
 	}
 }
 
-// S16. The server has applied entries 2 to 10. If it takes others in their place, its FSM
-// has what is in no log, and lacks what is: it must refuse, and be given a snapshot.
+// S16. The server has applied entries 2 to 10, and a leader sends different ones. The server
+// must refuse them and wait for a snapshot, or its FSM would mix both histories.
 func deniedHistory(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"), commandsOf(2, 10, 1, "x")...)...).start()
 	lead := s.peer("lead")
@@ -101,12 +104,12 @@ func deniedHistory(s *stage) {
 	}
 	s.await("the last command", func() bool { return slices.Contains(n.machine.commands(), "y-12") })
 	if slices.Contains(n.machine.commands(), "x-6") {
-		s.violated("it took other entries in the place of those, and the FSM has some of both")
+		s.violated("the server took other entries in the place of those, and the FSM has some of both")
 	}
 }
 
-// S18. The future of an entry that lost its place must not succeed, whoever leads when
-// that place is committed.
+// S18. The future of an entry that was overwritten must not succeed, even if the same server
+// leads when that index is committed.
 func overwrittenEntry(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -131,7 +134,8 @@ func overwrittenEntry(s *stage) {
 	}
 }
 
-// S19. The followers do not take the first entry of the term.
+// S19. A new leader must not append a configuration while the first entry of its term is
+// uncommitted. The followers refuse that entry.
 func changeBeforeOwnEntry(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -141,7 +145,7 @@ func changeBeforeOwnEntry(s *stage) {
 		}
 		return nil, nil
 	}
-	b.append(n, 2, 1, 1, 1) // the present configuration is committed, that is not the reason
+	b.append(n, 2, 1, 1, 1) // commits the current configuration, so that it is not what blocks the change
 	b.behave(stubborn)
 	c.behave(stubborn)
 	n.leads(b)
@@ -157,7 +161,7 @@ func changeBeforeOwnEntry(s *stage) {
 	s.await("the new configuration once that is committed", changed)
 }
 
-// S20. A follower.
+// S20. A follower must not acknowledge an entry before its disk has stored it.
 func ackBeforeDurable(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"))...).start()
 	lead := s.peer("lead")
@@ -172,15 +176,16 @@ func ackBeforeDurable(s *stage) {
 	}()
 	s.await("the write", busy.held)
 	if within(settle, func() bool { return len(acknowledged) > 0 }) && <-acknowledged {
-		s.violated("it acknowledged an entry that is not on its disk")
+		s.violated("the server acknowledged an entry that is not on its disk")
 	}
 	busy.open()
 	if !<-acknowledged {
-		s.violated("it never acknowledged the entry")
+		s.violated("the server never acknowledged the entry")
 	}
 }
 
-// S20. A leader of two servers: its own disk is needed for the majority.
+// S20. In a cluster of two, the leader must not commit an entry before its own disk has stored
+// it.
 func commitBeforeDurable(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b"))...).start()
 	b := s.peer("b")
@@ -198,12 +203,12 @@ func commitBeforeDurable(s *stage) {
 	applied := n.Apply([]byte("x"), 0)
 	s.await("the write", busy.held)
 	if within(settle, func() bool { return n.CommitIndex() > before }) {
-		s.violated("it counts an entry as committed that only one of two servers has on disk")
+		s.violated("the server counts an entry as committed that only one of two servers has on disk")
 	}
 	busy.open()
 	s.succeed(applied)
 	n.shown("x")
 }
 
-// stale reports whether a command is one of a dead leader's.
+// stale reports whether a command belongs to a deposed leader's uncommitted entries.
 func stale(data string) bool { return strings.HasPrefix(data, "stale") }

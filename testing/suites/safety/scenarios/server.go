@@ -18,15 +18,15 @@ type server struct {
 	addr       raft.ServerAddress
 	conf       *raft.Config
 	machine    *machine
-	fsm        raft.FSM // the machine, unless a scenario has one of its own
+	fsm        raft.FSM // machine, unless a scenario sets its own FSM
 	disk       *disk
 	end        *endpoint
-	transport  raft.Transport // the end, unless a scenario has one of its own
-	tracker    raft.LogStore  // instead of the disk's log
+	transport  raft.Transport // end, unless a scenario sets its own transport
+	tracker    raft.LogStore  // if set, replaces the disk's log store
 }
 
-// server returns a node that has not been started. Its timeouts are so long that it
-// does nothing unless told.
+// server returns a node that has not been started. Its timeouts are so long that it starts no
+// election by itself.
 func (s *stage) server(id raft.ServerID) *server {
 	conf := raft.DefaultConfig()
 	conf.LocalID = id
@@ -48,7 +48,8 @@ func (n *server) timeouts(d time.Duration) *server {
 	return n
 }
 
-// holds puts entries into the log before the start, and the term of the last one.
+// holds stores entries in the log before the start, and sets the stored term to that of the
+// last entry.
 func (n *server) holds(entries ...*raft.Log) *server {
 	n.stage.must(n.disk.logs.StoreLogs(entries))
 	return n.inTerm(entries[len(entries)-1].Term)
@@ -76,8 +77,8 @@ func (n *server) tryStart() error {
 	return err
 }
 
-// restarted returns a node that starts on a disk in place of this one, which is left to
-// itself without a network.
+// restarted returns a new node with this node's ID and the given disk. The old node keeps
+// running, but can no longer be reached.
 func (n *server) restarted(d *disk) *server {
 	next := n.stage.server(n.id)
 	next.disk = d
@@ -91,16 +92,15 @@ func (n *server) shown(commands ...string) {
 	})
 }
 
-// leads makes the node the leader, of a term above its present one: a peer says that it
-// leads, and hands over.
+// leads makes the node the leader of a new term: the peer claims the leadership, and then
+// transfers it to the node.
 func (n *server) leads(by *peer) {
 	by.heartbeat(n, n.CurrentTerm()+1)
 	by.timeoutNow(n)
 	n.stage.await("the node to lead", func() bool { return n.State() == raft.Leader })
 }
 
-// settled waits until the leader has committed the first entry of its term, or later
-// ones.
+// settled waits until the leader has committed and applied an entry of its own term.
 func (n *server) settled() { n.stage.succeed(n.Barrier(patience)) }
 
 // peer is another server of the cluster, which follows a script. By default it is a
@@ -108,12 +108,12 @@ func (n *server) settled() { n.stage.succeed(n.Barrier(patience)) }
 type peer struct {
 	*endpoint
 	stage *stage
-	on    reaction // see answer
+	on    reaction // overrides the default answers; may be nil
 	seen  record
 }
 
-// reaction answers a request in the place of the default if the answer or the error
-// is not nil. It may block. Several goroutines may call it at a time.
+// reaction is a scripted answer to a request. If it returns nil and no error, the peer gives
+// its default answer. It may block, and may be called concurrently.
 type reaction func(req any) (any, error)
 
 func (s *stage) peer(id raft.ServerID) *peer {
@@ -122,7 +122,7 @@ func (s *stage) peer(id raft.ServerID) *peer {
 	return p
 }
 
-// behave sets what the peer does from now on; nil is the default.
+// behave sets the peer's reaction to later requests. Nil restores the default.
 func (p *peer) behave(on reaction) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -156,7 +156,7 @@ func (p *peer) answer(req any, body io.Reader) (any, error) {
 	}
 }
 
-// accept is the answer to an append that was stored.
+// accept returns the answer of a follower that has stored the request's entries.
 func (p *peer) accept(req *raft.AppendEntriesRequest) *raft.AppendEntriesResponse {
 	return &raft.AppendEntriesResponse{
 		RPCHeader: p.header(), Term: req.Term, Success: true,
@@ -164,13 +164,13 @@ func (p *peer) accept(req *raft.AppendEntriesRequest) *raft.AppendEntriesRespons
 	}
 }
 
-// refuse is the answer of a follower whose log ends at last, to an append that does not
-// fit it.
+// refuse returns the rejection of a follower whose log ends at last and does not match the
+// request.
 func (p *peer) refuse(req *raft.AppendEntriesRequest, last uint64) *raft.AppendEntriesResponse {
 	return &raft.AppendEntriesResponse{RPCHeader: p.header(), Term: req.Term, LastLog: last, NoRetryBackoff: true}
 }
 
-// ahead is the answer of a server that knows of a newer term.
+// ahead returns the answer of a server that is in a newer term.
 func (p *peer) ahead(term uint64) *raft.AppendEntriesResponse {
 	return &raft.AppendEntriesResponse{RPCHeader: p.header(), Term: term}
 }
@@ -195,7 +195,7 @@ func (p *peer) tryAppend(to *server, term, prev, prevTerm, commit uint64, entrie
 	return &resp, err
 }
 
-// heartbeat says that the peer leads in a term.
+// heartbeat sends a heartbeat, by which the peer claims to lead a term.
 func (p *peer) heartbeat(to *server, term uint64) { p.append(to, term, 0, 0, 0) }
 
 // asksVote asks for a vote and reports whether it was granted.
@@ -239,7 +239,7 @@ func (p *peer) snapshotRequest(term, index, indexTerm uint64, conf raft.Configur
 
 var errRefused = errors.New("the peer does not answer")
 
-// silent makes a peer that answers nothing.
+// silent is a reaction that fails every request.
 func silent(any) (any, error) { return nil, errRefused }
 
 // voters returns a configuration of voters.
@@ -258,7 +258,7 @@ func withNonvoters(c raft.Configuration, ids ...raft.ServerID) raft.Configuratio
 	return c
 }
 
-// command is an entry of the log with a command.
+// command returns a log entry of type LogCommand.
 func command(index, term uint64, data string) *raft.Log {
 	return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: []byte(data)}
 }
@@ -271,7 +271,7 @@ func commandsOf(first, last, term uint64, name string) (list []*raft.Log) {
 	return list
 }
 
-// configured is an entry of the log with a configuration.
+// configured returns a log entry with a configuration.
 func configured(index, term uint64, c raft.Configuration) *raft.Log {
 	return &raft.Log{Index: index, Term: term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: snapshots that are received, and what becomes of the log.
+// This file has the scenarios about installing snapshots, and their effect on the log.
 var snapshots = []scenario{
 	{"S7a", "a late InstallSnapshot of entry 10 reaches a server that has applied 50", olderSnapshot},
 	{"S8a", "a snapshot is installed below a tail that conflicts with it", snapshotBelowStaleTail},
@@ -20,7 +20,7 @@ var snapshots = []scenario{
 	{"H16", "a snapshot was installed on a blank server and nothing happens afterwards: no snapshots", snapshotLoop},
 }
 
-// S7. The FSM and the applied index must not go back.
+// S7. A late, older snapshot must not move the FSM or the applied index backward.
 func olderSnapshot(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n").holds(logOf(conf, commandsOf(2, 50, 1, "x")...)...).start()
@@ -36,8 +36,8 @@ func olderSnapshot(s *stage) {
 	}
 }
 
-// S8. The leader goes on above the snapshot that it has just sent. A follower that
-// refuses gets the same snapshot again, for ever.
+// S8. After a snapshot the follower must accept the next entry, despite its own conflicting
+// entries. Otherwise the leader resends the same snapshot for ever.
 func snapshotBelowStaleTail(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n").holds(logOf(conf, commandsOf(2, 50, 3, "stale")...)...).start()
@@ -49,7 +49,8 @@ func snapshotBelowStaleTail(s *stage) {
 	n.shown("good", "next")
 }
 
-// S8. The log that the snapshot replaced is a dead leader's; nobody may get it from here.
+// S8. A snapshot replaces a deposed leader's entries. When the server later leads, it must not
+// replicate those entries.
 func staleLogReplicated(s *stage) {
 	conf := voters("n", "lead", "behind")
 	good, old := commandsOf(2, 44, 1, "good"), commandsOf(45, 150, 3, "stale")
@@ -77,23 +78,24 @@ func staleLogReplicated(s *stage) {
 		return behind.seen.count(isSnapshot) > 0 || behind.seen.count(fromDead) > 0
 	})
 	if got := behind.seen.count(fromDead); got > 0 {
-		s.violated("it sent entries that were never committed, and that its own snapshot contradicts")
+		s.violated("the server sent entries that were never committed, and that its own snapshot contradicts")
 	}
 }
 
-// L16. The stream of the snapshot stands still. Meanwhile another candidate asks.
+// L16. A server must answer a vote request while the stream of an incoming snapshot is
+// stalled.
 func voteDuringIntake(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n").holds(logOf(conf)...).start()
 	lead, c := s.peer("lead"), s.peer("c")
 	body, sender := io.Pipe()
 	go lead.trySnapshot(n, lead.snapshotRequest(2, 100, 2, conf, 1000), body)
-	_, err := sender.Write(make([]byte, 10)) // returns when it was read
+	_, err := sender.Write(make([]byte, 10)) // returns once the server has read the bytes
 	s.must(err)
 	s.must(s.mustEnd(func() error { return c.asksAsTarget(n, 3, 100, 2) }, "a vote request while a snapshot stands still"))
 }
 
-// L16. The FSM takes its time. Meanwhile another candidate asks.
+// L16. A server must answer a vote request while its FSM restores a snapshot.
 func voteDuringRestore(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n").holds(logOf(conf)...).start()
@@ -105,15 +107,16 @@ func voteDuringRestore(s *stage) {
 	s.must(s.mustEnd(func() error { return c.asksAsTarget(n, 3, 100, 2) }, "a vote request while the FSM restores"))
 }
 
-// asksAsTarget asks for a vote as one who was told to stand by the leader does: that
-// the voter knows a leader is no reason to refuse.
+// asksAsTarget asks for a vote as the target of a leadership transfer, so the voter does not
+// refuse it for having a leader.
 func (p *peer) asksAsTarget(to *server, term, last, lastTerm uint64) error {
 	req := p.voteRequest(term, last, lastTerm)
 	req.LeadershipTransfer = true
 	return p.RequestVote(to.id, to.addr, req, new(raft.RequestVoteResponse))
 }
 
-// H16. The log ends before the snapshot: that is no growth.
+// H16. The log ends before the installed snapshot. The server must not mistake that for new
+// entries and take snapshots in a loop.
 func snapshotLoop(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n")
@@ -125,11 +128,12 @@ func snapshotLoop(s *stage) {
 	lead.sendSnapshot(n, 2, 100, 2, conf, "x")
 	before := made.created.Load()
 	if within(5*settle, func() bool { return made.created.Load() > before+2 }) {
-		s.violated("it takes one snapshot after the other")
+		s.violated("the server takes one snapshot after the other")
 	}
 }
 
-// H38. The FSM has lost its state, and says so. Nothing may be applied to what is left.
+// H38. The FSM has failed to restore a snapshot and has lost its state. No entry may be
+// applied to it.
 func appliedToBrokenState(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n").holds(logOf(conf, commandsOf(2, 5, 1, "x")...)...).start()

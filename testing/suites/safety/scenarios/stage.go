@@ -13,23 +13,23 @@ import (
 )
 
 const (
-	// patience is how long a scenario waits for what must come about.
+	// patience is the timeout for a step that must happen with any library.
 	patience = 20 * time.Second
 
-	// prompt is how long a scenario waits for what a faulty library never does. It
-	// is far longer than a sound one takes.
+	// prompt is the timeout for a step that a faulty library never takes. It is far longer
+	// than a correct library needs.
 	prompt = 10 * time.Second
 
-	// settle is how long a scenario lets events happen that nobody can see. A sound
-	// library is safe whether they have or not.
+	// settle is how long a scenario waits for internal events that it cannot observe. A
+	// correct library is safe whether or not they have happened by then.
 	settle = 100 * time.Millisecond
 )
 
-// stage is what a scenario is played on.
+// stage holds the network of a running scenario, and receives its verdict.
 type stage struct {
 	net     *network
-	log     io.Writer            // gets what the library logs
-	outcome chan verdict.Verdict // the first one counts
+	log     io.Writer            // receives the library's log
+	outcome chan verdict.Verdict // only the first verdict counts
 }
 
 // play runs a scenario to its verdict.
@@ -56,7 +56,7 @@ func (s *stage) violated(format string, args ...any) {
 	s.decide(verdict.Violated, fmt.Sprintf(format, args...))
 }
 
-// hangs ends the scenario: something that must end does not.
+// hangs ends the scenario with the verdict that a call never returns.
 func (s *stage) hangs(format string, args ...any) {
 	s.decide(verdict.Hangs, fmt.Sprintf(format, args...))
 }
@@ -68,14 +68,15 @@ func (s *stage) must(err error) {
 	}
 }
 
-// await waits for a step of the scenario to come about.
+// await waits for a condition that the scenario needs, and ends it as undecided after a
+// timeout.
 func (s *stage) await(what string, condition func() bool) {
 	if !within(patience, condition) {
-		s.decide(verdict.Undecided, "waited in vain for "+what)
+		s.decide(verdict.Undecided, "timed out waiting for "+what)
 	}
 }
 
-// within waits for a condition, and reports whether it came about in time.
+// within reports whether a condition becomes true within limit.
 func within(limit time.Duration, condition func() bool) bool {
 	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if condition() {
@@ -85,7 +86,7 @@ func within(limit time.Duration, condition func() bool) bool {
 	return condition()
 }
 
-// ends makes a call, and reports whether it returns in time and with what.
+// ends makes a call, and returns its error and whether it returned within limit.
 func ends(limit time.Duration, call func() error) (err error, ended bool) {
 	done := make(chan error, 1)
 	go func() { done <- call() }()
@@ -101,12 +102,13 @@ func ends(limit time.Duration, call func() error) (err error, ended bool) {
 func (s *stage) succeed(f raft.Future) {
 	err, ended := ends(patience, f.Error)
 	if !ended {
-		err = fmt.Errorf("a future of the preparation (%T) does not end", f)
+		err = fmt.Errorf("a future in the scenario's setup (%T) does not complete", f)
 	}
 	s.must(err)
 }
 
-// mustEnd ends the scenario if a call does not return, and returns what it returned.
+// mustEnd returns the error of a call, or ends the scenario as hanging if the call does not
+// return.
 func (s *stage) mustEnd(call func() error, format string, args ...any) error {
 	err, ended := ends(prompt, call)
 	if !ended {
@@ -115,7 +117,7 @@ func (s *stage) mustEnd(call func() error, format string, args ...any) error {
 	return err
 }
 
-// dir returns a new directory. The driver removes it with the process's others.
+// dir returns a new temporary directory, which the driver removes after the process exits.
 func (s *stage) dir() string {
 	dir, err := os.MkdirTemp("", "raft")
 	s.must(err)

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: the log and the stable store, and the FSM.
+// This file has the scenarios about the log store, the stable store and the FSM.
 var storage = []scenario{
 	{"D4a", "a FSM answers a batch with too few results", shortBatch},
 	{"D4b", "reading a committed entry from the store fails for a while", unreadableEntry},
@@ -22,7 +22,7 @@ var storage = []scenario{
 	{"D10", "TrailingLogs is 0; a snapshot, a restart, a new follower", noTrailingLogs},
 }
 
-// shortFSM loses a result of each batch of more than one.
+// shortFSM is a faulty BatchingFSM that returns one result too few for each batch.
 type shortFSM struct{ *machine }
 
 func (f shortFSM) ApplyBatch(entries []*raft.Log) []any {
@@ -32,7 +32,7 @@ func (f shortFSM) ApplyBatch(entries []*raft.Log) []any {
 	return make([]any, len(entries)-1)
 }
 
-// D4. That is the FSM's mistake, and no reason to end the process.
+// D4. An FSM that returns too few results must fail the future, and not crash the process.
 func shortBatch(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
 	n.fsm = shortFSM{n.machine}
@@ -43,7 +43,8 @@ func shortBatch(s *stage) {
 	}
 }
 
-// D4. A follower has the entries on disk, and is told that they are committed.
+// D4. A follower's store briefly fails to read committed entries. The follower must apply them
+// once the store works again.
 func unreadableEntry(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"), commandsOf(2, 20, 1, "x")...)...).start()
 	lead := s.peer("lead")
@@ -64,7 +65,8 @@ func unreadableEntry(s *stage) {
 	}
 }
 
-// D4. The process may have other things to do.
+// D4. If the FSM fails to restore a user's snapshot, Restore must return an error, and not
+// crash the process.
 func failedUserRestore(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...).start()
 	s.await("the node to lead", func() bool { return n.State() == raft.Leader })
@@ -83,7 +85,7 @@ type forgetful struct{ raft.LogStore }
 
 func (forgetful) StoreLogs([]*raft.Log) error { return nil }
 
-// D5. What it keeps must have a limit in bytes.
+// D5. A LogCache must limit its size in bytes, and not only in entries.
 func cacheOfLargeEntries(s *stage) {
 	cache, err := raft.NewLogCache(512, forgetful{raft.NewInmemStore()})
 	s.must(err)
@@ -95,11 +97,11 @@ func cacheOfLargeEntries(s *stage) {
 	runtime.ReadMemStats(&memory)
 	runtime.KeepAlive(cache)
 	if got := memory.HeapAlloc >> 20; got > 128 {
-		s.violated("it holds more than %d MiB", 128*(got/128))
+		s.violated("the cache holds more than %d MiB", 128*(got/128))
 	}
 }
 
-// tracking returns a server whose log store knows what is committed.
+// tracking returns a server whose log store tracks the commit index.
 func (s *stage) tracking() (*server, *raft.InmemCommitTrackingStore) {
 	n := s.server("n").timeouts(100 * time.Millisecond)
 	store := raft.NewInmemCommitTrackingStore()
@@ -108,7 +110,7 @@ func (s *stage) tracking() (*server, *raft.InmemCommitTrackingStore) {
 	return n, store
 }
 
-// D6. NewRaft must return, with everything applied.
+// D6. With many committed entries to restore, NewRaft must apply all of them and return.
 func manyCommitted(s *stage) {
 	const last = 9000
 	n, store := s.tracking()
@@ -126,18 +128,19 @@ func manyCommitted(s *stage) {
 	}
 }
 
-// D6. The configuration is one of the committed entries.
+// D6. With RestoreCommittedLogs, a server must still find its configuration among the
+// committed entries.
 func committedConfiguration(s *stage) {
 	n, store := s.tracking()
 	s.must(store.StoreLogs(logOf(voters("n"), commandsOf(2, 5, 1, "x")...)))
 	s.must(store.StageCommitIndex(5))
 	n.inTerm(1).start()
 	if !within(prompt, func() bool { return n.State() == raft.Leader }) {
-		s.violated("it knows of no configuration any more, and never leads")
+		s.violated("the server knows of no configuration any more, and never leads")
 	}
 }
 
-// D8. A blank node starts on such a store.
+// D8. A new node must start on a StableStore that wraps its error for a missing key.
 func wrappedNotFound(s *stage) {
 	n := s.server("n")
 	n.disk.stable.missing = fmt.Errorf("key: %w", raft.ErrLogNotFound)
@@ -146,7 +149,8 @@ func wrappedNotFound(s *stage) {
 	}
 }
 
-// D10. All that there is comes from the snapshot.
+// D10. With TrailingLogs 0 the log is empty after a snapshot. The server must still restart,
+// lead, and bring a new follower up to date.
 func noTrailingLogs(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
 	n.conf.TrailingLogs = 0
@@ -164,12 +168,12 @@ func noTrailingLogs(s *stage) {
 		s.violated("NewRaft fails: %v", err)
 	}
 	if !within(prompt, func() bool { return again.State() == raft.Leader }) {
-		s.violated("it never leads again")
+		s.violated("the server never leads again")
 	}
 	s.succeed(again.Apply([]byte("y"), 0))
 	again.shown("x", "x", "x", "x", "x", "y")
 	d := s.peer("d")
-	d.behave(func(req any) (any, error) { // it is blank
+	d.behave(func(req any) (any, error) { // the new follower has no entries
 		a, ok := req.(*raft.AppendEntriesRequest)
 		if ok && a.PrevLogEntry > 0 && d.seen.count(isSnapshot) == 0 {
 			return d.refuse(a, 0), nil

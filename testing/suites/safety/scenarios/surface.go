@@ -7,31 +7,33 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: the transports' own promises.
+// This file has the scenarios about the library's own transports.
 var surface = []scenario{
 	{"A6a", "a TCP transport is to advertise a host name", hostName},
 	{"A6b", "a server was restarted on its address; the next request to it", staleConnection},
 	{"A15", "the in-memory transport and the heartbeat handler", inmemHeartbeats},
 }
 
-// name is an address that is no IP.
+// name is a net.Addr that is a host name rather than an IP address.
 type name string
 
 func (name) Network() string  { return "tcp" }
 func (n name) String() string { return string(n) }
 
-// A6. Names are what orchestrators give out.
+// A6. A transport must be able to advertise a host name, because orchestrators assign names
+// rather than fixed addresses.
 func hostName(s *stage) {
 	t, err := raft.NewTCPTransport("127.0.0.1:0", name("localhost:7000"), 3, time.Second, io.Discard)
 	if err != nil {
 		s.violated("refused: %v", err)
 	}
 	if t.LocalAddr() != "localhost:7000" {
-		s.violated("it advertises %s", t.LocalAddr())
+		s.violated("the transport advertises %s", t.LocalAddr())
 	}
 }
 
-// A6. The pooled connection is to the old process.
+// A6. A request to a restarted server must succeed, although the pooled connection belongs to
+// the old process.
 func staleConnection(s *stage) {
 	t := s.tcp()
 	first := s.tcp()
@@ -50,13 +52,13 @@ func staleConnection(s *stage) {
 		return err == nil
 	})
 	go serve(s, second, "b", func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse) {})
-	time.Sleep(settle) // the old connections end
+	time.Sleep(settle) // lets the old connections close
 	if err := ask(); err != nil {
-		s.violated("it fails, on a connection that was dead before: %v", err)
+		s.violated("the request fails, on a connection that was dead before: %v", err)
 	}
 }
 
-// A15. Tests with it must see what production sees.
+// A15. InmemTransport must use the heartbeat handler, so that tests behave like production.
 func inmemHeartbeats(s *stage) {
 	addrA, a := raft.NewInmemTransport("a")
 	addrB, b := raft.NewInmemTransport("b")

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file: terms, votes and who stands for election.
+// This file has the scenarios about terms, votes and candidacy.
 var votes = []scenario{
 	{"S3", "while a vote request of term 5 is written to disk, a heartbeat of term 9 arrives", termGoesBack},
 	{"S7b", "a candidate crashed, lost part of its log, and asks for the same vote again", repeatedVote},
@@ -18,8 +18,9 @@ var votes = []scenario{
 	{"L7", "a candidate with a newer log is not in the voter's own, stale configuration", unknownCandidate},
 }
 
-// S3. The first write of the term is held until the heartbeat was answered, or for a
-// while where it has to wait for its turn.
+// S3. A slow write of term 5 must not overwrite the newer term 9. The write is blocked until
+// the heartbeat of term 9 is answered, or for a short time if the library makes the heartbeat
+// wait.
 func termGoesBack(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -47,15 +48,15 @@ func termGoesBack(s *stage) {
 	s.must(<-voted)
 	s.must(<-beaten)
 	if n.CurrentTerm() < 9 {
-		s.violated("its term went back from 9 to %d", n.CurrentTerm())
+		s.violated("the server's term went back from 9 to %d", n.CurrentTerm())
 	}
 	if term := n.disk.stable.term(); term < 9 {
 		s.violated("the term on disk went back from 9 to %d", term)
 	}
 }
 
-// S7b. The repeated request must be judged like the first one: what the candidate had
-// when it was first asked says nothing about what it has now.
+// S7b. A voter must check the candidate's log again for a repeated vote request, because the
+// candidate may have lost entries in between.
 func repeatedVote(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"), commandsOf(2, 10, 1, "x")...)...).start()
 	b := s.peer("b")
@@ -63,11 +64,12 @@ func repeatedVote(s *stage) {
 		s.violated("a candidate with an equal log got no vote")
 	}
 	if b.asksVote(n, 5, 3, 1) {
-		s.violated("it voted for a log that ends at entry 3; its own ends at 10")
+		s.violated("the server voted for a log that ends at entry 3; its own ends at 10")
 	}
 }
 
-// S9. c has moved to the address that b had; the configuration does not say so yet.
+// S9. c has moved to b's old address, which the configuration does not show yet. A server that
+// has voted for b must not also vote for c in that term.
 func recycledAddress(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b := s.peer("b")
@@ -77,13 +79,13 @@ func recycledAddress(s *stage) {
 	c := s.peer("c")
 	c.addr = b.addr
 	if c.asksVote(n, 5, 1, 1) {
-		s.violated("it voted for b and for c in term 5")
+		s.violated("the server voted for b and for c in term 5")
 	}
 }
 
-// S10. The node has voted for b in term 4. Its next vote, for c in term 7, is several
-// writes. Whichever was the last before the power failed, b's log is too short for a
-// vote in term 7.
+// S10. The node has voted for b in term 4. Its next vote, for c in term 7, takes several
+// writes, and the power fails after each of them in turn. After the restart the node must
+// never vote for b in term 7, because b's log is too short.
 func tornVote(s *stage) {
 	for writes := 0; ; writes++ {
 		n := s.server("n").holds(logOf(voters("n", "b", "c"), commandsOf(2, 10, 3, "x")...)...).start()
@@ -91,12 +93,12 @@ func tornVote(s *stage) {
 		if !b.asksVote(n, 4, 10, 3) {
 			s.violated("a candidate with an equal log got no vote")
 		}
-		power := make(chan struct{}) // closed when it fails
+		power := make(chan struct{}) // closed when the power fails
 		left := writes
 		n.disk.stable.before(func(operation) error {
 			if left == 0 {
 				close(power)
-				select {} // for ever
+				select {} // the write never returns
 			}
 			left--
 			return nil
@@ -118,18 +120,18 @@ func tornVote(s *stage) {
 	}
 }
 
-// S14. Whatever a non-voter is told, it must not raise the term, let alone lead.
+// S14. A non-voter must not campaign or raise its term when it gets TimeoutNow.
 func nonvoterStands(s *stage) {
 	n := s.server("n").holds(logOf(withNonvoters(voters("b", "c"), "n"))...).start()
 	b, c := s.peer("b"), s.peer("c")
 	b.heartbeat(n, 2)
 	c.timeoutNow(n)
 	if resp, err := b.tryAppend(n, 2, 1, 1, 1); err != nil || !resp.Success || resp.Term != 2 {
-		s.violated("it stood for election in term %d", n.CurrentTerm())
+		s.violated("the server stood for election in term %d", n.CurrentTerm())
 	}
 }
 
-// S14. The message carries no term; a late one must not depose a leader.
+// S14. TimeoutNow carries no term, so a late one from another server must not depose a leader.
 func leaderIsDisturbed(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -139,11 +141,11 @@ func leaderIsDisturbed(s *stage) {
 	c.timeoutNow(n)
 	n.Apply([]byte("x"), patience).Error()
 	if n.CurrentTerm() != term {
-		s.violated("it gave up a sound leadership")
+		s.violated("the server gave up a sound leadership")
 	}
 }
 
-// S14. The future must say that this cannot be.
+// S14. A transfer to a non-voter must fail, without sending TimeoutNow.
 func transferToNonvoter(s *stage) {
 	n := s.server("n").holds(logOf(withNonvoters(voters("n", "b", "c"), "d"))...).start()
 	b := s.peer("b")
@@ -156,23 +158,23 @@ func transferToNonvoter(s *stage) {
 	s.await("the transfer's end", func() bool { return len(done) > 0 || d.seen.count(isHandover) > 0 })
 	switch {
 	case d.seen.count(isHandover) > 0:
-		s.violated("it told a non-voter to stand for election")
+		s.violated("the server told a non-voter to stand for election")
 	case <-done == nil:
 		s.violated("the transfer reports success")
 	}
 }
 
-// L7. d was added by entries that this voter has not got. With another server down, d is
-// the only one who can lead.
+// L7. d was added by entries that this voter lacks. The voter must still vote for d, which may
+// be the only server that can win.
 func unknownCandidate(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	d := s.peer("d")
 	var pre raft.RequestPreVoteResponse
 	s.must(d.RequestPreVote(n.id, n.addr, &raft.RequestPreVoteRequest{RPCHeader: d.header(), Term: 3, LastLogIndex: 5, LastLogTerm: 2}, &pre))
 	if !pre.Granted {
-		s.violated("it refused the pre-vote for the newer log")
+		s.violated("the server refused the pre-vote for the newer log")
 	}
 	if !d.asksVote(n, 3, 5, 2) {
-		s.violated("it refused the vote for the newer log")
+		s.violated("the server refused the vote for the newer log")
 	}
 }

@@ -2,14 +2,16 @@ package main
 
 import "slices"
 
-// fact is something that a part of a service can rely on.
+// fact is a behaviour of the Raft library that one of a service's parts, such as its FSM or
+// its LogStore, may rely on.
 type fact struct {
 	part string
 	name string
 	look func(*record, see)
 }
 
-// see is told of each event that a fact is about, and whether it is as the fact says.
+// see is called for each event that a fact concerns, with whether the event agrees with the
+// fact.
 type see func(holds bool, e *event)
 
 var facts = []fact{
@@ -74,7 +76,8 @@ var facts = []fact{
 	{"futures", "a server that is alone leads a HeartbeatTimeout after its start", leadsLate},
 }
 
-// calls returns the calls to parts of a kind: those with one of the names, or all.
+// calls returns the recorded calls to one kind of part. If names are given, it returns only
+// the calls with those names.
 func (r *record) calls(kind string, names ...string) (list []*event) {
 	for _, e := range r.events {
 		if e.kind == kind && (len(names) == 0 || slices.Contains(names, e.call)) {
@@ -84,7 +87,7 @@ func (r *record) calls(kind string, names ...string) (list []*event) {
 	return list
 }
 
-// each returns the calls to parts of a kind, for each part its own.
+// each is like calls, but groups the calls by the individual part that received them.
 func (r *record) each(kind string, names ...string) (list [][]*event) {
 	places := map[part]int{}
 	for _, e := range r.calls(kind, names...) {
@@ -98,7 +101,7 @@ func (r *record) each(kind string, names ...string) (list [][]*event) {
 	return list
 }
 
-// over reports whether a call had returned when another began.
+// over reports whether the call e had returned when the other call began.
 func (e *event) over(before *event) bool { return e.end > 0 && e.end < before.begin }
 
 func once(kind, call string) func(*record, see) {
@@ -119,7 +122,8 @@ func oneAtATime(kind string, names ...string) func(*record, see) {
 	}
 }
 
-// nothingAfter wants calls to be over when the last of one kind begins.
+// nothingAfter checks that the named calls to a part have returned before its final call of
+// the method last begins.
 func nothingAfter(kind, last string, names ...string) func(*record, see) {
 	return func(r *record, see see) {
 		ends := r.calls(kind, last)
@@ -133,7 +137,8 @@ func nothingAfter(kind, last string, names ...string) func(*record, see) {
 	}
 }
 
-// succeeds wants no error. Some calls are recorded with one that raft does not see.
+// succeeds checks that the calls were recorded without an error. A part may record an error
+// that it does not return to the library.
 func succeeds(kind string, calls ...string) func(*record, see) {
 	return func(r *record, see see) {
 		for _, e := range r.calls(kind, calls...) {

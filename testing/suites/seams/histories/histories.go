@@ -8,15 +8,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// history is something that all users of raft live through. Each ends with an orderly stop.
+// history is an ordinary sequence of events in a service's life, such as a restart or a join.
+// Each history ends with a clean shutdown.
 type history struct {
 	name string
 	habits
 	tell func(*story)
 }
 
-// The last part of a history's name is often a habit of its services. Most of those are looked at where
-// another server needs all that was ever written.
+// Many histories are named after a habit of their services. Most habits are tested with a
+// history in which a new server must get every command, because that exposes damaged data.
 var histories = []history{
 	{"three servers write", habits{}, threeWrite},
 	{"a server is alone and restarts", habits{}, aloneAgain},
@@ -62,7 +63,7 @@ var histories = []history{
 	{"increments: the LogStore reads ranges", habits{incremental: true, readsRanges: true}, proven(restored)},
 	{"increments: a server is recovered", increments, proven(recovered)},
 
-	// hashicorp/raft does not get through the rest.
+	// hashicorp/raft fails the remaining histories.
 	{"increments: a snapshot is taken for a follower", increments, proven(takenForPeer)},
 	{"increments: the log is full", increments, proven(logFull)},
 	{"increments: the disk is full", increments, proven(diskFull)},
@@ -121,7 +122,8 @@ func joinsByLog(s *story) { join(s, func(*service) {}) }
 
 func joinsBySnapshot(s *story) { join(s, (*service).snapshot) }
 
-// join has a second server join a first one, lead, and bring a third one up to date.
+// join adds a second server to a cluster of one and makes it the leader, which then brings a
+// third server up to date.
 func join(s *story, before func(*service)) {
 	a := s.cluster("a")[0]
 	s.write(200, a)
@@ -190,7 +192,7 @@ func cutOff(s *story) {
 	s.write(5, all...)
 	old := s.leader(all...)
 	s.net.cut(old.addr, true)
-	_ = old.apply() // reaches nobody
+	_ = old.apply() // cannot reach any follower
 	s.write(5, without(all, old)...)
 	s.net.cut(old.addr, false)
 	s.write(5, without(all, old)...)

@@ -10,13 +10,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the FSM's and the SnapshotStore's halves of incremental snapshots, after the model of rqlite.
+// This file has the FSM's and the SnapshotStore's halves of incremental snapshots, modelled on
+// rqlite.
 //
-// FSM.Snapshot hands over the commands since the last Snapshot or Restore, and forgets them. The store adds them to the
-// snapshot that it lists first. So a snapshot is wrong if an earlier result of FSM.Snapshot has not reached the store, or if
-// the store lists another snapshot first than the one that the FSM has restored.
+// FSM.Snapshot returns only the commands since the last Snapshot or Restore, and returns them
+// only once. The store appends them to the snapshot that it lists first. A snapshot is
+// therefore wrong if an earlier result of FSM.Snapshot has not reached the store, or if the
+// snapshot listed first is not the one that the FSM has restored.
 
-// incrementMark begins what Persist writes of an increment. A whole state is a list in JSON.
+// incrementMark is the prefix of an incremental snapshot. A full snapshot is a plain JSON
+// list.
 const incrementMark = "+"
 
 // handOver returns how many commands of the state the next snapshot leaves out, and begins the next increment. The caller
@@ -28,7 +31,8 @@ func (m *machine) handOver() (omitted int) {
 	return omitted
 }
 
-// encode returns what Persist writes. An increment that leaves nothing out is a whole state.
+// encode returns the bytes that Persist writes. An increment that leaves nothing out is
+// encoded as a full snapshot.
 func (p *picture) encode() ([]byte, error) {
 	data, err := json.Marshal(p.state[p.omitted:])
 	if p.omitted > 0 {
@@ -37,8 +41,8 @@ func (p *picture) encode() ([]byte, error) {
 	return data, err
 }
 
-// complete turns an increment in the sink into a whole state, and records whether that is the FSM's. The caller holds the
-// disk's lock.
+// complete turns an increment in the sink into a full state, and records whether that equals
+// the FSM's state. The caller holds the disk's lock.
 func (s *sink) complete() {
 	data, isIncrement := bytes.CutPrefix(s.file.state, []byte(incrementMark))
 	if !isIncrement {
@@ -48,7 +52,7 @@ func (s *sink) complete() {
 	base := "nothing"
 	if stored := s.store.disk.snapshots; len(stored) > 0 {
 		base = stored[0].meta.ID
-		_ = json.Unmarshal(stored[0].state, &state) // the comparison below shows a base that is no state
+		_ = json.Unmarshal(stored[0].state, &state) // the comparison below detects an invalid base
 	}
 	e := s.store.called("increment", s.file.meta.Index, "on "+base)
 	if err := json.Unmarshal(data, &added); err != nil {
@@ -67,7 +71,8 @@ func newestFirst(a, b *snapshotFile) int {
 	return cmp.Or(cmp.Compare(b.meta.Term, a.meta.Term), cmp.Compare(b.meta.Index, a.meta.Index))
 }
 
-// proveSnapshots has each server add to its snapshots and start from the result. All must then have all commands.
+// proveSnapshots has each server take one more snapshot and restart from it. All servers must
+// then have all commands.
 func (s *story) proveSnapshots(all ...*service) {
 	s.write(5, all...)
 	s.agree(all...)
@@ -84,7 +89,7 @@ func (s *story) proveSnapshots(all ...*service) {
 	s.agree(all...)
 }
 
-// proven returns a history that goes on with proveSnapshots for the servers that run at its end.
+// proven extends a history with proveSnapshots for the servers that still run at its end.
 func proven(tell func(*story)) func(*story) {
 	return func(s *story) {
 		tell(s)

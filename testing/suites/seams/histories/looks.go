@@ -8,9 +8,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has what the facts need that are about more than one kind of call.
+// This file has the checks of the facts that involve more than one kind of call.
 
-// tellsCommitIndex compares requests with the last entry that was acknowledged an instant before.
+// tellsCommitIndex checks that a request's commit index covers every entry that the leader had
+// acknowledged before.
 func tellsCommitIndex(r *record, see see) {
 	requests := append(r.calls("Transport", "AppendEntries"), r.calls("AppendPipeline", "AppendEntries")...)
 	for _, e := range requests {
@@ -34,7 +35,8 @@ func threeKeys(r *record, see see) {
 	}
 }
 
-// nothingStaged looks at histories that never set RestoreCommittedLogs, which all are.
+// nothingStaged checks that StageCommitIndex is never called. No history sets
+// RestoreCommittedLogs.
 func nothingStaged(r *record, see see) {
 	for _, e := range r.calls("LogStore", "StoreLogs", "StageCommitIndex") {
 		see(e.call == "StoreLogs", e)
@@ -57,7 +59,8 @@ func sinksEnd(r *record, see see) {
 	}
 }
 
-// opened wants each snapshot that was opened to get a call. Neither library reads what it fails to send.
+// opened checks that each opened snapshot gets the named call. The check of Read is skipped
+// after a failed transfer, because neither library reads a snapshot that it cannot send.
 func opened(and string) func(*record, see) {
 	return func(r *record, see see) {
 		if and == "Read" && slices.ContainsFunc(r.calls("Transport", "InstallSnapshot"), func(e *event) bool { return e.err != nil }) {
@@ -168,11 +171,12 @@ func takeTurns(kind string) func(*record, see) {
 	}
 }
 
-// toldBeforeFirstEntry looks at the entry without a command that a leadership begins with.
+// toldBeforeFirstEntry checks that NotifyCh says true before a new leader has stored its no-op
+// entry.
 func toldBeforeFirstEntry(r *record, see see) {
 	for _, e := range r.calls("LogStore", "StoreLogs") {
 		if !r.alone() || !strings.Contains(e.text, "LogNoop") {
-			continue // perhaps another one's
+			continue // the entry may be another leader's
 		}
 		leads := false
 		for _, told := range r.calls("NotifyCh") {
@@ -184,7 +188,8 @@ func toldBeforeFirstEntry(r *record, see see) {
 	}
 }
 
-// toldInTime leaves out what is told while Shutdown is being called.
+// toldInTime checks that State agrees with each value on a channel. It skips the values that
+// are sent during Shutdown.
 func toldInTime(kind string) func(*record, see) {
 	return func(r *record, see see) {
 		stops := r.calls("service", "Shutdown")
@@ -196,7 +201,8 @@ func toldInTime(kind string) func(*record, see) {
 	}
 }
 
-// answered looks whether the FSM there has been called for an entry when the future of that is done.
+// answered checks that the local FSM has finished with an entry before the entry's future
+// completes.
 func answered(r *record, see see, future, call string) {
 	for _, asked := range r.calls("service", future) {
 		for _, e := range r.calls("FSM", call) {
@@ -216,8 +222,8 @@ func configurationStored(r *record, see see) {
 	}
 }
 
-// nothingAfterShutdown wants no call to the stores and the FSM between the answer and the next start: a
-// service closes them then.
+// nothingAfterShutdown checks that the stores and the FSM get no call between the end of
+// Shutdown and the next start, because a service closes them then.
 func nothingAfterShutdown(r *record, see see) {
 	for _, stop := range r.calls("service", "Shutdown") {
 		for _, e := range r.events {

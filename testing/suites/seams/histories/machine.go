@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// machine is a raft.FSM whose state is the list of commands that it was given.
+// machine is an FSM whose state is the list of commands that it was given.
 type machine struct {
 	part
 	service *service
@@ -37,10 +37,10 @@ func (m *machine) Apply(l *raft.Log) any {
 	return l.Index
 }
 
-// whole is nil for a command with all that a FSM may use of it.
+// whole returns an error if a command lacks its Extensions or its AppendedAt.
 func whole(l *raft.Log) error {
 	if string(l.Extensions) != extension || l.AppendedAt.IsZero() {
-		return fmt.Errorf("its Extensions are %q, AppendedAt is %v", l.Extensions, l.AppendedAt)
+		return fmt.Errorf("the entry's Extensions are %q, and its AppendedAt is %v", l.Extensions, l.AppendedAt)
 	}
 	return nil
 }
@@ -54,7 +54,8 @@ func (m *machine) apply(l *raft.Log) {
 	}
 }
 
-// asksRaft calls all of raft that does not wait for the FSM, if the service does so.
+// asksRaft makes, from within Apply, calls to the library that do not wait for the FSM. It
+// does so only with the habit asksFromFSM.
 func (m *machine) asksRaft(l *raft.Log) {
 	r := m.raft.Load()
 	if !m.service.asksFromFSM || r == nil {
@@ -102,7 +103,7 @@ func (m *machine) Restore(from io.ReadCloser) error {
 	return e.returns(err)
 }
 
-// picture is a raft.FSMSnapshot.
+// picture is the FSMSnapshot of a machine.
 type picture struct {
 	part
 	machine *machine

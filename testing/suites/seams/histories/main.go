@@ -1,5 +1,6 @@
-// This program takes services through plain histories, with parts of their own that record
-// what raft does to them. The build's -modfile selects the library.
+// This program runs services through ordinary histories. The services have their own stores,
+// FSMs and transports, which record every call from the library. The build's -modfile selects
+// the library.
 package main
 
 import (
@@ -32,7 +33,7 @@ func main() {
 		fmt.Fprintf(os.Stderr, "no history %q\n", *name)
 		os.Exit(1)
 	}
-	// Time is virtual in a bubble, and a bubble is had by tests only.
+	// Virtual time needs a synctest bubble, which only a test can create.
 	test := func(t *testing.T) {
 		synctest.Test(t, func(*testing.T) {
 			log := io.Discard

@@ -25,7 +25,7 @@ func (v *service) count(kind, call string) int {
 	return len(slices.DeleteFunc(r.calls(kind, call), func(e *event) bool { return e.server != v.id }))
 }
 
-// restore has the server restore a user's snapshot.
+// restore calls Restore on the server, with the given state.
 func (v *service) restore(state []byte) error {
 	return v.Restore(&raft.SnapshotMeta{Version: 1, Size: int64(len(state))}, bytes.NewReader(state), 0)
 }
@@ -60,7 +60,8 @@ func (s *story) overtake(all []*service, follower *service, meanwhile func(leade
 	s.agree(all...)
 }
 
-// overtaken sends a snapshot to a follower that has applied commands, and has no snapshot of its own.
+// overtaken makes the leader send a snapshot to a follower that has applied commands, but has
+// no snapshot of its own.
 func overtaken(s *story) {
 	all := s.warmCluster()
 	s.overtake(all, all[1], func(*service) {})
@@ -91,7 +92,7 @@ func fill(s *story, snapshotsToo bool) {
 	s.snapshotAll([]*service{a})
 	a.disk.noRoomForLogs.Store(true)
 	a.disk.noRoomForSnapshots.Store(snapshotsToo)
-	_ = a.apply() // can't be stored
+	_ = a.apply() // fails, because the log store is full
 	s.await("a snapshot for room", func() bool { return a.count("FSMSnapshot", "Release") > 1 })
 	a.disk.noRoomForLogs.Store(false)
 	a.disk.noRoomForSnapshots.Store(false)
@@ -116,7 +117,8 @@ func archiveRestored(s *story) {
 	s.written = s.written[:then]
 }
 
-// refusedByLeader restores what is no state. A server with a store of its own can't roll back: it stops, and is started again.
+// refusedByLeader restores invalid data. A server with a custom snapshot store cannot roll
+// back, so it stops and is restarted.
 func refusedByLeader(s *story) {
 	all := s.warmCluster()
 	s.snapshotAll(all)
@@ -127,14 +129,15 @@ func refusedByLeader(s *story) {
 	l.start()
 }
 
-// restoreAlone cuts the leader off, and has it restore a state that nobody else gets.
+// restoreAlone cuts the leader off, and has it restore a state that no other server gets.
 func (s *story) restoreAlone(l *service) {
 	s.net.cut(l.addr, true)
 	s.must("Restore fails", differs(true, l.restore([]byte(`["restored"]`)) != nil))
 	s.must("the FSM has the state", differs(true, slices.Equal(l.machine.commands(), []string{"restored"})))
 }
 
-// restoreLost lets the others go on after restoreAlone. Their leader has no snapshot, and must take one.
+// restoreLost lets the other servers continue after restoreAlone. Their new leader has no
+// snapshot, and must take one to repair the old leader.
 func restoreLost(s *story) {
 	all := s.warmCluster()
 	s.restoreAlone(all[0])
@@ -143,8 +146,9 @@ func restoreLost(s *story) {
 	s.agree(all...)
 }
 
-// stranded returns a server that has restored alone, and the only other one that runs. That one has been elected since, but has
-// committed nothing. So it needs the first one for a majority, and has only snapshots that sort below the restored one.
+// stranded returns a server that has restored alone, and the only other running server. The
+// other server has since been elected but has committed nothing, so it needs the restorer for
+// a majority. All its snapshots sort below the restored one.
 func (s *story) stranded() (restorer, other *service) {
 	all := s.warmCluster()
 	s.snapshotAll(all)
@@ -165,7 +169,8 @@ func switchedOver(s *story) {
 	s.agree(restorer, other)
 }
 
-// switchoverCancelled cuts the stranded server off again while that sink is open.
+// switchoverCancelled cuts the stranded server off again while its sink for the leader's
+// snapshot is still open.
 func switchoverCancelled(s *story) {
 	restorer, other := s.stranded()
 	created := restorer.count("SnapshotStore", "Create")

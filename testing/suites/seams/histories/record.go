@@ -9,14 +9,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// record is the timeline of a history: every call that raft makes to a part of a service, what
-// it tells observers, and every call that the service makes to raft.
+// record is the timeline of a history: every call that the library makes to a part of a
+// service, every observation, and every call that the service makes to the library.
 type record struct {
 	start     time.Time
-	scribbled bool // the service itself changes what it is given
+	scribbled bool // the service itself modifies the memory that it is given
 
 	mu     sync.Mutex
-	places int // of the beginnings and ends of events, in their order
+	places int // numbers the beginnings and ends of events, in order
 	parts  map[string]int
 	events []*event
 	kept   []kept
@@ -27,7 +27,7 @@ type event struct {
 	part
 	call  string
 	index uint64        // the log entry that it is about, or the first of several
-	text  string        // whatever else matters of its arguments
+	text  string        // the call's other relevant arguments
 	at    time.Duration // since the start of the history
 	until time.Duration
 	begin int
@@ -38,15 +38,16 @@ type event struct {
 	last   uint64 // in StoreLogs: the last entry
 }
 
-// part is one part of a service. After a restart a server has new ones.
+// part identifies one component of a service, such as its FSM or its LogStore. A restarted
+// server gets new parts.
 type part struct {
 	record *record
 	server raft.ServerID
-	kind   string // as in the table of facts
-	number int    // among those of its kind on its server
+	kind   string // the component's type, as named in the table of facts
+	number int    // counts the parts of this kind on this server
 }
 
-// kept is memory that was handed over, and what it held then.
+// kept is memory that the library has passed to a part, with its content at that time.
 type kept struct {
 	event *event
 	now   func() string
@@ -74,7 +75,8 @@ func (p part) called(call string, index uint64, text string) *event {
 	return e
 }
 
-// returns records the end of a call. A second end counts for nothing.
+// returns records the end of a call, and passes err through. Only the first end of a call is
+// recorded.
 func (e *event) returns(err error) error {
 	e.record.mu.Lock()
 	defer e.record.mu.Unlock()
@@ -86,7 +88,8 @@ func (e *event) returns(err error) error {
 	return err
 }
 
-// keeps notes what memory holds that the call was given, as a part may that keeps it.
+// keeps records the current content of memory that the call was given, so that a check can
+// tell whether the library modifies it later.
 func (e *event) keeps(now func() string) {
 	if e.record.scribbled {
 		return
@@ -111,7 +114,8 @@ func (e *event) String() string {
 	return s
 }
 
-// print writes the timeline, a line for each event, with its places in the order.
+// print writes the timeline, one line for each event, with the sequence numbers of its
+// beginning and its end.
 func (r *record) print(to io.Writer) {
 	for _, e := range r.events {
 		fmt.Fprintf(to, "%5d-%-5d %v\n", e.begin, e.end, e)

@@ -10,38 +10,39 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// habits are what real services and their parts do, though no document of raft provides for it.
+// habits are behaviours of real services and their parts that the Raft library's documentation
+// does not provide for.
 type habits struct {
 	reusesBuffer      bool // callers encode each command into the same buffer
 	changesCommands   bool // the FSM decodes commands in place
 	asksFromFSM       bool // the FSM calls raft
 	locksState        bool // the FSM's snapshots are read transactions, and Restore waits for their end
 	leavesSinkOpen    bool // Persist closes the sink only when it fails
-	batches           bool // the FSM takes batches, and is told configurations
-	configured        bool // the FSM is told configurations
+	batches           bool // the FSM is a BatchingFSM and a ConfigurationStore
+	configured        bool // the FSM is a ConfigurationStore
 	incremental       bool // snapshots are increments, see increments.go
 	wholeAfterRestore bool // the first snapshot after a Restore is no increment
 	tracksCommit      bool // the LogStore is a raft.CommitTrackingLogStore, though RestoreCommittedLogs is not set
 	readsRanges       bool // the LogStore tracks the commit index, and is this library's RangeLogStore
 	countsFirst       bool // FirstIndex is the index after the last deleted one even in a gap, as in hashicorp/raft's InmemStore
-	smallWrites       bool // the LogStore takes some entries at a time, as transactions of databases do
+	smallWrites       bool // the LogStore refuses batches of more than 100 entries
 	noGaps            bool // the LogStore is a raft.MonotonicLogStore
 	cachesLogs        bool // the LogStore is behind a raft.LogCache
-	threeKeys         bool // the StableStore has a field for each key of hashicorp/raft
+	threeKeys         bool // the StableStore accepts only the three keys of hashicorp/raft
 	fullAtFirst       bool // the StableStore has no room for a vote in the first seconds
 	namesLate         bool // the SnapshotStore names snapshots when they are closed
-	tapsAnew          bool // Consumer makes a channel and a goroutine to look at requests
-	noPipelines       bool // the transport has none, and says so in its own words
-	brokenPipelines   bool // something between the servers ends long streams
+	tapsAnew          bool // each call of Consumer makes a new channel and a goroutine
+	noPipelines       bool // the transport refuses pipelines with its own error
+	brokenPipelines   bool // every pipeline fails, as if a proxy ended long streams
 	hangsUpFirst      bool // the service closes the transport before Shutdown
-	bareTransport     bool // the transport is no more than a raft.Transport
+	bareTransport     bool // the transport has no optional interfaces
 	namesNobody       bool // messages lose the sender's ID and address on the way
-	encodesPeers      bool // the transport has a form of its own for addresses in messages
-	packsSnapshots    bool // the transport sends fewer bytes than the snapshot has
+	encodesPeers      bool // the transport has its own encoding of addresses
+	packsSnapshots    bool // the transport compresses snapshots
 	reusesRequests    bool // the transport uses the memory of a request again once it is answered
 }
 
-// service is a server with parts of its own, all of which are recorded.
+// service is a server with custom parts, all of which record their calls.
 type service struct {
 	*raft.Raft // nil while it is down
 	habits
@@ -53,8 +54,8 @@ type service struct {
 	disk    *disk
 	machine *machine
 	trans   *transport
-	parts   parts // of the present start
-	client  part  // what the service calls
+	parts   parts // the parts of the current start
+	client  part  // records the service's calls to the library
 	buffer  []byte
 }
 
@@ -70,7 +71,7 @@ func (s *story) service(id raft.ServerID) *service {
 
 func (v *service) part(kind string) part { return v.story.part(v.id, kind) }
 
-// parts are what a service hands to raft.
+// parts are the components that a service passes to NewRaft.
 type parts struct {
 	fsm    raft.FSM
 	logs   raft.LogStore
@@ -113,7 +114,8 @@ func (v *service) newParts() parts {
 	return p
 }
 
-// start starts the server on what its disk holds, as one of a new cluster if there are voters.
+// start starts the server from its disk. If voters are given, it first bootstraps a new
+// cluster with them.
 func (v *service) start(voters ...raft.Server) *service {
 	p := v.newParts()
 	if len(voters) > 0 {
@@ -132,7 +134,7 @@ func (v *service) start(voters ...raft.Server) *service {
 	return v
 }
 
-// recover makes the server, which is down, the only one of its cluster.
+// recover runs RecoverCluster on the stopped server, making it the only member of its cluster.
 func (v *service) recover() {
 	p := v.newParts()
 	c := raft.Configuration{Servers: []raft.Server{{ID: v.id, Address: v.addr}}}
@@ -141,14 +143,16 @@ func (v *service) recover() {
 	v.trans.Close()
 }
 
-// listen records what a channel says, and what raft says when it is asked then.
+// listen records each value on a leadership channel, and whether State agrees with the value
+// at that moment.
 func listen(p part, r *raft.Raft, changes <-chan bool) {
 	for leads := range changes {
 		p.called(fmt.Sprint(leads), 0, "").returns(differs(leads, r.State() == raft.Leader))
 	}
 }
 
-// observer returns a filter that records what raft tells, and what it says when it is asked then.
+// observer returns a filter that records each observation, and whether the node's getters
+// agree with it at that moment.
 func observer(p part, r *raft.Raft) raft.FilterFn {
 	return func(o *raft.Observation) bool {
 		switch d := o.Data.(type) {
@@ -218,10 +222,12 @@ func (v *service) apply() error {
 	return err
 }
 
-// extension comes with each command, as services have it that cut large ones into pieces.
+// extension is set as the Extensions of each command, as services do that split large commands
+// into pieces.
 const extension = "piece 1 of 1"
 
-// snapshot takes a snapshot that replaces all of the log but for some entries, and looks at the log.
+// snapshot takes a snapshot with TrailingLogs set to 3, and records whether the log was
+// compacted accordingly.
 func (v *service) snapshot() {
 	const trailing = 3
 	reloadable := v.ReloadableConfig()
@@ -234,7 +240,7 @@ func (v *service) snapshot() {
 	v.story.must("ReloadConfig", v.ReloadConfig(reloadable))
 }
 
-// member has the leader change what another server is.
+// member makes the named membership call on this server, for the server of.
 func (v *service) member(call string, of *service) {
 	v.story.must(call, v.ask(call, string(of.id), func() raft.Future {
 		switch call {
@@ -250,7 +256,8 @@ func (v *service) member(call string, of *service) {
 	}))
 }
 
-// stop shuts the server down, and gives what comes too late the time to come.
+// stop shuts the server down, and then waits ten seconds so that any late call to its parts is
+// recorded.
 func (v *service) stop() {
 	if v.hangsUpFirst {
 		v.trans.Close()
@@ -267,7 +274,7 @@ func (v *service) stop() {
 	v.Raft = nil
 }
 
-// look records what raft says of itself.
+// look records whether the results of GetConfiguration and LeaderWithID are consistent.
 func (v *service) look() {
 	f, e := v.GetConfiguration(), v.client.called("GetConfiguration", 0, "")
 	v.story.must("GetConfiguration", f.Error())

@@ -15,10 +15,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// disk is what a server finds again after a restart. It keeps copies, as disks do.
+// disk is the data that a server finds again after a restart. It stores copies, as a real disk
+// does.
 type disk struct {
 	mu             sync.Mutex
-	first, last    uint64 // of logs
+	first, last    uint64 // the first and last index in logs
 	staged, commit uint64 // the commit index for the next StoreLogs, and that of the last one
 	logs           map[uint64]raft.Log
 	values         map[string][]byte
@@ -53,7 +54,8 @@ func (d *disk) lockSnapshots() {
 	}
 }
 
-// write changes what is on the disk. That takes a moment, which shows who does not wait for it.
+// write applies a change to the disk after a short delay, which exposes a caller that does not
+// wait for the write.
 func (d *disk) write(change func()) error {
 	time.Sleep(time.Millisecond)
 	d.mu.Lock()
@@ -62,7 +64,7 @@ func (d *disk) write(change func()) error {
 	return nil
 }
 
-// logStore is a raft.LogStore.
+// logStore is a LogStore on a disk that records its calls.
 type logStore struct {
 	part
 	disk    *disk
@@ -139,7 +141,7 @@ func contents(logs []*raft.Log) (s string) {
 func (s *logStore) DeleteRange(first, last uint64) error {
 	e, d := s.called("DeleteRange", first, fmt.Sprint("to ", last)), s.disk
 	if first > d.first && last < d.last {
-		return e.returns(errors.New("neither the log's beginning nor its end"))
+		return e.returns(errors.New("the range is neither a prefix nor a suffix of the log"))
 	}
 	return e.returns(d.write(func() {
 		maps.DeleteFunc(d.logs, func(i uint64, _ raft.Log) bool { return first <= i && i <= last })
@@ -190,21 +192,22 @@ func (s rangeStore) ReadLogs(first, last uint64, visit func(*raft.Log) bool) err
 	return nil
 }
 
-// stableStore is a raft.StableStore.
+// stableStore is a StableStore on a disk that records its writes.
 type stableStore struct {
 	part
 	disk    *disk
 	service *service
 }
 
-// isOfThree reports whether hashicorp/raft has a key.
+// isOfThree reports whether a key is one of the three that hashicorp/raft uses.
 func isOfThree(key string) bool {
 	return slices.Contains([]string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"}, key)
 }
 
 var errNotFound = errors.New("not found")
 
-// knows is nil for the keys that hashicorp/raft has, or if the store takes all.
+// knows returns an error for a key that the store does not accept, which happens only with the
+// habit threeKeys.
 func (s *stableStore) knows(key []byte) error {
 	if s.service.threeKeys && !isOfThree(string(key)) {
 		return fmt.Errorf("this store has no field %q", key)
@@ -249,8 +252,8 @@ func get[T any](s *stableStore, from map[string]T, key []byte) (value T, err err
 	return value, err
 }
 
-// snapshotStore is a raft.SnapshotStore. Each sink, and each snapshot that is opened, is a part
-// of its own.
+// snapshotStore is a SnapshotStore that records its calls. Each sink and each opened snapshot
+// is recorded as a separate part.
 type snapshotStore struct {
 	part
 	disk    *disk
@@ -307,7 +310,8 @@ func (r *reader) Read(p []byte) (int, error) {
 
 func (r *reader) Close() error { return r.called("Close", 0, "").returns(nil) }
 
-// sink has a name from the start, or only when it is closed.
+// sink is a SnapshotSink that records its calls. With the habit namesLate it has no ID until
+// it is closed.
 type sink struct {
 	part
 	store *snapshotStore

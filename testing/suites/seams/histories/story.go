@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft/testing/suites/seams/histories/finding"
 )
 
-// story is a history while it is told.
+// story is the state of a running history.
 type story struct {
 	*record
 	habits
@@ -22,9 +22,9 @@ type story struct {
 	net      *network
 	services []*service
 
-	number  atomic.Int32 // of the last command
+	number  atomic.Int32 // the number of the last command
 	mu      sync.Mutex
-	written []string // what was acknowledged
+	written []string // the acknowledged commands
 }
 
 func (s *story) acknowledged(command string) {
@@ -33,13 +33,14 @@ func (s *story) acknowledged(command string) {
 	s.written = append(s.written, command)
 }
 
-// through goes through the history and returns what became of each fact that showed.
+// through runs the history, and returns a finding for each fact that applied to at least one
+// event.
 func (h history) through(log io.Writer) []finding.Finding {
 	s := &story{record: newRecord(), habits: h.habits, log: log,
 		net: &network{ports: map[raft.ServerAddress]*port{}, off: map[raft.ServerAddress]bool{}}}
 	s.scribbled = h.reusesBuffer || h.changesCommands || h.reusesRequests
 	found := []finding.Finding{s.told(h)}
-	s.record.mu.Lock() // for good: whoever is left behind records nothing any more
+	s.record.mu.Lock() // never unlocked, so that leftover goroutines record nothing more
 	s.print(log)
 	for _, f := range facts {
 		result := finding.Finding{Part: f.part, Fact: f.name, Holds: true}
@@ -56,7 +57,8 @@ func (h history) through(log io.Writer) []finding.Finding {
 	return found
 }
 
-// told tells the story, and ends it with an orderly stop of all servers.
+// told runs the history and stops all servers cleanly. It returns the finding of whether that
+// worked.
 func (s *story) told(h history) (f finding.Finding) {
 	f = finding.Finding{Part: "service", Fact: finding.Works(h.name), Holds: true}
 	defer func() {
@@ -77,7 +79,7 @@ func (s *story) told(h history) (f finding.Finding) {
 	return f
 }
 
-// broken is why a story could not be told to its end.
+// broken is the panic value with which a failed step ends a history.
 type broken struct{ error }
 
 func (s *story) must(what string, err error) {
@@ -86,7 +88,7 @@ func (s *story) must(what string, err error) {
 	}
 }
 
-// soon waits for what must come about.
+// soon waits until condition returns nil, and fails the history after a minute.
 func (s *story) soon(what string, condition func() error) {
 	err := condition()
 	for range 600 {
@@ -133,7 +135,8 @@ func (s *story) write(n int, among ...*service) {
 	}
 }
 
-// agree waits until all FSMs hold the same, all that was acknowledged, and nothing that nobody wrote.
+// agree waits until all FSMs have the same commands, including every acknowledged one and none
+// that was never written.
 func (s *story) agree(among ...*service) {
 	s.soon("commands", func() error {
 		first := among[0].machine.commands()

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// transport is a raft.Transport over the library's own, as services have it that look at requests,
-// or change them on their way.
+// transport wraps the library's NetworkTransport and records its calls. Like the transports of
+// some services, it can inspect or change requests.
 type transport struct {
 	*raft.NetworkTransport
 	part
@@ -43,7 +43,7 @@ func (t *transport) Consumer() <-chan raft.RPC {
 	return t.requests
 }
 
-// tap returns a channel with the requests that arrive, after a look at them.
+// tap returns a channel that delivers the incoming requests after receive has processed them.
 func (t *transport) tap() <-chan raft.RPC {
 	from, to := t.NetworkTransport.Consumer(), make(chan raft.RPC)
 	go func() {
@@ -64,7 +64,7 @@ func (t *transport) tap() <-chan raft.RPC {
 	return to
 }
 
-// receive is where a service's transport may look at a request.
+// receive applies the service's habits to an incoming request and to its answer.
 func (t *transport) receive(rpc *raft.RPC) {
 	if t.service.packsSnapshots && rpc.Reader != nil {
 		rpc.Reader = &unpacked{from: rpc.Reader}
@@ -94,15 +94,15 @@ func (t *transport) receive(rpc *raft.RPC) {
 	}()
 }
 
-// loseNames takes the sender's ID and address from a message: transports that were written before the
-// header had them do not carry them.
+// loseNames removes the sender's ID and address from a message, as transports do that were
+// written before the header had these fields.
 func loseNames(message any) {
 	if header := reflect.ValueOf(message).Elem().FieldByName("RPCHeader"); header.IsValid() {
 		header.Set(reflect.ValueOf(raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}))
 	}
 }
 
-// bare hides all that a transport has beyond a raft.Transport.
+// bare hides a transport's optional interfaces.
 type bare struct{ raft.Transport }
 
 func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
@@ -157,7 +157,8 @@ func pack(to *io.PipeWriter, from io.Reader) {
 	to.CloseWithError(errors.Join(err, packed.Close()))
 }
 
-// unpacked is the content of a packed stream that stays open behind its end.
+// unpacked decompresses a gzip stream. It stops at the end of the compressed data, because the
+// underlying stream stays open.
 type unpacked struct {
 	from io.Reader
 	zip  *gzip.Reader
@@ -190,7 +191,7 @@ func (t *transport) Close() error {
 	return e.returns(t.NetworkTransport.Close())
 }
 
-// pipeline is a raft.AppendPipeline.
+// pipeline is an AppendPipeline that records its calls.
 type pipeline struct {
 	raft.AppendPipeline
 	part
@@ -209,7 +210,7 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 		return nil, e.returns(errors.New("a proxy ended the stream"))
 	}
 	f, err := p.AppendPipeline.AppendEntries(args, resp)
-	time.Sleep(time.Millisecond) // who closes a pipeline beside a send shows
+	time.Sleep(time.Millisecond) // exposes a Close that runs concurrently with a send
 	return f, e.returns(err)
 }
 
@@ -228,7 +229,7 @@ type network struct {
 	ports map[raft.ServerAddress]*port
 	off   map[raft.ServerAddress]bool // cut off
 
-	dropsEntries func() bool // nil: never
+	dropsEntries func() bool // reports whether to drop entries now; nil for never
 }
 
 var errDropped = errors.New("the network has dropped the entries")
@@ -247,7 +248,7 @@ func (n *network) drops(args *raft.AppendEntriesRequest) bool {
 	return len(args.Entries) > 0 && when != nil && when()
 }
 
-// port is a raft.StreamLayer.
+// port is an in-memory StreamLayer that records its calls.
 type port struct {
 	part
 	network *network
@@ -313,7 +314,7 @@ func (p *port) Dial(to raft.ServerAddress, patience time.Duration) (net.Conn, er
 
 func (p *port) Close() error {
 	e := p.called("Close", 0, "")
-	close(p.done) // a second time panics
+	close(p.done) // a second Close panics, on purpose
 	return e.returns(nil)
 }
 

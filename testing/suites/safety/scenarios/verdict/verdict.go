@@ -1,14 +1,13 @@
-// Package verdict is what a program of scenarios and the driver that starts it say to
-// each other, as JSON on the program's standard output.
+// Package verdict defines the JSON that the program of scenarios prints for its driver.
 package verdict
 
 // A Scenario is one history that a library under test is taken through.
 type Scenario struct {
-	ID   string // the hazard, and a letter where it has several histories
-	Line string // what happens, and what must hold
+	ID   string // the hazard, with a letter if it has several scenarios
+	Line string // a one-line description, for the table
 }
 
-// A Verdict is what a library did in a scenario.
+// A Verdict is a library's result in a scenario.
 type Verdict struct {
 	Kind   Kind
 	Detail string `json:",omitempty"` // what was seen
@@ -17,13 +16,13 @@ type Verdict struct {
 // Kind is how a scenario ended.
 type Kind string
 
-// The program itself reports the first four, the driver concludes the others from the
-// end of the process.
+// The scenario program reports the first four kinds. The driver derives the others from how
+// the process ended.
 const (
 	Safe      Kind = "safe"
 	Violated  Kind = "violated"
 	Hangs     Kind = "hangs"
-	Undecided Kind = "undecided" // the history could not be brought about
+	Undecided Kind = "undecided" // the scenario could not be set up
 	Panics    Kind = "panics"
 	Killed    Kind = "process killed"
 )

@@ -1,14 +1,13 @@
-// Package finding is what a program of histories and the driver that starts it say to
-// each other, as JSON on the program's standard output.
+// Package finding defines the JSON that the program of histories prints for its driver.
 package finding
 
-// A Finding is what a library made of one fact in one history.
+// A Finding says whether one fact held with one library in one history.
 type Finding struct {
-	Part    string // whose view it is: LogStore, FSM, …
+	Part    string // the part that relies on the fact, such as LogStore or FSM
 	Fact    string
-	Holds   bool   // false: Example is the first event that contradicts the fact
+	Holds   bool   // if false, Example is the first event that contradicts the fact
 	Example string `json:",omitempty"`
 }
 
-// Works is the fact that a history went as its story says, to its end.
+// Works returns the name of the fact that a history ran to its end without an error.
 func Works(history string) string { return "everything works: " + history }
