@@ -80,7 +80,7 @@ func stalledReceiver(s *stage) {
 		sent <- t.InstallSnapshot("b", raft.ServerAddress(listener.Addr().String()), req, new(raft.InstallSnapshotResponse), endless{})
 	}()
 	if !within(prompt, func() bool { return len(sent) > 0 }) {
-		s.hangs("the transport's timeout is %v; after %v it still waits", timeout, prompt)
+		s.hangs("the transport's timeout is %v; after %v the sender still waits", timeout, prompt)
 	}
 }
 

@@ -204,7 +204,7 @@ func interruptedTransfer(s *stage) {
 		err = n.Apply([]byte("x"), time.Second).Error()
 		return err == nil
 	}) {
-		s.violated("leading again, it refuses all writes: %v", err)
+		s.violated("leading again, the server refuses all writes: %v", err)
 	}
 }
 

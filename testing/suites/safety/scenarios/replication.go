@@ -36,7 +36,7 @@ func backoff(s *stage) {
 	const many = 50
 	s.await("contact", func() bool { return c.seen.count(isAppend) > 0 || c.seen.count(isHeartbeat) > many })
 	if c.seen.count(isAppend) == 0 {
-		s.violated("more than %d heartbeats are answered before it gets an entry", many)
+		s.violated("more than %d heartbeats are answered before the follower gets an entry", many)
 	}
 }
 

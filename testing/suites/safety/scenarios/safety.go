@@ -10,10 +10,10 @@ import (
 
 // This file has the scenarios about which entries may be stored, committed and acknowledged.
 var safety = []scenario{
-	{"S1", "a leader tells a follower with a stale tail of a commit index beyond what it has checked", unverifiedSuffix},
+	{"S1", "a follower with a stale log tail gets a commit index beyond the entries that the leader has checked", unverifiedSuffix},
 	{"S2", "a server that has just won an election hears of a newer leader by a heartbeat", staleLeaderStamps},
 	{"S15", "a follower's store fails after the suffix was deleted; the leader tries again", failedStore},
-	{"S16", "a leader, of a recovered cluster for example, has others than the entries that were applied here", deniedHistory},
+	{"S16", "a leader, for example of a recovered cluster, sends entries that conflict with applied ones", deniedHistory},
 	{"S18", "an entry is overwritten by another leader's; the first leader leads again", overwrittenEntry},
 	{"S19", "a new leader is asked to change the membership before an entry of its term is committed", changeBeforeOwnEntry},
 	{"S20a", "a follower's disk is busy with an entry: no acknowledgement", ackBeforeDurable},
@@ -104,7 +104,7 @@ func deniedHistory(s *stage) {
 	}
 	s.await("the last command", func() bool { return slices.Contains(n.machine.commands(), "y-12") })
 	if slices.Contains(n.machine.commands(), "x-6") {
-		s.violated("the server took other entries in the place of those, and the FSM has some of both")
+		s.violated("the server replaced applied entries, and the FSM has a mix of both histories")
 	}
 }
 

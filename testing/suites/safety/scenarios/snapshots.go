@@ -44,7 +44,7 @@ func snapshotBelowStaleTail(s *stage) {
 	lead := s.peer("lead")
 	lead.sendSnapshot(n, 5, 40, 5, conf, "good")
 	if resp := lead.append(n, 5, 40, 5, 41, command(41, 5, "next")); !resp.Success {
-		s.violated("right after the snapshot of entry 40 it refuses entry 41: the leader has to send the snapshot again, for ever")
+		s.violated("right after the snapshot of entry 40 the follower refuses entry 41: the leader has to send the snapshot again, for ever")
 	}
 	n.shown("good", "next")
 }

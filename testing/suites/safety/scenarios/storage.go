@@ -12,7 +12,7 @@ import (
 
 // This file has the scenarios about the log store, the stable store and the FSM.
 var storage = []scenario{
-	{"D4a", "a FSM answers a batch with too few results", shortBatch},
+	{"D4a", "an FSM answers a batch with too few results", shortBatch},
 	{"D4b", "reading a committed entry from the store fails for a while", unreadableEntry},
 	{"D4c", "the FSM cannot restore the snapshot that a user gave", failedUserRestore},
 	{"D5", "a LogCache of 512 entries has seen 512 entries of 1 MiB", cacheOfLargeEntries},

@@ -115,7 +115,7 @@ func tornVote(s *stage) {
 		}
 		again := n.restarted(n.disk.copy()).start()
 		if b.asksVote(again, 7, 3, 1) {
-			s.violated("power failure after write %d: it voted for a log that ends at entry 3 of term 1; its own ends at 10 of term 3", writes)
+			s.violated("power failure after write %d: the server voted for a log that ends at entry 3 of term 1; its own ends at 10 of term 3", writes)
 		}
 	}
 }
