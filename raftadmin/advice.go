@@ -12,12 +12,12 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// This file words the advice in a Report.
+// This file builds the sentences of advice in a Report.
 
-// longElection is the time without a leader after which waiting is no longer the only advice.
+// longElection is the time without a leader after which the report advises more than to wait.
 const longElection = time.Minute
 
-const recoveryAdvice = "stop all servers, and `raftctl recover DIR...` says which one has most."
+const recoveryAdvice = "stop all servers, and run `raftctl recover DIR...`, which finds the most complete log."
 
 // advise returns sentences that tell the operator what to do about the members, the most urgent first.
 func (v *view) advise(servers []Server, q quorum) (advice []string) {
@@ -26,9 +26,9 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		return append(advice, adviseWithoutMajority(servers, q)...)
 	}
 	if !v.hasLeader() {
-		advice = append(advice, "Ask again in a few seconds: the others elect a leader.")
+		advice = append(advice, "Ask again in a few seconds: the servers are electing a leader.")
 		if since := v.latest.Leader.Since; v.latest.Leader.ID == "" && !since.IsZero() && v.now.Sub(since) > longElection {
-			advice = append(advice, "That has failed for "+span(v.now.Sub(since))+", and the servers' logs say why. Check that they reach each other. "+
+			advice = append(advice, "Elections have failed for "+span(v.now.Sub(since))+", and the servers' logs say why. Check that the servers can reach each other. "+
 				"Only if most of them refuse to vote because they have lost their data: "+recoveryAdvice)
 		}
 		return advice
@@ -36,26 +36,26 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 	for i := range servers {
 		s := &servers[i]
 		switch {
-		case s.isFull(): // covered by adviseSpace
+		case s.isFull(): // adviseSpace gives the advice for this case
 		case s.defect == foreign:
 			advice = append(advice, v.adviseForeignMember(s))
-		case s.isDisputing(): // covered by adviseDisputes
-		case s.defect == tooOld: // covered by adviseVersions
-		case s.State == stateDiverged, s.State == stateUndecided: // covered by adviseStates
+		case s.isDisputing(): // adviseDisputes gives the advice for this case
+		case s.defect == tooOld: // adviseVersions gives the advice for this case
+		case s.State == stateDiverged, s.State == stateUndecided: // adviseStates gives the advice for this case
 		case s.defect == rejecting:
-			advice = append(advice, fmt.Sprintf("%s at %s rejects the leader's entries, and its log says why. If this lasts, it has another history: "+
+			advice = append(advice, fmt.Sprintf("%s at %s rejects the leader's entries, and its log messages say why. If this lasts, its history differs from the cluster's: "+
 				"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latest, "there")))
-		case s.Status != nil && s.State == certificateOf(s.Status).Error: // covered by adviseCertificates
+		case s.Status != nil && s.State == certificateOf(s.Status).Error: // adviseCertificates gives the advice for this case
 		case s.Level == Bad && s.Status == nil && isAboutDates(s.Error):
 			advice = append(advice, adviseHandshake(s.ID, explainDates(s.Error)))
 		case s.Level == Bad && s.Status == nil && v.leader != nil: // the leader can't reach the server either
 			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, operands(s.ID), quote(v.leader.Address)))
 		case s.Level == Bad && s.Status != nil && s.Restart:
-			advice = append(advice, fmt.Sprintf("See to %s: %s. Writes go on while it is stopped.", s.ID, s.State))
+			advice = append(advice, fmt.Sprintf("Check %s: %s. Writes continue while it is stopped.", s.ID, s.State))
 		case s.Level == Warning && (!s.active || s.Staging):
 			advice = append(advice, fmt.Sprintf("Wait for %s to catch up.", s.ID))
 		case s.Level == Bad, s.Level == Warning && !s.lacksSpace():
-			advice = append(advice, fmt.Sprintf("See to %s: %s.", s.ID, s.State))
+			advice = append(advice, fmt.Sprintf("Check %s: %s.", s.ID, s.State))
 		}
 	}
 	return advice
@@ -64,7 +64,7 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 // isDisputing reports whether the leader contradicts entries that this server knows to be committed.
 func (s *Server) isDisputing() bool { return s.Status != nil && s.Status.DisputedIndex > 0 }
 
-// adviseDisputes gives the two ways out for each server that may have the last copy of committed entries.
+// adviseDisputes returns the operator's two options for each server that may have the last copy of committed entries.
 func adviseDisputes(servers []Server) (advice []string) {
 	for _, s := range servers {
 		if s.isDisputing() {
@@ -77,11 +77,11 @@ func adviseDisputes(servers []Server) (advice []string) {
 	return advice
 }
 
-// adviseForeignMember says how to replace a member whose address leads to another cluster.
+// adviseForeignMember says how to replace a member at whose address a server of another cluster answers.
 func (v *view) adviseForeignMember(s *Server) string {
 	advice := fmt.Sprintf("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`",
 		s.ID, operands(s.ID), quote(v.latest.Leader.Address))
-	if v.foreignAt(s.Address) != nil { // covered by adviseOtherCluster
+	if v.foreignAt(s.Address) != nil { // adviseOtherCluster gives the advice on the other cluster's server
 		return advice
 	}
 	return fmt.Sprintf("The server at %s %s: keep its files, which may be the only copy of that cluster's writes. %s %s",
@@ -131,13 +131,13 @@ func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 		switch {
 		case !s.Voter || s.active || s.Level == Unknown || s.isFull() || s.isDisputing() || s.defect == tooOld:
 		case s.defect == emptied:
-			advice = append(advice, fmt.Sprintf("%s runs without its data, and only a leader can take it in again. If its old directory exists, start it on that.", s.ID))
+			advice = append(advice, fmt.Sprintf("%s runs without its data, and only a leader can add it again. If its old directory still exists, start the server on that directory.", s.ID))
 		case s.defect == foreign:
 			down, hasStranger = append(down, "the real "+string(s.ID)), true
 		case s.Level == Bad && s.Status == nil && !isAboutDates(s.Error):
 			down = append(down, string(s.ID))
 		default:
-			advice = append(advice, fmt.Sprintf("See to %s: %s.", s.ID, s.State))
+			advice = append(advice, fmt.Sprintf("Check %s: %s.", s.ID, s.State))
 		}
 	}
 	if len(down) > 0 && q.voters-len(emptiedIn(servers)) >= q.need {
@@ -145,12 +145,12 @@ func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 		if q.need-q.active-q.unknown == 1 {
 			which = or(down)
 		}
-		advice = append(advice, fmt.Sprintf("Start %s: with %d of %d voters writes go on, and nothing is lost.", which, q.need, q.voters))
+		advice = append(advice, fmt.Sprintf("Start %s: with %d of %d voters writes resume, and nothing is lost.", which, q.need, q.voters))
 	}
 	if q.voters-len(down)-len(emptiedIn(servers)) < q.need {
 		condition := "Only if their disks are lost for good"
 		if hasStranger {
-			condition += ", and the other cluster is no recovery of this one"
+			condition += ", and the other cluster was not recovered from this one"
 		}
 		advice = append(advice, condition+": "+recoveryAdvice)
 	}
@@ -172,7 +172,7 @@ func (v *view) adviseRestart(servers []Server) string {
 	}
 	switch {
 	case len(may) == 0 && last == "" && hasCertificateError(servers):
-		return "Restart no server now: it could not connect again."
+		return "Restart no server now: because of a certificate error, a restarted server could not reconnect."
 	case len(may) == 0 && last == "" && len(idsAt(servers, Unknown)) > 0:
 		return "Restart no server now: writes might stop."
 	case len(may) == 0 && last == "" && len(idsAt(servers, Bad)) > 0:
@@ -186,7 +186,7 @@ func (v *view) adviseRestart(servers []Server) string {
 	}
 }
 
-// adviseWithoutStatus explains why none of the servers has reported its status.
+// adviseWithoutStatus returns the reason why each server has not reported its status, and what to try next.
 func adviseWithoutStatus(answers []answer) (advice []string) {
 	for _, a := range answers {
 		why := cause(a.err)
@@ -200,14 +200,14 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 	if slices.ContainsFunc(answers, func(a answer) bool { return isAboutDates(a.err.Error()) }) {
 		return append(advice, datesAdvice)
 	}
-	return append(advice, "Is this the Raft address of a member, not the one for clients? Then ask another member.",
+	return append(advice, "Check that this is a member's Raft address, not its address for clients. If it is, ask another member.",
 		"Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs.")
 }
 
 // adviseNonmembers returns advice on the servers that were removed and still run.
 func (v *view) adviseNonmembers() (advice []string) {
 	for _, a := range v.nonmembers() {
-		advice = append(advice, fmt.Sprintf("%s at %s is no member of this cluster: %s, or add it again.", a.status.ID, a.address, stopAt(a.status, "there")))
+		advice = append(advice, fmt.Sprintf("%s at %s is not a member of this cluster: %s, or add it again.", a.status.ID, a.address, stopAt(a.status, "there")))
 	}
 	return advice
 }

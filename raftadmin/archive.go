@@ -40,7 +40,7 @@ func (c *command) inspectArchive(path string) (isWhole bool) {
 	if !meta.Time.IsZero() {
 		fmt.Fprintf(c.out, "made    %s UTC\n", meta.Time.UTC().Format(time.DateTime))
 	}
-	fmt.Fprintf(c.out, "cluster %s\n", cmp.Or(printable.Line(meta.Cluster), "its ID is not known"))
+	fmt.Fprintf(c.out, "cluster %s\n", cmp.Or(printable.Line(meta.Cluster), "the backup does not record the cluster's ID"))
 	if meta.Group != "" {
 		fmt.Fprintf(c.out, "group   %s\n", quote(meta.Group))
 	}
@@ -90,7 +90,7 @@ func readArchive(path string) (meta backupMeta, err error) {
 		return meta, err
 	}
 	if err := json.Unmarshal(content.Meta, &meta); err != nil {
-		return meta, fmt.Errorf("its metadata: %w", err)
+		return meta, fmt.Errorf("reading the backup's metadata: %w", err)
 	}
 	if meta.Time.IsZero() && content.Packed.Unix() > 0 {
 		meta.Time = content.Packed

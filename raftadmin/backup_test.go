@@ -26,7 +26,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// clusterSite is a site whose machines run the servers of one cluster. It borrows the way in which a hostSite runs raftctl.
+// clusterSite is a test environment that runs the servers of one cluster. It embeds hostSite for the methods that run
+// raftctl.
 type clusterSite struct {
 	*hostSite
 	nodes   map[string]*raftnode.Node
@@ -63,7 +64,7 @@ func newClusterSite(t *testing.T, size int, change func(*raftnode.Config)) *clus
 	return s
 }
 
-// quickAlone returns settings with which a server that has no peers leads soon.
+// quickAlone returns a configuration with short timeouts, so that a server without peers soon becomes the leader.
 func quickAlone() *raft.Config {
 	conf, short := raft.DefaultConfig(), 50*time.Millisecond
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = short, short, short
@@ -93,14 +94,16 @@ func (s *clusterSite) follower() string {
 	return map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[leaderOf(s.t, s.nodes)]
 }
 
-// largeCommand fills several pieces of a transfer, and more blocks than an archive holds back.
+// largeCommand returns a command so large that its backup needs several chunks on the Raft port, and more blocks than
+// the archive writer buffers.
 func largeCommand() string {
 	b := make([]byte, (min(runtime.GOMAXPROCS(0), 7)+3)*256<<10)
 	rand.Read(b)
 	return string(b)
 }
 
-// A backup moves the state into a new cluster by either route, whichever member is named.
+// A backup of one cluster can be restored into a new cluster, by Raft address and by URL, whichever member the operator
+// names.
 func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
 	old, large := newClusterSite(t, 1, unchanged), largeCommand()
@@ -111,12 +114,12 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	path := filepath.Join(old.dir, "b.snap")
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 && runtime.GOOS != "windows" {
-		t.Errorf("the backup: %v, %v", info, err)
+		t.Errorf("the backup must exist with the mode 0600: got %v, error %v", info, err)
 	}
 	s := newClusterSite(t, 3, unchanged)
 	s.await("restore "+path+" @n2", 2, "replace  the state of n", "with     "+path+": cluster ", "is of another cluster", "add -yes")
-	s.await("restore -yes "+path+" URL/n2", 2, "nothing is changed", "who are you?")
-	s.await("restore -yes ./token @n2", 2, "nothing is changed", "can't be restored")
+	s.await("restore -yes "+path+" URL/n2", 2, "nothing was changed", "the token is wrong")
+	s.await("restore -yes ./token @n2", 2, "nothing was changed", "can't be restored")
 	s.expectCommands("first")
 
 	s.await("restore -yes "+path+" @"+s.follower(), 0, "MB sent in", "The backup is restored.")
@@ -130,12 +133,12 @@ func TestBackupAndRestore(t *testing.T) {
 	defer client.close()
 	for deadline := time.Now().Add(time.Minute); fmt.Sprint(client.leaderURL()) != s.web+"/"+leaderOf(t, s.nodes)+"/raft/"; {
 		if time.Now().After(deadline) {
-			t.Fatalf("of all URLs a restore would use %v", client.leaderURL())
+			t.Fatalf("given all URLs, a restore would use %v, which is not the leader's", client.leaderURL())
 		}
 	}
 }
 
-// breakableSnapshots is a store whose snapshots can be read only up to their last byte while isBroken is set.
+// breakableSnapshots is a snapshot store whose readers fail at the last byte of a snapshot while isBroken is set.
 type breakableSnapshots struct {
 	raft.SnapshotStore
 	isBroken atomic.Bool
@@ -149,7 +152,8 @@ func (s *breakableSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser,
 	return meta, state, err
 }
 
-// A backup that fails leaves the older file, and no other. The test replaces spaceOf, and so is not parallel.
+// A failed backup leaves the older backup file unchanged, and leaves no temporary file. The test is not parallel,
+// because it replaces spaceOf.
 func TestFailedBackupKeepsOlderFile(t *testing.T) {
 	store := &breakableSnapshots{SnapshotStore: raft.NewInmemSnapshotStore()}
 	s := newClusterSite(t, 1, func(c *raftnode.Config) { c.Store.Snapshots = store })
@@ -158,7 +162,7 @@ func TestFailedBackupKeepsOlderFile(t *testing.T) {
 	s.write("to/b.snap", []byte("older"))
 	fails := func(args, want string) {
 		t.Helper()
-		s.await("backup "+args, 2, "no backup is written", want)
+		s.await("backup "+args, 2, "no backup was written", want)
 		files, _ := filepath.Glob(filepath.Join(s.dir, "to", "*"))
 		if content, _ := os.ReadFile(filepath.Join(s.dir, "to", "b.snap")); len(files) != 1 || string(content) != "older" {
 			t.Errorf("backup %s has left %q, with %.20q", args, files, content)
@@ -166,18 +170,18 @@ func TestFailedBackupKeepsOlderFile(t *testing.T) {
 	}
 	store.isBroken.Store(true)
 	fails("./to/b.snap @n1", syscall.EIO.Error())
-	fails("-token-file ./token ./to/b.snap URL/n1", "broken the download off")
+	fails("-token-file ./token ./to/b.snap URL/n1", "aborted the download")
 	store.isBroken.Store(false)
 
 	login := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "status") {
-			serveJSON(w, judge(of(3), now))
+			serveJSON(w, judge(healthy(3), now))
 		} else {
 			fmt.Fprintln(w, "<html>Please log in.</html>")
 		}
 	}))
 	defer login.Close()
-	fails("./to/b.snap "+login.URL, "is no whole backup")
+	fails("./to/b.snap "+login.URL, "is not an intact backup")
 
 	free := int64(1 << 20)
 	spaceOf = func(string) vfs.Space { free /= 2; return vfs.Space{Total: 1 << 30, Free: free} }
@@ -185,7 +189,8 @@ func TestFailedBackupKeepsOlderFile(t *testing.T) {
 	fails("./to/b.snap @n1", "would fill the disk")
 }
 
-// A server refuses every step without a verified certificate, whatever the client checks.
+// The Raft port refuses every step of a backup or restore unless the server requires TLS certificates. The test bypasses
+// raftctl's own check.
 func TestRaftPortKeepsBackups(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -217,12 +222,12 @@ func expectNoBackups(t *testing.T, opts *options, address string) {
 	for step := backupcall.BeginBackup; step <= backupcall.Cancel; step++ {
 		_, err := backupCaller(client.trans, raft.ServerAddress(address))(t.Context(), backupcall.Request{Step: step})
 		if !errors.Is(err, raft.ErrNoEffect) || !strings.Contains(err.Error(), "carries backups only with TLS") {
-			t.Errorf("step %d: %v", step, err)
+			t.Errorf("step %d returns %v, want a refusal that asks for TLS", step, err)
 		}
 	}
 }
 
-// With a certificate, the address of any host is enough for all groups or for one.
+// With a TLS certificate, the Raft address of any host is enough to back up and restore all groups, or one group.
 func TestBackupOfHostsWithCertificate(t *testing.T) {
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"\xff/": firstThree, "far": lastThree}, withTLS)

@@ -9,11 +9,12 @@ import (
 	"testing"
 )
 
-// The page in a browser shows what has changed since it was opened, and says so when its own server is gone.
+// In a browser, the status page updates itself when the cluster changes, and shows a warning when its own server stops
+// answering.
 func TestPageRenewsItself(t *testing.T) {
 	browser, err := exec.LookPath("chromium")
 	if err != nil {
-		t.Skip("there is no chromium")
+		t.Skip("chromium is not installed")
 	}
 	t.Parallel()
 	for _, tt := range []struct {
@@ -22,7 +23,7 @@ func TestPageRenewsItself(t *testing.T) {
 		want  string
 	}{
 		{"a server dies", func(w http.ResponseWriter, r *http.Request) {
-			servePage(w, clusterTemplate, newPage(judge(of(3).dead(1), now)))
+			servePage(w, clusterTemplate, newPage(judge(healthy(3).dead(1), now)))
 		}, ">Writes work without n1. One more failure stops them.</h1>"},
 		{"the page's own server dies", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, ">The server of this page has not answered for"},
 	} {
@@ -30,13 +31,13 @@ func TestPageRenewsItself(t *testing.T) {
 			var requests atomic.Int32
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if requests.Add(1) == 1 {
-					servePage(w, clusterTemplate, newPage(judge(of(3), now)))
+					servePage(w, clusterTemplate, newPage(judge(healthy(3), now)))
 				} else {
 					tt.then(w, r)
 				}
 			}))
 			defer server.Close()
-			// The clock of the page goes on at once whenever it waits for nothing else.
+			// With --virtual-time-budget, the page's timers fire as soon as the page has nothing else to wait for.
 			dom, err := exec.CommandContext(t.Context(), browser, "--headless", "--no-sandbox", "--disable-gpu", "--no-first-run", "--password-store=basic",
 				"--disable-background-networking", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 				"--user-data-dir="+t.TempDir(), "--virtual-time-budget=5000", "--dump-dom", server.URL).Output()

@@ -19,30 +19,32 @@ import (
 
 // client is raftctl's connection to a running cluster.
 type client interface {
-	// report returns the current state of the cluster. Of several URLs it ignores those that take longer than patience,
-	// unless all do. If the servers are hosts and no group is selected, the error is errHosts.
+	// report returns the current state of the cluster. If several URLs were given, it ignores those that take longer
+	// than patience to answer, unless all do. If the servers are hosts and no group is selected, the error is errHosts.
 	report(patience time.Duration) (Report, error)
 
 	// apply carries out a change of the members or the leader, and waits for it to finish. r is the result of the
 	// preceding call of report.
 	apply(ctx context.Context, r *Report, op operation) error
 
-	// hosts returns the state of all hosts and groups. It is for servers for which report has returned errHosts.
+	// hosts returns the state of all hosts and groups. Call it after report has returned errHosts.
 	hosts() (*hostsReport, error)
 
 	// removeFrom takes a host out of a group that has a leader in the latest result of hosts. It is safe for concurrent use.
 	removeFrom(ctx context.Context, g *groupVerdict, id raft.ServerID) error
 
-	// drain tells a host to hand its leaderships away, or ends that. It does not wait for them to move.
+	// drain tells a host to transfer all its leaderships or, with undo, that it may lead again. It does not wait for the
+	// transfers.
 	drain(ctx context.Context, h *hostVerdict, undo bool) error
 
-	// download writes the backup of a group to w, and upload restores one. g is of the latest result of hosts, or nil for
-	// the cluster of the latest report. An error of upload matches raft.ErrNoEffect if nothing has changed. Both are safe
-	// for concurrent use with different groups.
+	// download writes the backup of a group to w, and upload restores a backup. g is a group from the latest result of
+	// hosts, or nil for the cluster of the latest report. An error of upload matches raft.ErrNoEffect if nothing has
+	// changed. Both methods are safe for concurrent use with different groups.
 	download(ctx context.Context, g *groupVerdict, w io.Writer) error
 	upload(g *groupVerdict, archive io.Reader) error
 
-	// compare compares the states of the members in r, which has a leader. r is the report on g, which is as for download.
+	// compare compares the states of the members in r, which must have a leader. If the servers are hosts, g is the
+	// group that r describes; otherwise g is nil.
 	compare(r *Report, g *groupVerdict, timeout time.Duration) (raft.Comparison, error)
 
 	close()
@@ -52,14 +54,14 @@ type client interface {
 // handlers.
 func newClient(opts *options, servers []string) (client, error) {
 	if len(servers) == 0 {
-		return nil, errors.New("which cluster? name the Raft address, host:port, of one of its servers")
+		return nil, errors.New("ADDR is missing: name the Raft address, HOST:PORT, of one of the cluster's servers")
 	}
 	for _, s := range servers {
 		if err := checkServer(s); err != nil {
 			return nil, err
 		}
 		if isURL(s) != isURL(servers[0]) {
-			return nil, fmt.Errorf("only one of %s and %s is a URL: name servers in one way", servers[0], s)
+			return nil, fmt.Errorf("only one of %s and %s is a URL: name all servers by URL, or all by Raft address", servers[0], s)
 		}
 	}
 	if isURL(servers[0]) {
@@ -75,13 +77,13 @@ func newClient(opts *options, servers []string) (client, error) {
 func checkServer(arg string) error {
 	if !isURL(arg) {
 		if _, port, err := net.SplitHostPort(arg); err != nil || port == "" || strings.Contains(port, "/") {
-			return fmt.Errorf("%s is no ADDR: name a server as HOST:PORT, or by a URL such as http://HOST:PORT/raft/", quote(arg))
+			return fmt.Errorf("%s is not a valid ADDR: name a server as HOST:PORT, or by a URL such as http://HOST:PORT/raft/", quote(arg))
 		}
 		return nil
 	}
 	u, err := url.Parse(arg)
 	if err == nil && (u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
-		return fmt.Errorf("%s is no URL of a handler: begin it with http://HOST or https://HOST. A Raft address is HOST:PORT alone", u.Redacted())
+		return fmt.Errorf("%s is not an HTTP URL: begin it with http://HOST or https://HOST. A Raft address is HOST:PORT alone", u.Redacted())
 	}
 	return err
 }
@@ -117,8 +119,8 @@ func (o *options) addGroupFlag(f *flag.FlagSet) {
 	})
 }
 
-// checkAllGroups returns an error if a command is about to work on all groups only because -group is empty, as when a
-// script's variable is not set.
+// checkAllGroups returns an error if -group was given with an empty value, for example from a script's unset variable.
+// The command would otherwise work on all groups by accident.
 func (o *options) checkAllGroups() error {
 	if o.hasGroup {
 		return errors.New("-group is empty: name a group, or leave the flag out to mean all groups")

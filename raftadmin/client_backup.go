@@ -16,9 +16,9 @@ import (
 	"github.com/hashicorp/raft/internal/backupcall"
 )
 
-// This file has the methods with which both kinds of client carry archives.
+// This file has the methods with which httpClient and raftClient download and upload backups.
 
-// handlerFor returns the URL below which a group's routes are, or with nil those of the cluster.
+// handlerFor returns the base URL of the routes of group g, or of the cluster's routes if g is nil.
 func (c *httpClient) handlerFor(g *groupVerdict) (*url.URL, error) {
 	if g == nil {
 		return c.chosen, nil
@@ -41,12 +41,13 @@ func (c *httpClient) download(ctx context.Context, g *groupVerdict, w io.Writer)
 	}
 	defer body.Close()
 	if _, err = io.Copy(w, body); errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%s has broken the download off: %w", handler.Redacted(), err)
+		return fmt.Errorf("%s has aborted the download: %w", handler.Redacted(), err)
 	}
 	return err
 }
 
-// upload sends the archive to the leader's URL if that was named. Any other server takes the leadership first.
+// upload sends the archive to the leader if the operator has named the leader's URL. Otherwise it sends the archive to
+// another server, and asks that server to become the leader first.
 func (c *httpClient) upload(g *groupVerdict, archive io.Reader) error {
 	handler, err := c.handlerFor(g)
 	if err != nil {
@@ -71,15 +72,15 @@ func (c *httpClient) upload(g *groupVerdict, archive io.Reader) error {
 	}
 }
 
-// leaderURL returns the named URL whose server leads, or else the one that has reported the status. It reads the metrics,
-// which all releases serve, because a status does not say which server has made it.
+// leaderURL returns the leader's URL if the operator has named it, or else the URL that delivered the status. It finds
+// the leader by the metrics, which all releases serve, because a status does not say which server produced it.
 func (c *httpClient) leaderURL() *url.URL {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	leaders := make(chan *url.URL, len(c.handlers))
 	for _, handler := range c.handlers {
 		go func() {
-			text, _ := c.send(ctx, http.MethodGet, handler.JoinPath("metrics"), nil) // a silent server is no choice
+			text, _ := c.send(ctx, http.MethodGet, handler.JoinPath("metrics"), nil) // a server that does not answer is skipped
 			if !bytes.Contains(text, []byte("\nraft_is_leader 1\n")) {
 				handler = nil
 			}
@@ -102,10 +103,10 @@ func (c *raftClient) upload(g *groupVerdict, archive io.Reader) error {
 	return c.withLeader(g, func(call backupcall.Caller) error { return backupcall.Upload(context.Background(), call, archive) })
 }
 
-// pieceTimeout is how long the line may be silent while it carries a piece of an archive.
+// pieceTimeout is how long a connection may be idle while it carries one chunk of a backup.
 const pieceTimeout = 30 * time.Second
 
-// withLeader calls use with a Caller for the present leader of a group, or with nil for that of the cluster.
+// withLeader calls use with a Caller for the current leader of group g, or of the cluster if g is nil.
 func (c *raftClient) withLeader(g *groupVerdict, use func(backupcall.Caller) error) error {
 	opts, r := *c.opts, &c.latest
 	if g != nil {
@@ -113,7 +114,7 @@ func (c *raftClient) withLeader(g *groupVerdict, use func(backupcall.Caller) err
 	}
 	leader := r.leader()
 	if leader == nil {
-		return noEffect{fmt.Errorf("there is no leader that can be asked. %s", r.explain())}
+		return noEffect{fmt.Errorf("no leader can be reached. %s", r.explain())}
 	}
 	patient, err := dialRaft(&opts, pieceTimeout)
 	if err != nil {
@@ -134,7 +135,7 @@ func followLeader(trans raft.Transport, address raft.ServerAddress) (raft.Server
 	for {
 		s, err := raft.AskStatus(ctx, trans, address)
 		if err != nil {
-			return "", fmt.Errorf("the leader is lost, see raftctl status: %w", err)
+			return "", fmt.Errorf("the leader does not answer (see raftctl status): %w", err)
 		}
 		if s.Role == raft.RoleLeader {
 			return address, nil
@@ -159,7 +160,7 @@ func backupCaller(trans raft.Transport, target raft.ServerAddress) backupcall.Ca
 			return nil, noEffect{fmt.Errorf("%s is too old to carry backups on its Raft port: name the URL of its raftadmin handler", target)}
 		case step.Step == backupcall.BeginRestore:
 			return nil, noEffect{fmt.Errorf("%s: %w", target, err)}
-		default: // not wrapped: a piece that has had no effect says nothing about the earlier ones
+		default: // err is not wrapped: it may match ErrNoEffect for this chunk, although earlier chunks have had an effect
 			return nil, fmt.Errorf("%s: %v", target, err)
 		}
 	}

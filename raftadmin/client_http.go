@@ -25,7 +25,7 @@ type httpClient struct {
 	named    []string // the URLs as the operator has given them
 	handlers []*url.URL
 	chosen   *url.URL  // the URL that delivered the latest status report; changes are sent there
-	hostURLs []hostURL // the handlers that have answered, if they are those of whole hosts
+	hostURLs []hostURL // the handlers that have answered, if the servers are hosts of many groups
 }
 
 func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
@@ -39,7 +39,7 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	}
 	c := &httpClient{opts: opts, named: handlers, http: &http.Client{
 		Transport: transport,
-		// After a redirect, the 200 of a login page would pass for a successful change.
+		// Redirects are not followed, because the status 200 of a login page would look like a successful change.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 	if c.token, err = opts.token(); err != nil {
@@ -113,12 +113,13 @@ func (c *httpClient) report(patience time.Duration) (Report, error) {
 	return r, nil
 }
 
-// suggestedChange matches a suggested command that any server carries out. Its groups are the beginning, and the arguments
-// before the Raft address.
+// suggestedChange matches a suggested raftctl remove or raftctl drain, which any server can carry out. The first
+// submatch is the command's name, and the second has the arguments before the Raft address.
 var suggestedChange = regexp.MustCompile("(`raftctl (?:remove|drain))([^`]*) (?:[^ `']+|'[^ `']*')`")
 
-// adviseByURL makes the suggested changes use the operator's URLs and credentials. A handler names a Raft address, which may
-// be closed to the operator, or speak gRPC. URLs with a password are not printed.
+// adviseByURL rewrites the suggested commands to use the operator's URLs and credentials. A handler suggests a Raft
+// address, which the operator may be unable to reach, or which may use gRPC. If a URL contains a password, the advice is
+// left unchanged.
 func (c *httpClient) adviseByURL(advice []string) {
 	if slices.ContainsFunc(c.handlers, func(u *url.URL) bool { return u.User != nil }) {
 		return
@@ -135,8 +136,8 @@ func (c *httpClient) adviseByURL(advice []string) {
 	}
 }
 
-// answersIn returns the answers from which handlers have made their reports. Judging them together shows whether the
-// handlers belong to one cluster, which no single handler can know.
+// answersIn extracts the servers' answers from the reports of several handlers. Judging the answers together shows
+// whether the handlers belong to one cluster, which no single handler can know.
 func answersIn(reports []Report) (all []answer) {
 	add := func(a answer) {
 		a.askedAfter = statusTimeout // each handler has waited until its answers agreed
@@ -171,7 +172,7 @@ func answersIn(reports []Report) (all []answer) {
 
 func (c *httpClient) fetchReport(ctx context.Context, handler *url.URL) (r Report, err error) {
 	body, err := c.send(ctx, http.MethodGet, handler.JoinPath("status"), nil)
-	var host struct{ Running *int } // a field of raftgroups.Status
+	var host struct{ Running *int } // only a host's status, raftgroups.Status, has this field
 	switch {
 	case dial.IsHangUp(err):
 		return r, fmt.Errorf("%w: if this is a Raft port, name it as %s alone", err, handler.Host)
@@ -180,7 +181,7 @@ func (c *httpClient) fetchReport(ctx context.Context, handler *url.URL) (r Repor
 	case json.Unmarshal(body, &host) != nil || host.Running == nil:
 		return r, fmt.Errorf("the answer is not the status of a cluster: does the service have its raftadmin.Handler at %s?", handler.Redacted())
 	case c.opts.group != "":
-		return r, fmt.Errorf("the host is too old to have the URL %s for this name: upgrade it, or name its Raft address", handler.Redacted())
+		return r, fmt.Errorf("the host is too old to serve this group's name at %s: upgrade it, or name its Raft address", handler.Redacted())
 	default:
 		return r, errHosts
 	}
@@ -206,7 +207,7 @@ func (c *httpClient) applyAt(ctx context.Context, handler *url.URL, op operation
 	return err
 }
 
-// The limits on the number of bytes read of a response, and of one with an error.
+// maxResponse and maxRefusal limit how many bytes are read of a successful response and of an error response.
 const (
 	maxResponse = 64 << 20
 	maxRefusal  = 1000
@@ -226,7 +227,7 @@ func (c *httpClient) send(ctx context.Context, method string, target *url.URL, f
 	return io.ReadAll(io.LimitReader(body, maxResponse))
 }
 
-// open is like send for bodies of any size. The caller closes the result.
+// open is like send, but streams the bodies, so they can have any size. The caller closes the result.
 func (c *httpClient) open(ctx context.Context, method string, target *url.URL, contentType string, content io.Reader) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, method, target.String(), content)
 	if err != nil {
@@ -235,7 +236,7 @@ func (c *httpClient) open(ctx context.Context, method string, target *url.URL, c
 	if contentType != "" {
 		req.Header.Set("Content-Type", contentType)
 	}
-	if contentType == archiveType { // a refusal that arrives during an upload may be lost with the connection
+	if contentType == archiveType { // ask the server first, because an error response during the upload may be lost with the connection
 		req.Header.Set("Expect", "100-continue")
 	}
 	if c.token != "" {
@@ -250,7 +251,7 @@ func (c *httpClient) open(ctx context.Context, method string, target *url.URL, c
 	}
 	defer resp.Body.Close()
 	text := target.Redacted() + ": " + resp.Status
-	if !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") { // a proxy's page only repeats the status
+	if !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") { // an HTML body is a proxy's error page, which only repeats the status
 		body, _ := io.ReadAll(io.LimitReader(resp.Body, maxRefusal))
 		text += ": " + strings.TrimSpace(string(body))
 	}
@@ -258,12 +259,12 @@ func (c *httpClient) open(ctx context.Context, method string, target *url.URL, c
 	case http.StatusForbidden, http.StatusUnauthorized:
 		text += " (pass credentials with -token-file or -tls)"
 	case http.StatusRequestEntityTooLarge:
-		text += " (raise the proxy's limit, in nginx client_max_body_size, or name the server's own URL)"
+		text += " (raise the proxy's limit, which is client_max_body_size in nginx, or name the server's own URL)"
 	}
 	return nil, &statusError{resp.StatusCode, text}
 }
 
-// statusError is a response with another status than 200.
+// statusError is the error for an HTTP response whose status is not 200.
 type statusError struct {
 	code int
 	text string

@@ -19,7 +19,7 @@ func TestChangeByURL(t *testing.T) {
 	received := make(chan operation, 1)
 	mux := http.NewServeMux()
 	mux.HandleFunc("/hung/status", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	mux.HandleFunc("/{any}/status", func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(judge(of(3), now)) })
+	mux.HandleFunc("/{any}/status", func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(judge(healthy(3), now)) })
 	mux.Handle("/login/members", http.RedirectHandler("/login/status", http.StatusFound))
 	for path, parse := range map[string]func(url.Values) (operation, error){"members": parseMembersForm, "transfer": parseTransferForm} {
 		mux.HandleFunc("POST /raft/"+path, func(w http.ResponseWriter, r *http.Request) {
@@ -43,11 +43,11 @@ func TestChangeByURL(t *testing.T) {
 	}{
 		{"add -token-file token n4 a:1 URL/raft", 0, "n4 is a voter", operation{opAdd, "n4", "a:1"}},
 		{"remove -token-file token n1 URL/hung URL/raft/", 0, "No member has the ID n1", operation{opRemove, "n1", ""}},
-		{"transfer -token-file token n3 URL/raft", 0, "n3 leads", operation{opTransfer, "n3", ""}},
-		{"transfer -token-file token URL/raft", 0, "Another server leads", operation{opTransfer, "", ""}},
-		{"transfer -token-file token n2 URL/raft", 0, "n2 leads", operation{}},
-		{"remove -token-file token n9 URL/raft", 2, "they are n1, n2 and n3", operation{}},
-		{"remove n1 URL/raft", 2, "who are you? (pass credentials with -token-file", operation{}},
+		{"transfer -token-file token n3 URL/raft", 0, "n3 is the leader", operation{opTransfer, "n3", ""}},
+		{"transfer -token-file token URL/raft", 0, "Another server is now the leader", operation{opTransfer, "", ""}},
+		{"transfer -token-file token n2 URL/raft", 0, "n2 is the leader", operation{}},
+		{"remove -token-file token n9 URL/raft", 2, "the members are n1, n2 and n3", operation{}},
+		{"remove n1 URL/raft", 2, "the token is wrong (pass credentials with -token-file", operation{}},
 		{"remove -token-file empty n1 URL/raft", 2, "must contain one line", operation{}},
 		{"remove n1 URL/login", 2, "302 Found", operation{}},
 	} {

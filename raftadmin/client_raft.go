@@ -33,7 +33,7 @@ func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
 	return c, nil
 }
 
-// dialRaft returns a client whose connections fail when they are silent for timeout.
+// dialRaft returns a client whose requests fail if a connection delivers nothing for the given timeout.
 func dialRaft(opts *options, timeout time.Duration) (*raftClient, error) {
 	tls, err := opts.tls()
 	if err != nil {
@@ -60,7 +60,7 @@ func (c *raftClient) report(time.Duration) (Report, error) {
 			return Report{}, cmp.Or(err, errHosts)
 		}
 	}
-	if ctx.Err() != nil { // nobody has answered; a moment more tells the silent servers from those that refuse
+	if ctx.Err() != nil { // no server has answered in time; a short extra wait shows which time out and which refuse connections
 		ctx, cancel = context.WithTimeout(context.Background(), refreshInterval)
 		defer cancel()
 	}
@@ -72,7 +72,7 @@ func (c *raftClient) report(time.Duration) (Report, error) {
 func (c *raftClient) apply(ctx context.Context, r *Report, op operation) error {
 	switch leader := r.leader(); {
 	case leader == nil:
-		return fmt.Errorf("there is no leader that can be asked. %s", r.explain())
+		return fmt.Errorf("no leader can be reached. %s", r.explain())
 	case op.kind == opAdd:
 		return raft.AskToAdd(ctx, c.trans, leader.Address, op.id, op.address)
 	case op.kind == opRemove:

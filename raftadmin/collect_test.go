@@ -18,9 +18,9 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 	followerFails := func(err error) func(time.Duration) cluster {
 		return func(elapsed time.Duration) cluster {
 			if elapsed >= noticed {
-				return of(3).dead(1).silent(1, err)
+				return healthy(3).dead(1).silent(1, err)
 			}
-			return of(3).silent(1, err).replication(1, func(r *raft.Replication) { r.LastContact.Duration = elapsed })
+			return healthy(3).silent(1, err).replication(1, func(r *raft.Replication) { r.LastContact.Duration = elapsed })
 		}
 	}
 	for _, tt := range []struct {
@@ -29,19 +29,19 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 		summary string
 		took    time.Duration // in virtual time
 	}{
-		{"healthy", func(time.Duration) cluster { return of(3) }, "All is well.", 0},
-		{"killed long ago", func(time.Duration) cluster { return of(3).dead(1) }, withoutN1, 0},
-		{"behind a firewall", func(time.Duration) cluster { return of(3).silent(1, errRefused) }, "All is well.", refreshInterval},
+		{"healthy", func(time.Duration) cluster { return healthy(3) }, "All is well.", 0},
+		{"killed long ago", func(time.Duration) cluster { return healthy(3).dead(1) }, withoutN1, 0},
+		{"behind a firewall", func(time.Duration) cluster { return healthy(3).silent(1, errRefused) }, "All is well.", refreshInterval},
 		{"just killed", followerFails(errRefused), withoutN1, 3 * refreshInterval},
 		{"just paused", followerFails(context.DeadlineExceeded), withoutN1, statusTimeout},
 		{"election", func(elapsed time.Duration) cluster {
 			if elapsed < noticed {
-				return of(3).dead(1).leaderless()
+				return healthy(3).dead(1).leaderless()
 			}
-			return of(3).dead(1)
+			return healthy(3).dead(1)
 		}, withoutN1, 3 * refreshInterval},
 		{"leader just killed", func(elapsed time.Duration) cluster {
-			c := of(3).dead(1)
+			c := healthy(3).dead(1)
 			for i := 2; i <= 3 && elapsed < noticed; i++ {
 				c.change(i, func(s *raft.Status) {
 					s.Role, s.Leader, s.LastContact.Duration = raft.RoleFollower, raft.LeaderInfo{ID: "n1", Address: c[0].address}, elapsed
@@ -54,7 +54,7 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), statusTimeout)
 			defer cancel()
 			began := time.Now()
-			r := collect(ctx, of(3)[2].status.Members[2:], func(m raft.Member) (raft.Status, error) {
+			r := collect(ctx, healthy(3)[2].status.Members[2:], func(m raft.Member) (raft.Status, error) {
 				a := tt.cluster(time.Since(began))[m.ID[1]-'1']
 				if a.status != nil {
 					return *a.status, nil
@@ -71,7 +71,8 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 	}
 }
 
-// A server of hashicorp/raft reads the request and closes the connection.
+// If a server reads the status request and closes the connection, as hashicorp/raft does, the advice mentions
+// hashicorp/raft.
 func TestStatusOfServerThatHangsUp(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -86,6 +87,6 @@ func TestStatusOfServerThatHangsUp(t *testing.T) {
 	must(t, err)
 	defer client.close()
 	if r := Collect(t.Context(), client.trans, raft.ServerAddress(l.Addr().String())); !strings.Contains(r.Advice[0], "hashicorp/raft") {
-		t.Errorf("the advice is %q", r.Advice)
+		t.Errorf("the advice is %q, want a mention of hashicorp/raft", r.Advice)
 	}
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/hashicorp/raft/internal/printable"
 )
 
-// This file has raftctl compare, and the route that serves it.
+// This file implements raftctl compare, and the HTTP route that the command calls.
 
 const (
-	// compareTimeout is the default for how long the digests of one cluster may take.
+	// compareTimeout is the default time limit for comparing the states of one cluster.
 	compareTimeout = 10 * time.Minute
 
 	// parallelComparisons is the number of groups that are compared at a time. A host computes one digest at a time.
@@ -55,7 +55,7 @@ func (c *command) compare(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if r.leader() == nil {
-		return 2, fmt.Errorf("there is no leader that can be asked. %s", r.explain())
+		return 2, fmt.Errorf("no leader can be reached. %s", r.explain())
 	}
 	result, err := client.compare(r, nil, *timeout)
 	if err != nil {
@@ -65,7 +65,7 @@ func (c *command) compare(name string, args []string) (exit int, err error) {
 		fmt.Fprintln(c.out, printable.Line(line))
 	}
 	if len(result.Equal) > 1 {
-		fmt.Fprintln(c.out, "Empty no server yet: raftctl status says what to do.")
+		fmt.Fprintln(c.out, "Do not delete any server's data yet: raftctl status says what to do.")
 	}
 	if !isUnanimous(&result) {
 		return 1, nil
@@ -104,10 +104,10 @@ func (c *command) compareGroups(client client, r *hostsReport, timeout time.Dura
 	return min(1, len(findings)), errors.Join(c.reportFailures(failures), r.checkComplete())
 }
 
-// isUnanimous reports whether all members were compared, and are equal.
+// isUnanimous reports whether all members were compared and have the same state.
 func isUnanimous(c *raft.Comparison) bool { return len(c.Equal) == 1 && len(c.Missing) == 0 }
 
-// explainComparison words a comparison in sentences.
+// explainComparison describes the result of a comparison in sentences.
 func explainComparison(c *raft.Comparison) (lines []string) {
 	switch {
 	case len(c.Equal) == 0:
@@ -161,7 +161,8 @@ func (c *httpClient) compare(_ *Report, g *groupVerdict, timeout time.Duration) 
 	return result, json.Unmarshal(body, &result)
 }
 
-// compare answers with a [raft.Comparison] as JSON. A difference is no error.
+// compare serves the result of a comparison as JSON, in the form of a [raft.Comparison]. The HTTP status is 200 even if
+// the states differ.
 func (h *Handler) compare(w http.ResponseWriter, r *http.Request) {
 	timeout := compareTimeout
 	form, err := readForm(w, r)

@@ -37,7 +37,7 @@ func (f *guardedFSM) Digest() (string, func(context.Context) ([]byte, error)) {
 	return "drift", func(context.Context) ([]byte, error) { return state, nil }
 }
 
-// An operator finds a diverged replica and a halted one, by Raft address and by URL.
+// raftctl and the host's routes report a diverged replica and a halted replica, by Raft address and by URL.
 func TestGuardsOnHosts(t *testing.T) {
 	t.Parallel()
 	all := []string{"n1", "n2", "n3"}
@@ -64,11 +64,11 @@ func TestGuardsOnHosts(t *testing.T) {
 	}
 	s.await("compare -group a @n1", 0, "n1, n2 and n3 have the same state at entry")
 	s.await("compare "+byURL, 0, "the same state in 2 of 2 groups")
-	s.await("compare -group a URL/n1", 2, "who are you?")
+	s.await("compare -group a URL/n1", 2, "the token is wrong")
 	s.expect("compare -timeout 0s @n1", 2, "-timeout must be positive")
 	for _, form := range []url.Values{{"timeout": {"soon"}}, {"timeout": {"-1s"}}, {"timeuot": {"1s"}}} {
 		if w := request(&HostHandler{Host: s.host("n1"), Authorize: requireToken}, "POST", "/groups/a/compare", form, "Authorization", "Bearer me"); w.Code != 400 {
-			t.Errorf("%v: %d %s", form, w.Code, w.Body)
+			t.Errorf("the invalid form %v gets %d %s, want 400", form, w.Code, w.Body)
 		}
 	}
 
@@ -88,7 +88,7 @@ func TestGuardsOnHosts(t *testing.T) {
 	fsms["n3b"].halts.Store(true)
 	halted := s.host("n3").Node("b")
 	for halted.State() != raft.Shutdown {
-		_, _, _ = halted.Propose(t.Context(), nil) // fails
+		_, _, _ = halted.Propose(t.Context(), nil) // the proposal fails, because applying it halts the node
 	}
 	<-halted.Done()
 	cause := fmt.Sprint(halted.Err())
@@ -100,14 +100,14 @@ func TestGuardsOnHosts(t *testing.T) {
 	expectPage("n3", "metrics", 200, "\nraft_store_failed 1\n")
 
 	s.stop(all...)
-	s.expect("inspect -group a DIR/n3", 0, "its state has differed from the majority's at entry")
-	s.expect("recover DIR/n3", 0, "a: The state in", "a recovery gives it to all servers")
+	s.expect("inspect -group a DIR/n3", 0, "state differed from the majority's at entry")
+	s.expect("recover DIR/n3", 0, "a: The state in", "a recovery copies that state to all servers")
 	if out := s.expect("recover -group a DIR/n1", 0); strings.Contains(out, "differed") {
-		t.Errorf("n1 has not diverged:\n%s", out)
+		t.Errorf("recover warns of a divergence, although n1 has not diverged:\n%s", out)
 	}
 }
 
-// A member of a single cluster comes back with an old binary on a new disk.
+// A member that returns with an old binary on a new disk is reported as too old by raftctl status, and is not ready.
 func TestGuardsOnOneCluster(t *testing.T) {
 	t.Parallel()
 	s := &hostSite{site: site{t: t, addresses: freeAddresses(t, 3)}}
@@ -128,7 +128,7 @@ func TestGuardsOnOneCluster(t *testing.T) {
 	}
 }
 
-// requireVersion repeats the call, which fails if a member answers late.
+// requireVersion retries RequireVersion until it succeeds, because the call fails if a member answers late.
 func requireVersion(t *testing.T, r *raft.Raft, version uint64) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -162,9 +162,9 @@ func TestRecoverAvoidsDivergedState(t *testing.T) {
 	survivor("equal", "n2", `{"index":2}`, 3)
 	survivor("ahead", "n2", `{"index":2}`, 4)
 	survivor("garbled", "n2", `{"ind`, 3)
-	s.expect("recover ./equal ./agreed", 0, "n1 has most")
-	s.expect("recover ./agreed ./equal", 0, "n1 has most")
-	s.expect("recover ./agreed ./ahead", 2, "has differed from the majority's at entry 2, so choose")
-	s.expect("recover ./ahead", 0, "n2 has most", "a recovery gives it to all servers")
+	s.expect("recover ./equal ./agreed", 0, "n1 has the most complete log")
+	s.expect("recover ./agreed ./equal", 0, "n1 has the most complete log")
+	s.expect("recover ./agreed ./ahead", 2, "differed from the majority's at entry 2, so choose")
+	s.expect("recover ./ahead", 0, "n2 has the most complete log", "a recovery copies that state to all servers")
 	s.expect("inspect ./garbled", 1, "Diverged: ")
 }

@@ -17,19 +17,21 @@ import (
 	"github.com/hashicorp/raft/internal/layout"
 )
 
-// This file tells files that are lost or damaged from files that a service keeps in its own way. An operator discards
-// a damaged directory, so that verdict needs evidence that the files are, or were, in a format that raftctl knows.
+// This file distinguishes lost or damaged files from files that a service keeps in its own format. An operator discards
+// a damaged directory, so raftctl reports damage only with evidence that the files are, or were, in a format that it
+// knows.
 
-// errUnknownLog is wrapped by the error for a log that is not found, and may be in a store of the service's own.
-var errUnknownLog = errors.New("none is found in a format that raftctl knows")
+// errUnknownLog means that raftctl has found no log. The service may keep the log in a store of its own.
+var errUnknownLog = errors.New("no log was found in a format that raftctl knows")
 
-// isUnknownLog reports whether an error of a log leaves open whether the log is intact.
+// isUnknownLog reports whether err means that raftctl can't tell whether the log is intact.
 func isUnknownLog(err error) bool {
 	return errors.Is(err, errUnknownLog) || errors.Is(err, hashiwal.ErrUndecided) || errors.Is(err, bolterrors.ErrVersionMismatch)
 }
 
-// explainMissingLog returns the error for a directory with snapshots in which no log is found. The log counts as lost if
-// a store of this library has left a trace, or if this library has written the snapshots and no other file can be the log.
+// explainMissingLog returns the error for a directory that has snapshots but no log. The log counts as lost in two
+// cases: a log store of this library has left files behind, or this library has written the snapshots and no other file
+// could be the log.
 func (s *stored) explainMissingLog() error {
 	entries, err := os.ReadDir(s.home)
 	if err != nil {
@@ -42,7 +44,7 @@ func (s *stored) explainMissingLog() error {
 		inside, err := os.ReadDir(path)
 		switch name := e.Name(); {
 		case name == snapshotsName, name == snapshotsName+layout.ReserveSuffix, name == "lost+found":
-		case name == layout.OwnMarkName, strings.HasSuffix(name, boltSuffix+layout.ReserveSuffix), err == nil && isRestOfLog(inside):
+		case name == layout.OwnMarkName, strings.HasSuffix(name, boltSuffix+layout.ReserveSuffix), err == nil && hasOnlyLogLeftovers(inside):
 			hasTrace = true
 		case errors.Is(err, fs.ErrPermission):
 			return err
@@ -52,29 +54,29 @@ func (s *stored) explainMissingLog() error {
 	}
 	switch {
 	case hasTrace && s.usesFileSnapshots(), len(others) == 0 && s.hasOwnSnapshots():
-		return errors.New("there are snapshots and no log: this server has lost it, and with it its term and its vote")
+		return errors.New("the directory has snapshots but no log: this server has lost its log, its term and its vote")
 	case len(others) == 0:
-		return fmt.Errorf("%w: if the service keeps it in %s, it is lost", errUnknownLog, s.home)
+		return fmt.Errorf("%w: if the service keeps its log in %s, the log is lost", errUnknownLog, s.home)
 	}
-	return fmt.Errorf("%w: it is lost unless the service keeps it elsewhere, or in one of %.200q", errUnknownLog, others[:min(len(others), 10)])
+	return fmt.Errorf("%w: the log is lost unless the service keeps it elsewhere, or in one of %.200q", errUnknownLog, others[:min(len(others), 10)])
 }
 
-// isRestOfLog reports whether the files of a directory are the lock and the reserves of a log of this library.
-func isRestOfLog(inside []fs.DirEntry) bool {
+// hasOnlyLogLeftovers reports whether a directory contains only the lock and reserve files of one of this library's log stores.
+func hasOnlyLogLeftovers(inside []fs.DirEntry) bool {
 	isData := func(e fs.DirEntry) bool {
 		return !slices.Contains([]string{"lock", "lock.mdb", "reserve.tmp", "spare.tmp"}, e.Name())
 	}
 	return len(inside) > 0 && !slices.ContainsFunc(inside, isData)
 }
 
-// mayHaveOtherEncoding reports whether the log is a database that only other libraries have written. Their forks keep the
-// tables, and encode or encrypt the entries in their own way.
+// mayHaveOtherEncoding reports whether the log is a BoltDB file that this library has never written. Forks of
+// raft-boltdb use the same buckets, but may encode or encrypt the entries in their own way.
 func (s *stored) mayHaveOtherEncoding() bool {
 	return s.kind == layout.Bolt && !layout.HasReserve(s.log)
 }
 
-// foreignSnapshots returns the place in which a known service keeps its snapshots in its own format, or "". The state
-// of Vault and OpenBao is its own snapshot; rqlite has a directory for each generation of its format.
+// foreignSnapshots returns the path at which a known service keeps snapshots in its own format, or "". Vault and OpenBao
+// use their database, vault.db, as the snapshot; rqlite has one directory for each version of its format.
 func (s *stored) foreignSnapshots() string {
 	if s.home == "" {
 		return ""
@@ -91,21 +93,22 @@ func (s *stored) foreignSnapshots() string {
 	return ""
 }
 
-// usesFileSnapshots reports whether the server is known to keep its snapshots in a FileSnapshotStore here.
+// usesFileSnapshots reports whether the server is known to keep its snapshots in a FileSnapshotStore in this directory.
 func (s *stored) usesFileSnapshots() bool {
 	names, _ := s.snapshotNames() // checkSnapshots reports the error
 	return s.hasOwnSnapshots() || slices.ContainsFunc(names, s.isFileSnapshot)
 }
 
-// hasOwnSnapshots reports whether the FileSnapshotStore of this library has worked here.
+// hasOwnSnapshots reports whether this library's FileSnapshotStore has used the directory.
 func (s *stored) hasOwnSnapshots() bool {
 	names, _ := s.snapshotNames() // checkSnapshots reports the error
 	return s.group != "" || layout.HasReserve(filepath.Join(s.home, snapshotsName)) ||
 		slices.ContainsFunc(names, func(name string) bool { return bytes.Contains(s.snapshotMeta(name), []byte(`"MetaCRC"`)) })
 }
 
-// isFileSnapshot reports whether a FileSnapshotStore of any library has written a snapshot, which may be damaged. Other
-// stores name their snapshots in the same way, and most have a meta.json, but without the checksum of state.bin.
+// isFileSnapshot reports whether the named snapshot, which may be damaged, was written by the FileSnapshotStore of this
+// library or of hashicorp/raft. Other stores name their snapshots in the same way, and most write a meta.json too, but
+// theirs has no checksum of state.bin.
 func (s *stored) isFileSnapshot(name string) bool {
 	dir, meta := filepath.Join(s.snapshots, snapshotsName, name), s.snapshotMeta(name)
 	switch files, _ := os.ReadDir(dir); {

@@ -23,7 +23,8 @@ func groupPath(name string) string {
 	return groupsPath + "/" + url.PathEscape(name) + "/"
 }
 
-// groupIn returns the group that the escaped path of a request names before its last element.
+// groupIn extracts the group's name from the escaped path of a request, which ends in groups/NAME/ROUTE or
+// groups-hex/HEX/ROUTE.
 func groupIn(escapedPath string) (name string, isFound bool) {
 	path := strings.Split(escapedPath, "/")
 	if len(path) < 3 {
@@ -36,7 +37,7 @@ func groupIn(escapedPath string) (name string, isFound bool) {
 	case hexGroupsPath:
 		decoded, err := hex.DecodeString(element)
 		if err != nil {
-			return "", true // no group has this name
+			return "", true // the hexadecimal is invalid, and no group has the empty name
 		}
 		return string(decoded), true
 	}

@@ -77,7 +77,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	to := all[i]
 	if r.Method != to.method && (r.Method != http.MethodHead || !to.isPublic) {
 		w.Header().Set("Allow", to.method)
-		http.Error(w, "this path takes "+to.method+" alone", http.StatusMethodNotAllowed)
+		http.Error(w, "this path accepts only the method "+to.method, http.StatusMethodNotAllowed)
 		return
 	}
 	if !to.isPublic {
@@ -106,7 +106,7 @@ func (h *Handler) authorize(r *http.Request) error {
 	return h.Authorize(r)
 }
 
-var errNoAuthorize = errors.New("nobody may back up or change the cluster here: the service's raftadmin.Handler has no Authorize")
+var errNoAuthorize = errors.New("backups and changes are disabled on this server: the service's raftadmin.Handler has no Authorize")
 
 // liftDeadlines exempts a request from the timeouts of the service's HTTP server, which are too short for
 // transferring a large state. If the ResponseWriter does not support deadlines, the timeouts stay in force.
@@ -127,12 +127,13 @@ func (h *Handler) report(r *http.Request) Report {
 
 func (h *Handler) status(w http.ResponseWriter, r *http.Request) { serveJSON(w, h.report(r)) }
 
-// serveError answers with the text of an error, which curl prints to a terminal.
+// serveError answers with the text of an error. It escapes control characters, because curl prints the text to a
+// terminal.
 func serveError(w http.ResponseWriter, err error, code int) { http.Error(w, indented(err), code) }
 
 func serveJSON(w http.ResponseWriter, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	e := json.NewEncoder(terminal{new(sync.Mutex), w})
 	e.SetIndent("", "  ")
-	e.Encode(value) // fails only if the client has gone
+	e.Encode(value) // encoding fails only if the client has disconnected
 }

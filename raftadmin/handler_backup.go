@@ -16,12 +16,12 @@ import (
 const (
 	archiveType = "application/gzip"
 
-	// leadParameter in the query of a restore lets a follower take the leadership.
+	// leadParameter is the query parameter of a restore that allows a follower to become the leader first.
 	leadParameter = "lead"
 )
 
 func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
-	if h.Raft.Status().Leader.ID == "" { // Backup would wait for a leader for as long as the client does
+	if h.Raft.Status().Leader.ID == "" { // without this check, Backup would wait for a leader until the client gives up
 		http.Error(w, "this server has no leader, so its state may be out of date: see raftctl status", http.StatusServiceUnavailable)
 		return
 	}
@@ -33,8 +33,8 @@ func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
 	switch err := h.Raft.Backup(r.Context(), to); {
 	case err == nil:
 	case out.started:
-		// The status 200 is already sent. Only a broken connection tells the client that the archive is incomplete. The
-		// deadline breaks it even if the service recovers from panics.
+		// The status 200 is already sent, so only a broken connection can tell the client that the archive is
+		// incomplete. The expired deadline breaks the connection even if the service recovers from the panic.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
 		panic(http.ErrAbortHandler)
 	default:
@@ -58,8 +58,9 @@ func (d *download) Write(p []byte) (int, error) {
 	return d.w.Write(p)
 }
 
-// sizedDownload is the archive.Announcer for HTTP/1.0, which proxies speak. A response without a length ends there with its
-// connection, so that a broken one would pass for complete.
+// sizedDownload is a download that sets Content-Length; it implements archive.Announcer. It is used for HTTP/1.0, which
+// many proxies speak. There a response without a length ends when the connection closes, so a truncated backup would
+// look complete.
 type sizedDownload struct{ *download }
 
 func (d sizedDownload) Announce(length int64) {
@@ -74,14 +75,15 @@ func (h *Handler) restore(w http.ResponseWriter, r *http.Request) {
 	respond(w, "The backup is restored.", err)
 }
 
-// lead returns an error if another server leads, unless the request lets this one take over and that succeeds.
+// lead makes this server the leader if another server leads and the request has lead=1. It returns an error if another
+// server remains the leader.
 func (h *Handler) lead(r *http.Request) error {
 	own := h.Raft.Status()
 	if own.Role == raft.RoleLeader || own.Leader.ID == "" {
 		return nil
 	}
 	if r.URL.Query().Get(leadParameter) != "1" {
-		return noEffect{fmt.Errorf("only the leader restores: send the archive to %s, or use raftctl restore, which finds it", quote(own.Leader.ID))}
+		return noEffect{fmt.Errorf("only the leader can restore a backup: send the archive to %s, or use raftctl restore, which finds the leader", quote(own.Leader.ID))}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
 	defer cancel()
@@ -90,7 +92,7 @@ func (h *Handler) lead(r *http.Request) error {
 		_, err = h.Raft.ReadIndex(ctx) // waits for the end of the election
 	}
 	if err != nil {
-		return noEffect{fmt.Errorf("only the leader restores, and %s can't take over, so name the URL of %s: %w", quote(own.ID), quote(own.Leader.ID), err)}
+		return noEffect{fmt.Errorf("only the leader can restore a backup, and %s could not become the leader, so name the URL of %s: %w", quote(own.ID), quote(own.Leader.ID), err)}
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// breakingWriter takes the first bytes of a response, and then fails.
+// breakingWriter is a ResponseWriter whose Write passes on half of the bytes and then fails.
 type breakingWriter struct{ http.ResponseWriter }
 
 func (w breakingWriter) Write(p []byte) (int, error) {
@@ -26,7 +26,7 @@ func (w breakingWriter) Write(p []byte) (int, error) {
 
 func (w breakingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// A download succeeds exactly if the backup is complete, in either version of HTTP.
+// The download of a backup succeeds if and only if the backup is complete, with HTTP/1.0 and with HTTP/1.1.
 func TestBackupDownload(t *testing.T) {
 	store := &breakableSnapshots{SnapshotStore: raft.NewInmemSnapshotStore()}
 	node := openNode(t, raftnode.Config{ID: "n1", Raft: quickAlone(), Store: raftnode.Store{Snapshots: store}})
@@ -47,7 +47,7 @@ func TestBackupDownload(t *testing.T) {
 			}
 			body, err := io.ReadAll(resp.Body)
 			if _, damage := archive.Verify(strings.NewReader(string(body))); err == nil && damage != nil {
-				t.Errorf("HTTP/%s: the download has succeeded, and %v", version, damage)
+				t.Errorf("HTTP/%s: the download has succeeded, but the backup is damaged: %v", version, damage)
 			}
 			return err
 		}
@@ -58,7 +58,7 @@ func TestBackupDownload(t *testing.T) {
 			t.Errorf("HTTP/%s: the service's write timeout ends a backup: %v", version, err)
 		}
 		if download(func(w http.ResponseWriter, r *http.Request) { h.ServeHTTP(breakingWriter{w}, r) }) == nil {
-			t.Errorf("HTTP/%s: a response that broke has no error", version)
+			t.Errorf("HTTP/%s: the client sees no error although the response was truncated", version)
 		}
 		store.isBroken.Store(true)
 		for name, serve := range map[string]http.HandlerFunc{
@@ -69,14 +69,15 @@ func TestBackupDownload(t *testing.T) {
 			},
 		} {
 			if download(serve) == nil {
-				t.Errorf("HTTP/%s: a backup that failed has no error if the service %s", version, name)
+				t.Errorf("HTTP/%s: the client sees no error for a failed backup if the service %s", version, name)
 			}
 		}
 		store.isBroken.Store(false)
 	}
 }
 
-// Without TLS a browser sends neither Sec-Fetch-Site nor, with a GET, Origin.
+// A browser gets a backup only if its request provably comes from the same site; other clients always get one. Without
+// TLS, a browser's GET has neither Sec-Fetch-Site nor Origin, so the Referer decides.
 func TestBackupForBrowsers(t *testing.T) {
 	node := openNode(t, raftnode.Config{ID: "n1", Raft: quickAlone()})
 	_, _, err := node.Propose(t.Context(), []byte("x"))
@@ -100,7 +101,7 @@ func TestBackupForBrowsers(t *testing.T) {
 		w := request(&Handler{Raft: node.Raft, Authorize: func(*http.Request) error { isAsked = true; return nil }}, "GET", "/raft/backup", nil, tt.header...)
 		hasLink := strings.Contains(w.Body.String(), `<a href="backup">`)
 		if (w.Code == http.StatusOK) != tt.isServed || isAsked != tt.isServed || hasLink == tt.isServed {
-			t.Errorf("%q: %d %.80q", tt.header, w.Code, w.Body)
+			t.Errorf("with the headers %q the response is %d %.80q; want a backup: %v", tt.header, w.Code, w.Body, tt.isServed)
 		}
 	}
 }

@@ -18,7 +18,7 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout)
 	defer cancel()
 	if err := checkReady(ctx, h.Raft); err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		serveError(w, err, http.StatusServiceUnavailable)
 		return
 	}
 	fmt.Fprintln(w, "ready")
@@ -43,12 +43,12 @@ func checkReady(ctx context.Context, r *raft.Raft) error {
 		return errors.New("this server has no leader")
 	}
 	index, err := r.ReadIndex(ctx)
-	if err == nil && isStaging(r.Status()) { // an orchestrator would count on its vote, and stop another server
-		return errors.New("this server is up to date, and waits for its vote")
+	if err == nil && isStaging(r.Status()) { // a server that is not a voter yet is not ready: an orchestrator would count on its vote, and stop another server
+		return errors.New("this server is up to date, but is not a voter yet")
 	}
-	if errors.Is(err, raft.ErrNotLeader) { // the leader or the transport takes no forwarded calls
+	if errors.Is(err, raft.ErrNotLeader) { // the leader or the transport does not support forwarding
 		if index = r.Status().LeaderCommitIndex; index == 0 {
-			return fmt.Errorf("this server has no committed entry of its leader, %s, yet", own.Leader.ID)
+			return fmt.Errorf("this server has not yet received a committed entry from its leader, %s", own.Leader.ID)
 		}
 		err = r.WaitApplied(ctx, index)
 	}
@@ -57,7 +57,7 @@ func checkReady(ctx context.Context, r *raft.Raft) error {
 	}
 	own = r.Status()
 	if index = max(index, own.CommitIndex); own.AppliedIndex < index {
-		return fmt.Errorf("this server has applied entry %d, and its leader has committed entry %d", own.AppliedIndex, index)
+		return fmt.Errorf("this server has applied entry %d, but its leader has committed entry %d", own.AppliedIndex, index)
 	}
 	return fmt.Errorf("no leader has confirmed that this server is up to date: %w", err)
 }

@@ -30,12 +30,12 @@ func request(h http.Handler, method, path string, form url.Values, header ...str
 
 func requireToken(r *http.Request) error {
 	if r.Header.Get("Authorization") != "Bearer me" {
-		return errors.New("who are you?")
+		return errors.New("the token is wrong")
 	}
 	return nil
 }
 
-// Each path answers as documented, wherever the handler is mounted.
+// Each route of Handler answers as documented, wherever the handler is mounted.
 func TestHandler(t *testing.T) {
 	node := openNode(t, raftnode.Config{ID: "n1", Advertise: freeAddresses(t, 1)[0]})
 	leaderOf(t, map[string]*raftnode.Node{"n1": node})
@@ -62,8 +62,8 @@ func TestHandler(t *testing.T) {
 		{open, "GET /raft/members", nil, me, 405, "POST"},
 
 		{&Handler{Raft: node.Raft}, "POST /raft/members", url.Values{"remove": {"n2"}}, me, 403, "no Authorize"},
-		{open, "POST /raft/members", url.Values{"remove": {"n2"}}, nil, 403, "who are you?"},
-		{open, "POST /raft/transfer", nil, nil, 403, "who are you?"},
+		{open, "POST /raft/members", url.Values{"remove": {"n2"}}, nil, 403, "the token is wrong"},
+		{open, "POST /raft/transfer", nil, nil, 403, "the token is wrong"},
 		{open, "POST /raft/members", url.Values{"remove": {"n2"}}, append(me, "Sec-Fetch-Site", "cross-site"), 403, "cross-origin"},
 		{open, "POST /raft/members", url.Values{"remove": {"n2"}}, append(me, "Origin", "https://elsewhere.example"), 403, "cross-origin"},
 		{open, "POST /raft/members", nil, me, 400, "add=ID&address=ADDRESS"},
@@ -76,10 +76,10 @@ func TestHandler(t *testing.T) {
 		{open, "POST /raft/transfer?id=n2", nil, me, 400, "id=ID"},
 
 		{&Handler{Raft: node.Raft}, "GET /raft/backup", nil, me, 403, "no Authorize"},
-		{open, "GET /raft/backup", nil, nil, 403, "who are you?"},
+		{open, "GET /raft/backup", nil, nil, 403, "the token is wrong"},
 		{open, "GET /raft/backup", nil, append(me, "Sec-Fetch-Site", "cross-site"), 403, "cross-origin"},
 		{open, "HEAD /raft/backup", nil, me, 405, ""},
-		{open, "POST /raft/restore", nil, nil, 403, "who are you?"},
+		{open, "POST /raft/restore", nil, nil, 403, "the token is wrong"},
 		{open, "POST /raft/restore", url.Values{"this is": {"no backup"}}, me, 409, "archive"},
 	} {
 		method, path, _ := strings.Cut(tt.request, " ")
@@ -90,14 +90,15 @@ func TestHandler(t *testing.T) {
 	}
 	stop(t, node)
 	if w := request(open, "GET", "/raft/backup", nil, me...); w.Code != 503 || w.Header().Get("Content-Disposition") != "" {
-		t.Errorf("a backup of a stopped server: %d %v %s", w.Code, w.Header(), w.Body)
+		t.Errorf("a stopped server answers GET backup with %d %v %s, want 503 and no attachment", w.Code, w.Header(), w.Body)
 	}
 	if w := request(open, "GET", "/raft/ready", nil); w.Code != 503 || !strings.Contains(w.Body.String(), "stopped") {
 		t.Errorf("a server that has stopped is ready: %d %s", w.Code, w.Body)
 	}
 }
 
-// Followers take requests, too, and raftctl asks any handler.
+// The handler of a follower carries out transfers and membership changes, and raftctl status works through the URL of
+// any server.
 func TestHandlerOfFollower(t *testing.T) {
 	join := freeAddresses(t, 3)
 	nodes := map[string]*raftnode.Node{}
@@ -140,7 +141,7 @@ func TestHandlerOfFollower(t *testing.T) {
 	get("/raft/ready", "ready")
 	post("/raft/transfer", url.Values{"id": {others[1]}})
 	if got := leaderOf(t, nodes); got != others[1] {
-		t.Errorf("%s leads, and %s should", got, others[1])
+		t.Errorf("the leader is %s, want %s", got, others[1])
 	}
 	address := freeAddresses(t, 1)[0]
 	nodes["n4"] = openNode(t, raftnode.Config{ID: "n4", Advertise: address, Join: append(join, address)})
@@ -151,7 +152,7 @@ func TestHandlerOfFollower(t *testing.T) {
 	get("/raft/", "All is well.")
 
 	if w := request(h, "POST", "/raft/restore", nil); w.Code != 409 || !strings.Contains(w.Body.String(), "send the archive to "+others[1]) {
-		t.Errorf("a restore on a follower: %d %s", w.Code, w.Body)
+		t.Errorf("a follower answers a restore with %d %s, want 409 and the leader's ID", w.Code, w.Body)
 	}
 
 	stop(t, nodes[leader])
@@ -171,7 +172,7 @@ func TestHandlerOfFollower(t *testing.T) {
 		{"-restart " + others[1] + " " + server.URL, 1, "writes would stop"},
 		{"http://" + join[leader[1]-'1'] + " " + server.URL, 1, "Writes work without " + leader},
 		{another.URL + "/raft/", 2, "/raft/status: 404 Not Found"},
-		{another.URL + " " + join[0], 2, "name servers in one way"},
+		{another.URL + " " + join[0], 2, "name all servers by URL"},
 	} {
 		var out, errors bytes.Buffer
 		got := (&command{&out, &errors}).run(append([]string{"status"}, strings.Fields(tt.args)...))
@@ -185,9 +186,9 @@ func TestHandlerOfFollower(t *testing.T) {
 	get("/raft/", "Nothing can be written: ")
 }
 
-// Names, addresses and errors are whatever other servers say.
+// The status page escapes HTML in IDs and errors, because these texts come from other servers.
 func TestPageEscapes(t *testing.T) {
-	c := of(3)
+	c := healthy(3)
 	const evil = `<script>alert("1")</script>`
 	for i := range c {
 		c.change(i+1, func(s *raft.Status) {
@@ -199,11 +200,11 @@ func TestPageEscapes(t *testing.T) {
 	servePage(w, clusterTemplate, newPage(judge(c, now)))
 	b := w.Body
 	if strings.Contains(b.String(), "<script>") || !strings.Contains(b.String(), "&lt;script&gt;") {
-		t.Errorf("a script of a server gets into the page:\n%s", b)
+		t.Errorf("the page does not escape a script in a server's status:\n%s", b)
 	}
 }
 
-// slowFSM tells that it has got a command, and applies it only when it is let.
+// slowFSM closes got when Apply is called, and blocks until the test closes let.
 type slowFSM struct {
 	rafttest.MockFSM
 	got, let chan struct{}
@@ -215,7 +216,7 @@ func (f *slowFSM) Apply(l *raft.Log) any {
 	return f.MockFSM.Apply(l)
 }
 
-// A server whose state machine lacks what the leader has committed is not ready.
+// A server is not ready until its state machine has applied the entries that the leader has committed.
 func TestReadyWhenUpToDate(t *testing.T) {
 	fsm := &slowFSM{got: make(chan struct{}), let: make(chan struct{})}
 	node := openNodeWith(t, raftnode.Config{ID: "n1", Advertise: freeAddresses(t, 1)[0]}, fsm)
@@ -224,13 +225,13 @@ func TestReadyWhenUpToDate(t *testing.T) {
 	write := node.Apply([]byte("x"), 0)
 	<-fsm.got
 	if w := request(h, "GET", "/raft/ready", nil); w.Code != 503 || !strings.Contains(w.Body.String(), "has applied entry") {
-		t.Errorf("a server that lacks a write: %d %s", w.Code, w.Body)
+		t.Errorf("a server that has not applied a write answers GET ready with %d %s, want 503", w.Code, w.Body)
 	}
 	close(fsm.let)
 	if err := write.Error(); err != nil {
 		t.Fatal(err)
 	}
 	if w := request(h, "GET", "/raft/ready", nil); w.Code != 200 {
-		t.Errorf("a server that has all: %d %s", w.Code, w.Body)
+		t.Errorf("a server that is up to date answers GET ready with %d %s, want 200", w.Code, w.Body)
 	}
 }

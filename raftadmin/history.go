@@ -29,9 +29,9 @@ const (
 	curveHeight = 60
 	maxChanges  = 5
 
-	// mostWrites is the rate of writes per second from which the status page's chart drops a value as unreal. A
-	// higher rate is the jump in indexes after a restore.
-	mostWrites = 10_000_000
+	// maxWriteRate is the highest plausible rate of writes per second. The chart omits higher rates, which come from the
+	// jump in log indexes after a restore.
+	maxWriteRate = 10_000_000
 )
 
 // newHistory builds the status page's charts and list of leader changes from a server's samples and its current
@@ -45,13 +45,13 @@ func newHistory(samples []raft.Sample, own *raft.Status, now time.Time) (h histo
 				continue
 			}
 			n := float64(s.CommitIndex-samples[i-1].CommitIndex) / s.At.Sub(samples[i-1].At).Seconds()
-			if n < mostWrites {
+			if n < maxWriteRate {
 				writes[i] = n
 			}
 		}
 		h.Curves = []curve{
-			newCurve("writes a second", samples, writes, now, func(n float64) string { return fmt.Sprintf("%.0f", n) }),
-			newCurve(fmt.Sprintf("time of a write to the disk of %s", own.ID), samples, times, now, func(n float64) string { return span(time.Duration(n)) }),
+			newCurve("Writes per second", samples, writes, now, func(n float64) string { return fmt.Sprintf("%.0f", n) }),
+			newCurve(fmt.Sprintf("Duration of a disk write on %s", own.ID), samples, times, now, func(n float64) string { return span(time.Duration(n)) }),
 		}
 	}
 	h.Changes = lastChanges(samples, own, now)

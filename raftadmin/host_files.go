@@ -25,7 +25,7 @@ func isHostDir(dir string) bool {
 func findGroup(dir, group string) (stored, error) {
 	switch {
 	case !isHostDir(dir):
-		return stored{}, fmt.Errorf("-group needs the directory of a host, and %s is none", dir)
+		return stored{}, fmt.Errorf("-group needs the directory of a host, but %s is not a host's directory", dir)
 	case group == "":
 		return stored{}, fmt.Errorf("%s belongs to a host of many groups: choose one with -group NAME", dir)
 	}
@@ -36,7 +36,7 @@ func findGroup(dir, group string) (stored, error) {
 	return s, nil
 }
 
-var errNoGroup = errors.New("the host has no such group: raftctl inspect without -group lists them")
+var errNoGroup = errors.New("the host has no such group: raftctl inspect without -group lists the host's groups")
 
 // openGroup opens the shared log and returns the store of s.group.
 func (s *stored) openGroup(options sharedlog.Options) (logStore, error) {
@@ -62,8 +62,8 @@ type groupStore struct {
 
 func (g groupStore) Close() error { return errors.Join(g.Store.Close(), g.log.Close()) }
 
-// inspectHost checks the stored files of all groups of a host for damage, and prints a line for each group.
-// isWhole says that it found none.
+// inspectHost checks the stored files of all groups of a host, and prints a line for each group. It reports whether the
+// files are intact.
 func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 	host, groups, err := confirmHost(dir)
 	if err == nil {
@@ -88,7 +88,7 @@ func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 	return len(host.problems) == 0, t.Flush()
 }
 
-// confirmHost repeats readHost until its findings are not those of a host that changes its files meanwhile.
+// confirmHost repeats readHost until the result is stable, because a running host changes its files during the read.
 func confirmHost(dir string) (host *inspection, groups []*inspection, err error) {
 	host, err = confirm(func() (host *inspection, err error) {
 		host, groups, err = readHost(dir)

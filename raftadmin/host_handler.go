@@ -22,10 +22,10 @@ import (
 // The routes below that path are:
 //
 //	GET               the status page, with the verdict on all hosts and links to the groups
-//	GET  hosts        that verdict as JSON, as raftctl status -json prints it
+//	GET  hosts        the verdict on all hosts as JSON, as raftctl status -json prints it
 //	GET  status       this host's [raftgroups.Status] as JSON
 //	GET  metrics      this host's metrics for Prometheus
-//	POST drain        drains any host: a form with id=ID, or with undo=ID to end that
+//	POST drain        drains any host: a form with id=ID, or with undo=ID to end the drain
 //	groups/NAME/…     the routes of a Handler for one group; NAME is escaped as by [url.PathEscape]
 //	groups-hex/HEX/…  the same with the name in hexadecimal, for names such as ".." or "a/b" that proxies rewrite
 //
@@ -67,7 +67,7 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		status := h.Host.Status()
 		serveMetrics(w, hostMetricsText(&status, faultsOf(h.Host)))
 	default:
-		http.Error(w, "a host has hosts, status, metrics, drain and groups/NAME/", http.StatusNotFound)
+		http.Error(w, "no such route: a host serves hosts, status, metrics, drain and groups/NAME/", http.StatusNotFound)
 	}
 }
 
@@ -95,11 +95,11 @@ func forGroup(r *http.Request, group string) *http.Request {
 	return r
 }
 
-// drain serves a request to drain a host, or to end that. It does not wait for the leaderships to move.
+// drain serves a request to drain a host, or to undo a drain. It does not wait for the leadership transfers.
 func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
-		http.Error(w, "this path takes POST alone", http.StatusMethodNotAllowed)
+		http.Error(w, "this path accepts only the method POST", http.StatusMethodNotAllowed)
 		return
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxForm))
@@ -121,10 +121,10 @@ func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), statusTimeout)
 	defer cancel()
-	respond(w, "The host has the request.", askToDrain(ctx, call, target.Asked, form.Has("undo")))
+	respond(w, "The host has accepted the request.", askToDrain(ctx, call, target.Asked, form.Has("undo")))
 }
 
-// findHost returns the answer of the host with an ID.
+// findHost asks all hosts for their status, and returns the answer of the host with the given ID.
 func (h *HostHandler) findHost(ctx context.Context, call hostcall.Caller, id raft.ServerID) (hostcall.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()

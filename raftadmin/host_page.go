@@ -19,7 +19,7 @@ type groupList struct {
 	More  int // how many groups are left out because the list is too long
 }
 
-// link leads to the page of a group. Path is empty if the group does not run on this host.
+// link is a link to the status page of a group. Path is empty if the group does not run on this host.
 type link struct{ Name, Path string }
 
 // maxLinks limits the number of groups in each list of the status page, which a browser fetches every second.

@@ -19,7 +19,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// An operator takes a group on two hosts through a transfer, the loss of one host, and a recovery.
+// raftctl transfers the leadership of a group on two hosts, reports the loss of one host, and recovers the group on the
+// other.
 func TestGroups(t *testing.T) {
 	t.Parallel()
 	const group = "a/b c"
@@ -63,15 +64,15 @@ func TestGroups(t *testing.T) {
 	web := httptest.NewServer(handler)
 	defer web.Close()
 
-	await("h1 leads.", "transfer", "-group", group, "h1", addresses[1])
-	await("h2 leads.", "transfer", "-group", group, "h2", web.URL)
-	await("h1 leads.", "transfer", "-group", group, "h1", addresses[1])
+	await("h1 is the leader.", "transfer", "-group", group, "h1", addresses[1])
+	await("h2 is the leader.", "transfer", "-group", group, "h2", web.URL)
+	await("h1 is the leader.", "transfer", "-group", group, "h1", addresses[1])
 	await("All is well.", "status", "-group", group, addresses[0])
 	await("only for a group that it runs", "status", "-group", "none", addresses[0])
 	await("All is well.", "status", web.URL)
 	_, err = h2.Open("other", new(rafttest.MockFSM), addresses[1])
 	must(t, err)
-	await("no member of this cluster: shut this group's node down", append([]string{"status", "-group", "other"}, addresses...)...)
+	await("not a member of this cluster: shut this group's node down", append([]string{"status", "-group", "other"}, addresses...)...)
 	_, err = h2.Open("unfounded", new(rafttest.MockFSM), addresses...)
 	must(t, err)
 	await("belongs to a cluster yet", "status", "-group", "unfounded", addresses[1])
@@ -98,14 +99,14 @@ func TestGroups(t *testing.T) {
 	await("h2  "+addresses[1], "inspect", "-group", group, dir)
 	await("no such group", "inspect", "-group", "none", dir)
 	await("name the directory above", "inspect", dir+"/shared")
-	await("has most in 1 group: 'a/b c'", "recover", dir)
+	await("has the most complete log in 1 group: 'a/b c'", "recover", dir)
 	await("recover -yes -group 'a/b c' ", "recover", "-group", group, dir)
 	if !maps.Equal(contents(t, dir), before) {
 		t.Error("reading the directory has changed it")
 	}
 	change(t, dir, "groups/other/snapshots/*/state.bin", half)
 	await("IS DAMAGED.\n- group other: snapshot", "inspect", dir)
-	await("leads the group alone", "recover", "-yes", "-group", group, dir)
+	await("the group's only member", "recover", "-yes", "-group", group, dir)
 	_, _, err = open("h1", dir, addresses[0]).Node(group).Propose(ctx, []byte("x"))
 	must(t, err)
 }
@@ -131,14 +132,15 @@ func TestJudgeHost(t *testing.T) {
 	}
 }
 
-// A cut between two followers' hosts shows in no group. A host that is down is not the fault of those that miss it.
+// A host gets a warning if it can't reach a peer that is running, because no group reveals a partition between two
+// followers. A host gets no warning for a peer that is down.
 func TestHostThatGetsNoAnswer(t *testing.T) {
 	for silent, want := range map[raft.ServerID]Level{"runs": Warning, "down": Good} {
 		status, err := json.Marshal(raftgroups.Status{Silent: []raft.ServerID{silent}})
 		must(t, err)
 		all := []hostcall.Answer{{Page: hostcall.Page{ID: "a", Status: status}}, {Page: hostcall.Page{ID: "runs"}}}
 		if h := answeringHost(&all[0], all); h.Level != want {
-			t.Errorf("%s is silent: %s, %q", silent, h.Level, h.State)
+			t.Errorf("with the silent peer %q the host is rated %s (%q), want %s", silent, h.Level, h.State, want)
 		}
 	}
 }

@@ -15,12 +15,13 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file backs up and restores all groups of hosts. Their backup is a directory with one archive for each.
+// This file backs up and restores all groups of hosts. Such a backup is a directory with one archive for each group.
 
 const (
 	archiveSuffix = ".snap"
 
-	// parallelArchives is the number of groups that are backed up or restored at a time. Each takes a snapshot.
+	// parallelArchives is the number of groups that are backed up or restored at a time. It is small because each group
+	// takes a snapshot.
 	parallelArchives = 4
 )
 
@@ -31,7 +32,7 @@ func archiveName(group string) string {
 
 func (j *archiveJob) backUpHosts(ctx context.Context) error {
 	if len(j.hosts.Groups) == 0 {
-		return errors.New("no host that answers has a group: name another host")
+		return errors.New("the hosts that answer have no groups: name another host")
 	}
 	if err := vfs.MkdirDurable(vfs.OS{DirPerm: 0o700}, j.path); err != nil {
 		return err
@@ -39,7 +40,7 @@ func (j *archiveJob) backUpHosts(ctx context.Context) error {
 	if entries, err := os.ReadDir(j.path); err != nil {
 		return fmt.Errorf("name a new directory for all groups, or one group with -group NAME: %w", err)
 	} else if len(entries) > 0 {
-		return fmt.Errorf("%s is not empty: name a new directory, so that no two backups mix", j.path)
+		return fmt.Errorf("%s is not empty: name a new directory, so that the files of two backups are not mixed", j.path)
 	}
 	var groups []string
 	for _, g := range j.hosts.Groups {
@@ -79,29 +80,30 @@ func (j *archiveJob) restoreHosts(isConfirmed bool) (exit int, err error) {
 	endProgress()
 	for _, g := range j.hosts.Groups {
 		if archives[g.Name] == "" {
-			fmt.Fprintf(j.errors, "group %s: the backup lacks it, so it keeps its state\n", quote(g.Name))
+			fmt.Fprintf(j.errors, "group %s: the backup does not contain this group, so the group keeps its state\n", quote(g.Name))
 			exit = 1
 		}
 	}
 	done, err := len(archives)-len(failures), j.reportFailures(failures)
 	if !isConfirmed {
-		return 2, errors.Join(err, fmt.Errorf("nothing is changed yet: %s would replace the state of %s. %s", j.path, countGroups(done), confirmRestore))
+		return 2, errors.Join(err, fmt.Errorf("nothing was changed yet: %s would replace the state of %s. %s", j.path, countGroups(done), confirmRestore))
 	}
 	fmt.Fprintf(j.out, "Restored %d of %s.\n", done, countGroups(len(archives)))
 	return exit, err
 }
 
-// checkGroup verifies that a group can be restored, and that its archive is whole and not that of another group.
+// checkGroup returns an error unless the group can be restored, and the archive at path is intact and belongs to that
+// group.
 func (j *archiveJob) checkGroup(group, path string) (meta backupMeta, err error) {
 	g := j.hosts.group(group)
 	if g == nil {
-		return meta, errors.New("no host that answers has it: found the group, then restore it")
+		return meta, errors.New("no host that answers has this group: create the group, then restore it")
 	}
 	if meta, err = readArchive(path); err != nil {
 		return meta, fmt.Errorf("%s is damaged: %w", path, err)
 	}
 	if inJSON := string([]rune(group)); meta.Group != "" && meta.Group != inJSON {
-		return meta, fmt.Errorf("%s is a backup of the group %s: to restore it into another, name the file and -group NAME", path, quote(meta.Group))
+		return meta, fmt.Errorf("%s is a backup of the group %s: to restore it into another group, name the file and -group NAME", path, quote(meta.Group))
 	}
 	return meta, g.checkChangeable()
 }
@@ -120,7 +122,7 @@ func archivesIn(dir string) (map[string]string, error) {
 		}
 		group, err := url.PathUnescape(escaped)
 		if err != nil || archiveName(group) != e.Name() {
-			return nil, fmt.Errorf("raftctl backup gives no file the name %s: move it out of %s", e.Name(), dir)
+			return nil, fmt.Errorf("%s is not a file name that raftctl backup writes: move the file out of %s", e.Name(), dir)
 		}
 		archives[group] = filepath.Join(dir, e.Name())
 	}

@@ -17,7 +17,8 @@ import (
 // progressInterval is the time between the progress lines of a command for all groups.
 const progressInterval = 2 * time.Second
 
-// forEach calls do for each group, for a few at a time, and returns the errors by group. It prints its progress.
+// forEach calls do for each group, with at most atOnce calls at a time, and returns the errors by group. It prints its
+// progress.
 func (c *command) forEach(groups []string, atOnce int, do func(group string) error) map[string]error {
 	var (
 		mu       sync.Mutex
@@ -46,7 +47,8 @@ func (c *command) forEach(groups []string, atOnce int, do func(group string) err
 	return failures
 }
 
-// reportFailures names each group in which a command has failed, and returns an error if there is one.
+// reportFailures prints the error of each group in which a command has failed, and returns an error if any group has
+// failed.
 func (c *command) reportFailures(failures map[string]error) error {
 	for _, group := range slices.Sorted(maps.Keys(failures)) {
 		fmt.Fprintf(c.errors, "group %s: %s\n", quote(group), indented(failures[group]))
@@ -57,18 +59,18 @@ func (c *command) reportFailures(failures map[string]error) error {
 	return nil
 }
 
-// checkChangeable returns an error if it is not clear who the group's members and its leader are.
+// checkChangeable returns an error if the group has no leader, or if the hosts disagree on its members or its leader.
 func (g *groupVerdict) checkChangeable() error {
 	if g.Conflict != "" {
-		return fmt.Errorf("nothing is changed: %s", g.Conflict)
+		return fmt.Errorf("nothing was changed: %s", g.Conflict)
 	}
 	if g.Leader == "" {
-		return fmt.Errorf("there is no leader that can be asked. %s", g.Summary)
+		return fmt.Errorf("no leader can be reached. %s", g.Summary)
 	}
 	return nil
 }
 
-// groupsOf returns the groups of which a host is a member, or may be because their members are not known.
+// groupsOf returns the groups of which a host is a member, and the groups whose members are not known.
 func (r *hostsReport) groupsOf(id raft.ServerID) (names []string) {
 	for _, g := range r.Groups {
 		if g.member(id) != nil || len(g.Members) == 0 {
@@ -81,7 +83,8 @@ func (r *hostsReport) groupsOf(id raft.ServerID) (names []string) {
 // parallelRemovals is the number of groups from which raftctl removes a host at a time.
 const parallelRemovals = 32
 
-// removeHost takes a host out of all groups. Leaders move meanwhile, so it tries the groups that have failed once more.
+// removeHost removes a host from all groups. It retries the failed groups once, because a leader may change during the
+// removal.
 func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) error {
 	r, err := client.hosts()
 	if err != nil {
@@ -92,8 +95,8 @@ func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) 
 		return err
 	}
 	if !isConfirmed {
-		return fmt.Errorf("nothing is changed yet: %s is a member of %s, and leads %d. Drain it first if it leads. "+
-			"To take it out of all groups add -yes, and for one group -group NAME", id, countGroups(h.Groups), h.Leading)
+		return fmt.Errorf("nothing was changed yet: %s is a member of %s, and leads %d of them. Drain the host first if it leads any. "+
+			"Add -yes to remove it from all groups, or -group NAME to remove it from one", id, countGroups(h.Groups), h.Leading)
 	}
 	failures := c.removeFrom(client, r, id)
 	if len(failures) > 0 {
@@ -108,11 +111,11 @@ func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) 
 	return nil
 }
 
-// removeAgain repeats a removal with a newer report. A group that the report lacks keeps its earlier error.
+// removeAgain repeats a removal with a newer report. A group that is missing from that report keeps its earlier error.
 func (c *command) removeAgain(client client, r *hostsReport, id raft.ServerID, earlier map[string]error) map[string]error {
 	failures := c.removeFrom(client, r, id)
 	for group, err := range earlier {
-		if g := r.group(group); g == nil || g.Leader == "" { // without a leader the removal may not be committed
+		if g := r.group(group); g == nil || g.Leader == "" { // without a leader, the earlier removal may not have been committed
 			failures[group] = err
 		}
 	}
@@ -152,7 +155,7 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if h.Disk == nil {
-		return 2, fmt.Errorf("%s can't be asked: %s", h.ID, h.Error)
+		return 2, fmt.Errorf("%s does not answer: %s", h.ID, h.Error)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), drainPatience)
 	defer cancel()
@@ -166,11 +169,11 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 	return 0, c.awaitDrained(client, h.ID)
 }
 
-// connectToHosts returns a client and its first report, for a command that works only on whole hosts. instead says
-// what to use for one cluster or group.
+// connectToHosts returns a client and its first report, for a command that works only on whole hosts. If the operator
+// has named a single cluster or group, the error ends with instead, which names the command to use.
 func connectToHosts(opts *options, servers []string, instead string) (client, *hostsReport, error) {
 	if opts.hasGroup {
-		return nil, nil, fmt.Errorf("this command is for whole hosts, and takes no -group: %s", instead)
+		return nil, nil, fmt.Errorf("this command is for whole hosts, and does not accept -group: %s", instead)
 	}
 	client, err := newClient(opts, servers)
 	if err != nil {
@@ -185,7 +188,7 @@ func connectToHosts(opts *options, servers []string, instead string) (client, *h
 	case len(single.Servers) == 0:
 		err = errors.New("no host answers: raftctl status says why")
 	default:
-		err = fmt.Errorf("this command is for hosts of many groups, and this is a single cluster: %s", instead)
+		err = fmt.Errorf("this command is for hosts of many groups, but the servers form a single cluster: %s", instead)
 	}
 	if err != nil {
 		client.close()
@@ -194,10 +197,10 @@ func connectToHosts(opts *options, servers []string, instead string) (client, *h
 	return client, r, nil
 }
 
-// drainPatience is how long raftctl drain waits for the next leadership to move.
+// drainPatience is how long raftctl drain waits without any leadership transfer before it gives up.
 const drainPatience = 20 * time.Second
 
-// awaitDrained waits until a host leads no group, or no more leaderships move.
+// awaitDrained waits until a host leads no group. It returns an error if the leadership transfers stall.
 func (c *command) awaitDrained(client client, id raft.ServerID) error {
 	fewest, moved := -1, time.Now()
 	for {
@@ -218,13 +221,13 @@ func (c *command) awaitDrained(client client, id raft.ServerID) error {
 			fmt.Fprintf(c.errors, "%s still leads %s\n", id, countGroups(len(led)))
 		}
 		if !canMove || time.Since(moved) > drainPatience {
-			return fmt.Errorf("%s stays drained, but no other voter has taken %s from it: %s", id, countGroups(len(led)), someOf(led))
+			return fmt.Errorf("%s stays drained, but no other voter has taken over the leadership of %s: %s", id, countGroups(len(led)), listFirstFew(led))
 		}
 		time.Sleep(refreshInterval)
 	}
 }
 
-// ledBy returns the groups that a host leads, and whether one of them has another voter that runs.
+// ledBy returns the groups that a host leads, and whether any of them has another running voter that could take over.
 func (r *hostsReport) ledBy(id raft.ServerID) (led []string, canMove bool) {
 	for _, g := range r.Groups {
 		if g.Leader == id {

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// This file has the methods with which both kinds of client reach whole hosts.
+// This file has the methods with which httpClient and raftClient query and change whole hosts.
 
 // errHosts is the error of client.report if the servers are hosts, and no group is selected.
 var errHosts = errors.New("these are hosts of many groups: this command needs -group NAME")
@@ -77,7 +77,7 @@ type hostURL struct {
 	*url.URL
 }
 
-// findHosts returns the URLs that answer, with the IDs of their hosts.
+// findHosts requests the status at every URL, and returns the URLs that answer together with the IDs of their hosts.
 func (c *httpClient) findHosts() (found []hostURL, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
@@ -106,7 +106,8 @@ func (c *httpClient) fetch(ctx context.Context, target *url.URL, value any) erro
 	return json.Unmarshal(body, value)
 }
 
-// hosts returns the report of the first host that has groups: one on a new disk knows no other hosts.
+// hosts returns the report of the first host that has groups. A host on a new disk is skipped, because it knows no other
+// hosts.
 func (c *httpClient) hosts() (r *hostsReport, err error) {
 	if c.hostURLs == nil {
 		if c.hostURLs, err = c.findHosts(); err != nil {
@@ -146,14 +147,15 @@ func (c *httpClient) fetchHosts(handler *url.URL) (*hostsReport, error) {
 	return r, nil
 }
 
-// hostOf returns one of the named hosts that runs a group, if possible its leader.
+// hostOf returns the URL of a host that runs group g as a voter, preferably the leader. Only the hosts that the operator
+// has named are considered.
 func (c *httpClient) hostOf(g *groupVerdict) (hostURL, error) {
 	i := slices.IndexFunc(c.hostURLs, func(h hostURL) bool { return h.id == g.Leader })
 	if i < 0 {
 		i = slices.IndexFunc(c.hostURLs, func(h hostURL) bool { m := g.member(h.id); return m != nil && m.Runs && m.Voter })
 	}
 	if i < 0 {
-		return hostURL{}, fmt.Errorf("no host that you have named runs it as a voter: add the URL of %s", g.Leader)
+		return hostURL{}, fmt.Errorf("no host that you have named runs this group as a voter: add the URL of %s", g.Leader)
 	}
 	return c.hostURLs[i], nil
 }

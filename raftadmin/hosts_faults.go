@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// This file words why groups have stopped on a host. Their nodes are gone, so only the host's status has the causes.
+// This file explains why groups have stopped on a host. The node of a stopped group reports no status, so the causes
+// come from the host's status.
 
 // maxFailures limits the lines of advice on the failed groups of one host.
 const maxFailures = 5
@@ -23,14 +24,15 @@ func (r *hostsReport) adviseFailures() (advice []string) {
 			advice = append(advice, fmt.Sprintf("The group %s has stopped on %s: %s.", quote(f.Group), h.ID, f.Reason))
 		}
 		if more := len(h.Failed) - maxFailures; more > 0 {
-			advice = append(advice, fmt.Sprintf("%d more have stopped on %s: -json lists all.", more, h.ID))
+			advice = append(advice, fmt.Sprintf("%d more groups have stopped on %s: -json lists all.", more, h.ID))
 		}
-		advice = append(advice, fmt.Sprintf("Mend the cause on %s. Then restart it, or have the service call Host.Open for each such group.", h.ID))
+		advice = append(advice, fmt.Sprintf("Fix the cause on %s. Then restart that host, or have the service call Host.Open for each such group.", h.ID))
 	}
 	return advice
 }
 
-// explainAbsence says that a group does not run on a host, and why if its node has failed.
+// explainAbsence returns the error text for a group that does not run on a host. If the group's node has failed, the
+// text includes the cause.
 func explainAbsence(host *raftgroups.Host, group string) string {
 	text, failed := fmt.Sprintf("the group %q does not run on this host", group), host.Status().Failed
 	if i := slices.IndexFunc(failed, func(f raftgroups.Fault) bool { return f.Group == group }); i >= 0 {

@@ -15,15 +15,15 @@ import (
 	"github.com/hashicorp/raft/internal/sharedlog"
 )
 
-// This file has raftctl recover for all groups of hosts. Each group is recovered as a single cluster would be, so
-// different groups may go on from different directories.
+// This file implements raftctl recover for all groups of hosts. Each group is recovered like a single cluster, so
+// different groups may continue from different directories.
 
 // hostsRecovery is the plan for the groups in the directories of the surviving hosts.
 type hostsRecovery struct {
-	chosen   map[string]*recovery // by group, the copy that goes on alone
+	chosen   map[string]*recovery // the replica from which each group continues as its only member
 	skipped  int                  // the number of groups that need no recovery
-	failures map[string]error     // by group, why it can't be recovered
-	outdated map[string][]string  // by group, the directories whose copy is left behind by a recovery
+	failures map[string]error     // the reason why a group can't be recovered, by group
+	outdated map[string][]string  // the directories whose replica of a group is obsolete after the recovery, by group
 	notes    []string
 }
 
@@ -42,9 +42,9 @@ func (c *command) recoverHosts(opts *options, dirs []string, isConfirmed bool) e
 	c.describePlan(p, dirs)
 	switch {
 	case len(p.chosen) == 0:
-		fmt.Fprintln(c.out, "No group is recovered.")
+		fmt.Fprintln(c.out, "No group was recovered.")
 	case !isConfirmed:
-		fmt.Fprintf(c.out, "Nothing is changed yet. If the others are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags(), operands(dirs...))
+		fmt.Fprintf(c.out, "Nothing was changed yet. If the other hosts are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags(), operands(dirs...))
 		return c.reportFailures(p.failures)
 	default:
 		if err := c.carryOut(p, opts); err != nil {
@@ -60,7 +60,7 @@ func readCopies(dirs []string) (map[string][]recovery, error) {
 	copies := map[string][]recovery{}
 	for _, dir := range dirs {
 		if !isHostDir(dir) {
-			return nil, fmt.Errorf("%s is not the directory of a host: name only those", dir)
+			return nil, fmt.Errorf("%s is not the directory of a host: name only directories of hosts", dir)
 		}
 		host, groups, err := confirmHost(dir)
 		if err != nil {
@@ -76,14 +76,14 @@ func readCopies(dirs []string) (map[string][]recovery, error) {
 	return copies, nil
 }
 
-// plan decides what happens to one group.
+// plan decides whether one group needs a recovery, and from which of its copies.
 func (p *hostsRecovery) plan(group string, copies []recovery) error {
 	var all []recovery
 	var outdated []string
 	for _, r := range copies {
 		switch {
 		case r.isDamaged():
-			p.notes = append(p.notes, fmt.Sprintf("The copy of %s in %s is damaged and does not count, but may have later writes: keep it.", quote(group), r.path))
+			p.notes = append(p.notes, fmt.Sprintf("The copy of %s in %s is damaged and is ignored. Keep it, because it may have later writes.", quote(group), r.path))
 		case r.plan.LastIndex == 0:
 		case slices.ContainsFunc(copies, func(later recovery) bool { return !later.isDamaged() && precedesRecovery(&r.plan, &later.plan) }):
 			outdated = append(outdated, r.path)
@@ -92,23 +92,23 @@ func (p *hostsRecovery) plan(group string, copies []recovery) error {
 		}
 	}
 	if len(all) == 0 {
-		return errors.New("no directory has a copy that can be used: keep them, found the group again, and restore a backup into it")
+		return errors.New("no directory has a usable copy of the group: keep the directories, create the group again, and restore a backup into it")
 	}
-	most, err := chooseAmong(all, "")
+	best, err := chooseAmong(all, "")
 	if err != nil {
 		return err
 	}
-	if _, left, voters := countSurvivors(most, all); left > voters/2 {
+	if _, left, voters := countSurvivors(best, all); left > voters/2 {
 		p.skipped++
 	} else {
-		if warning, err := most.checkState(all); err != nil {
+		if warning, err := best.checkState(all); err != nil {
 			return err
 		} else if warning != "" {
 			p.notes = append(p.notes, quote(group)+": "+warning)
 		}
-		p.chosen[group] = most
+		p.chosen[group] = best
 		for _, r := range all {
-			if r.path != most.path {
+			if r.path != best.path {
 				outdated = append(outdated, r.path)
 			}
 		}
@@ -117,7 +117,7 @@ func (p *hostsRecovery) plan(group string, copies []recovery) error {
 	return nil
 }
 
-// groupsIn returns the sorted groups that go on from a directory.
+// groupsIn returns the sorted names of the groups that are to be recovered from a directory.
 func (p *hostsRecovery) groupsIn(dir string) (groups []string) {
 	for group, r := range p.chosen {
 		if r.path == dir {
@@ -133,17 +133,17 @@ func (c *command) describePlan(p *hostsRecovery, dirs []string) {
 		fmt.Fprintln(c.out, note)
 	}
 	if p.skipped > 0 {
-		fmt.Fprintf(c.out, "Skipping %s in which most voters have their data: nothing is lost there.\n", countGroups(p.skipped))
+		fmt.Fprintf(c.out, "Skipping %s in which most voters have their data: such groups need no recovery.\n", countGroups(p.skipped))
 	}
 	for _, dir := range dirs {
 		if groups := p.groupsIn(dir); len(groups) > 0 {
-			fmt.Fprintf(c.out, "%s has most in %s: %s. What only the lost hosts had of them is lost, acknowledged or not.\n", dir, countGroups(len(groups)), someOf(groups))
+			fmt.Fprintf(c.out, "%s has the most complete log in %s: %s. Writes that only the lost hosts had are lost, even if they were acknowledged.\n", dir, countGroups(len(groups)), listFirstFew(groups))
 		}
 	}
 }
 
-// describeOutdated names every copy that a recovery has left behind. The same directory may have the only current copy
-// of other groups, so the advice is never to empty it.
+// describeOutdated lists the copies of groups that the recovery has made obsolete. It never advises emptying a
+// directory, because the same directory may have the only current copy of other groups.
 func (c *command) describeOutdated(p *hostsRecovery, dirs []string) {
 	for _, dir := range dirs {
 		var groups []string
@@ -153,7 +153,7 @@ func (c *command) describeOutdated(p *hostsRecovery, dirs []string) {
 			}
 		}
 		if slices.Sort(groups); len(groups) > 0 {
-			fmt.Fprintf(c.out, "Keep %s, and start its host on it. There, call Host.Remove and then Host.Join for the groups that go on from another directory: %s\n",
+			fmt.Fprintf(c.out, "Keep %s, and start its host on it. On that host, call Host.Remove and then Host.Join for the groups that continue from another directory: %s\n",
 				dir, strings.Join(groups, " "))
 		}
 	}
@@ -164,7 +164,7 @@ const parallelRecoveries = 32
 
 // carryOut recovers the chosen groups, except those of which a member still runs.
 func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
-	witnesses, err := askMembers(p, opts)
+	probes, err := askMembers(p, opts)
 	if err != nil {
 		return err
 	}
@@ -180,13 +180,13 @@ func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 		}
 		log, err := sharedlog.Open(layout.SharedLog(r.path), sharedlog.Options{})
 		if err != nil {
-			return fmt.Errorf("nothing is changed: stop the host of %s if it runs: %w", r.path, err)
+			return fmt.Errorf("nothing was changed: stop the host of %s if it runs: %w", r.path, err)
 		}
 		logs[r.path] = log
 	}
 	failures := c.forEach(slices.Sorted(maps.Keys(p.chosen)), parallelRecoveries, func(group string) error {
 		r := p.chosen[group]
-		if alive := witnesses.aliveIn(r); len(alive) > 0 {
+		if alive := probes.aliveIn(r); len(alive) > 0 {
 			return refuseForAlive(alive)
 		}
 		store, err := logs[r.path].Store(group)
@@ -197,31 +197,31 @@ func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 	})
 	maps.Copy(p.failures, failures)
 	if n := len(p.chosen) - len(failures); n > 0 {
-		fmt.Fprintf(c.out, "Recovered %s: in each, the host that has most leads alone at its next start. "+
-			"Start the survivors on their own directories. A lost host may return only on a new directory; keep its old one.\n", countGroups(n))
+		fmt.Fprintf(c.out, "Recovered %s: in each, the host with the most complete log becomes the only member at its next start. "+
+			"Start the survivors on their own directories. A lost host may return only on a new directory; keep its old directory.\n", countGroups(n))
 	}
 	return nil
 }
 
-// witness is what was found at the address of a member.
-type witness struct {
+// addressProbe is the result of probing the address of a member.
+type addressProbe struct {
 	hostcall.Answer
 	isListening bool // something accepts connections there without answering
 }
 
-type witnesses map[raft.ServerAddress]*witness
+type addressProbes map[raft.ServerAddress]*addressProbe
 
-// askMembers asks each address of the chosen groups' members once.
-func askMembers(p *hostsRecovery, opts *options) (witnesses, error) {
+// askMembers probes the addresses of all members of the chosen groups, once for each address.
+func askMembers(p *hostsRecovery, opts *options) (addressProbes, error) {
 	client, err := newRaftClient(opts, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer client.close()
-	all := witnesses{}
+	all := addressProbes{}
 	for _, r := range p.chosen {
 		for _, s := range r.plan.Configuration.Servers {
-			all[s.Address] = new(witness)
+			all[s.Address] = new(addressProbe)
 		}
 	}
 	return all, client.asHostCaller(func(call hostcall.Caller) error {
@@ -239,8 +239,8 @@ func askMembers(p *hostsRecovery, opts *options) (witnesses, error) {
 	})
 }
 
-// aliveIn describes the members of a group that still have their data, or may have.
-func (all witnesses) aliveIn(r *recovery) (alive []string) {
+// aliveIn returns a description of each member of a group that still runs and has, or may have, its data.
+func (all addressProbes) aliveIn(r *recovery) (alive []string) {
 	for _, s := range r.plan.Configuration.Servers {
 		w, life := all[s.Address], ""
 		switch replica := w.Find(r.group); {

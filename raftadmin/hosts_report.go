@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// This file makes one report on all hosts and their groups. Each host describes all its groups in one answer, and
-// judge rates each group as it does a single cluster.
+// This file builds one report on all hosts and their groups. Each host describes all its groups in one answer, and the
+// function judge rates each group like a single cluster.
 
 // hostsReport is what raftctl status prints for hosts, and what a HostHandler serves at hosts.
 type hostsReport struct {
@@ -36,17 +36,17 @@ type hostVerdict struct {
 
 	Groups   int    `json:"groups"`  // the number of groups of which the host is a member
 	Leading  int    `json:"leading"` // the number of groups that it leads
-	Behind   uint64 `json:"behind"`  // the entries that it lacks, in all groups together
+	Behind   uint64 `json:"behind"`  // the number of entries that the host lacks, summed over its groups
 	Draining bool   `json:"draining,omitempty"`
 
 	Failed []raftgroups.Fault `json:"failed,omitempty"` // the groups whose node has stopped with an error
 
 	Disk  *raftgroups.Disk `json:"disk,omitempty"`  // nil if the host has not answered
-	Error string           `json:"error,omitempty"` // why it has not
+	Error string           `json:"error,omitempty"` // why the host has not answered
 
 	Certificate *raft.Certificate `json:"certificate,omitempty"` // nil without TLS, or if the host has not answered
 
-	troubled    int      // the number of groups in which the host is not well
+	troubled    int      // the number of groups in which the host's level is not Good
 	hasBadDates bool     // the handshake with the host fails because of a certificate's dates
 	damaged     []string // the groups whose data on the host is damaged
 }
@@ -54,7 +54,7 @@ type hostVerdict struct {
 // groupVerdict is the part of a group's Report that the commands for hosts need.
 type groupVerdict struct {
 	Name     string          `json:"name"`
-	Path     string          `json:"path"` // below a HostHandler; unlike Name it is exact for names that are not UTF-8
+	Path     string          `json:"path"` // the group's path below a HostHandler; unlike Name, it is exact for names that are not UTF-8
 	Health   Health          `json:"health"`
 	Summary  string          `json:"summary"`
 	Conflict string          `json:"conflict,omitempty"`
@@ -69,7 +69,7 @@ type memberVerdict struct {
 	ID      raft.ServerID `json:"id"`
 	Voter   bool          `json:"voter"`
 	Runs    bool          `json:"runs"`    // the group's node on that host has reported its status
-	Restart bool          `json:"restart"` // as in Server
+	Restart bool          `json:"restart"` // writes would continue if the member were restarted now
 }
 
 func (g *groupVerdict) member(id raft.ServerID) *memberVerdict {
@@ -87,13 +87,13 @@ func (r *hostsReport) host(id raft.ServerID) *hostVerdict {
 }
 
 const (
-	// The hosts answer at slightly different times, so a change of leader looks like two leaders or none. Such groups are
-	// judged again, up to maxRefreshes times within refreshTimeout.
+	// The hosts answer at slightly different times, so a change of leader can look like two leaders or none. The hosts
+	// are asked again about such groups, up to maxRefreshes times within refreshTimeout.
 	maxRefreshes   = 3
 	refreshTimeout = time.Second
 )
 
-// collectHosts asks the named hosts, and all that share a group with them, and returns the report.
+// collectHosts asks the named hosts for their status, then all hosts that share a group with them, and returns a report.
 func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.ServerAddress) *hostsReport {
 	first, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -129,7 +129,8 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 	return r
 }
 
-// withoutSilent returns a Caller that repeats the errors of an earlier survey, and does not wait for those hosts again.
+// withoutSilent returns a Caller that does not wait again for the hosts that failed in an earlier survey. It returns
+// their earlier errors at once.
 func withoutSilent(call hostcall.Caller, earlier []hostcall.Answer) hostcall.Caller {
 	return func(ctx context.Context, target raft.ServerAddress, req hostcall.Request) (hostcall.Page, error) {
 		if err := errorAt(earlier, target); err != nil {
@@ -139,7 +140,8 @@ func withoutSilent(call hostcall.Caller, earlier []hostcall.Answer) hostcall.Cal
 	}
 }
 
-// errorAt returns why the host at an address has not answered, or nil if it has or was not asked.
+// errorAt returns the error of the request to the host at an address. It returns nil if the host has answered or was not
+// asked.
 func errorAt(hosts []hostcall.Answer, address raft.ServerAddress) error {
 	if i := slices.IndexFunc(hosts, func(a hostcall.Answer) bool { return a.Asked == address }); i >= 0 {
 		return hosts[i].Err
@@ -147,7 +149,7 @@ func errorAt(hosts []hostcall.Answer, address raft.ServerAddress) error {
 	return nil
 }
 
-var errNotRunning = errors.New("the group does not run there")
+var errNotRunning = errors.New("the group does not run on that host")
 
 // answersOn returns what each host has said about one group.
 func answersOn(group string, hosts []hostcall.Answer, named []raft.ServerAddress) (answers []answer) {
@@ -168,7 +170,7 @@ func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 	r := judge(answers, now)
 	g := groupVerdict{Name: name, Path: groupPath(name), Health: r.Health, Summary: r.Summary, Conflict: r.Conflict, report: r}
 	if !slices.ContainsFunc(answers, func(a answer) bool { return a.status != nil }) {
-		g.Summary = "It is stored, and runs on no host that answers."
+		g.Summary = "The group is stored, but does not run on any host that answers."
 	}
 	if leader := r.leader(); leader != nil {
 		g.Leader = leader.ID
@@ -179,7 +181,7 @@ func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 	return g
 }
 
-// addHosts adds the hosts that have answered, and the other members of the groups.
+// addHosts adds a row to the report for each host that has answered, and for each member of a group that has not.
 func (r *hostsReport) addHosts(answers []hostcall.Answer) {
 	for _, a := range answers {
 		if a.Err == nil && r.host(a.ID) == nil {
@@ -202,7 +204,7 @@ func (r *hostsReport) addHosts(answers []hostcall.Answer) {
 	slices.SortFunc(r.Hosts, func(a, b hostVerdict) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// count adds one of the host's memberships.
+// count adds the host's membership in one group to the host's totals.
 func (h *hostVerdict) count(s *Server, leader raft.ServerID) {
 	h.Groups++
 	if s.ID == leader {
@@ -220,11 +222,11 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 	h := hostVerdict{ID: a.ID, Address: a.Asked, Draining: a.IsDraining}
 	var status raftgroups.Status
 	if err := json.Unmarshal(a.Status, &status); err != nil {
-		h.Level, h.State, h.Error = Unknown, "not known: its status can't be read", err.Error()
+		h.Level, h.State, h.Error = Unknown, "unknown: its status can't be read", err.Error()
 		return h
 	}
 	h.Disk, h.Certificate, h.damaged = &status.Disk, status.Certificate, status.Damaged
-	status.Silent = slices.DeleteFunc(status.Silent, func(id raft.ServerID) bool { // a host that is down has its own row
+	status.Silent = slices.DeleteFunc(status.Silent, func(id raft.ServerID) bool { // ignore the silent peers that are down, because they have their own rows
 		return !slices.ContainsFunc(all, func(other hostcall.Answer) bool { return other.Err == nil && other.ID == id })
 	})
 	if h.Level, h.State = judgeHost(&status); h.Level == Good && h.Draining {
@@ -234,19 +236,20 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 	return h
 }
 
-// silentHost describes a member that has not answered. err is nil if another host has answered at its address.
+// silentHost returns the row for a host that is a member but has not answered. err is nil if another host has answered
+// at its address.
 func silentHost(s *Server, err error) hostVerdict {
 	h := hostVerdict{ID: s.ID, Address: s.Address, Level: Bad, Error: "another host has its address"}
 	if err != nil {
 		h.Error, h.hasBadDates = cause(err), isAboutDates(err.Error())
 	}
 	if h.State = "does not answer: " + h.Error; errors.Is(err, hostcall.ErrTooOld) {
-		h.Level, h.State = Unknown, "not known: "+h.Error
+		h.Level, h.State = Unknown, "unknown: "+h.Error
 	}
 	return h
 }
 
-// judgeHost rates what a host says about itself, and describes its worst problem in a few words.
+// judgeHost rates a host by its own status, and describes its worst problem in a few words.
 func judgeHost(s *raftgroups.Status) (Level, string) {
 	foreign := slices.IndexFunc(s.Joining, func(j raftgroups.Joining) bool { return j.Foreign })
 	switch space := s.Disk.Space; {
@@ -265,7 +268,7 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 	case foreign >= 0:
 		return Warning, fmt.Sprintf("can't join the group %q: %s", s.Joining[foreign].Group, s.Joining[foreign].Reason)
 	case len(s.Silent) > 0:
-		return Warning, fmt.Sprintf("gets no answer from %s, which runs: check the network between them", s.Silent[0])
+		return Warning, fmt.Sprintf("gets no answer from %s, although that host is running: check the network between them", s.Silent[0])
 	case space != nil && space.Low:
 		return Warning, "its disk is filling up: the next snapshot may not fit"
 	case s.Disk.WriteTime.Duration > slowWrite:
@@ -297,11 +300,11 @@ func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	case groups[Stopped] > 0:
 		r.Health, r.Summary = Stopped, fmt.Sprintf("Nothing can be written in %d of %s.", groups[Stopped], countGroups(len(r.Groups)))
 	case len(r.Groups) == 0:
-		r.Summary = "No host that answers has a group."
+		r.Summary = "The hosts that answer have no groups."
 	case len(unwell) > 0:
 		r.Summary = "Writes work in all groups."
 	case groups[Degraded] > 0:
-		r.Summary = fmt.Sprintf("Writes work in all groups, but not all is well in %d of them.", groups[Degraded])
+		r.Summary = fmt.Sprintf("Writes work in all groups, but attention is needed in %d of them.", groups[Degraded])
 	default:
 		r.Health, r.Summary = Well, "All is well."
 	}

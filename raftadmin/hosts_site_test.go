@@ -23,20 +23,20 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// hostSite is a site whose machines n1, n2, … run hosts of many groups.
+// hostSite is a test environment in which the machines n1, n2, … each run a host of many groups.
 type hostSite struct {
 	site
 	groups    map[string][]string // the founders of each group
 	authorize func(*http.Request) error
 	hasTLS    bool
 	tune      func(group string, conf *raft.Config)
-	wrap      func(id, group string, mock *rafttest.MockFSM) raft.FSM // may be nil
+	wrap      func(id, group string, mock *rafttest.MockFSM) raft.FSM // wraps the state machine of each replica; may be nil
 
 	hosts sync.Map // from an ID to its running *raftgroups.Host
 	fsms  sync.Map // from an ID and a group to the *rafttest.MockFSM
 }
 
-// newHostSite starts the founders of the groups, and waits until all is well.
+// newHostSite starts the hosts that found the groups, and waits until raftctl status reports no problem.
 func newHostSite(t *testing.T, groups map[string][]string, options ...func(*hostSite)) *hostSite {
 	mux := http.NewServeMux()
 	web := httptest.NewServer(mux)
@@ -104,7 +104,8 @@ func (s *hostSite) host(id string) *raftgroups.Host {
 	return h
 }
 
-// start does what a service does: it opens the stored groups, and otherwise joins those that list it, or founds them.
+// start starts a host as a service would. For each group it opens the stored replica, or else joins the group if the
+// group lists this host, or else founds the group.
 func (s *hostSite) start(id string) error {
 	config := raftgroups.Config{ID: id, Dir: s.dirOf(id), Advertise: s.address(id), Silence: time.Second, Logger: slog.New(slog.DiscardHandler)}
 	config.Tune = s.tune
@@ -117,7 +118,7 @@ func (s *hostSite) start(id string) error {
 	}
 	s.hosts.Store(id, host)
 	stored := host.Groups()
-	memberships, _ := host.Memberships(s.t.Context(), s.addresses...) // some hosts are down
+	memberships, _ := host.Memberships(s.t.Context(), s.addresses...) // the error is ignored, because some hosts may be down
 	for group, founders := range s.groups {
 		mock := new(rafttest.MockFSM)
 		s.fsms.Store([2]string{id, group}, mock)
@@ -162,8 +163,8 @@ func (s *hostSite) lose(ids ...string) {
 	}
 }
 
-// raftctl runs a command line in which @ID is a Raft address, URL/ID a handler, DIR/ID the directory of a host, and
-// ./NAME a file of the site.
+// raftctl runs a command line after expanding its placeholders: @ID is a host's Raft address, URL/ID is the URL of its
+// handler, DIR/ID is its directory, and ./NAME is a file in the test's directory.
 func (s *hostSite) raftctl(line string) (exit int, output string) {
 	args := strings.Fields(line)
 	for i, arg := range args {
@@ -200,7 +201,7 @@ func (s *hostSite) expect(line string, want int, parts ...string) string {
 	return output
 }
 
-// await repeats a command until it has the exit status and the output.
+// await repeats a command until it exits with the status want and its output contains all parts.
 func (s *hostSite) await(line string, want int, parts ...string) {
 	s.t.Helper()
 	deadline := time.Now().Add(time.Minute)
@@ -215,7 +216,7 @@ func (s *hostSite) await(line string, want int, parts ...string) {
 	}
 }
 
-// awaitWell waits until all founders of each group are its voters, and all is well.
+// awaitWell waits until all founders of each group are voters, and raftctl status reports no problem.
 func (s *hostSite) awaitWell() {
 	s.t.Helper()
 	s.awaitVoters()
@@ -232,7 +233,7 @@ func (s *hostSite) awaitVoters() {
 				break
 			}
 			if now.After(deadline) {
-				s.t.Fatalf("%q has the members %+v", group, members)
+				s.t.Fatalf("not all founders of the group %q have become voters: the members are %+v", group, members)
 			}
 		}
 	}
@@ -249,7 +250,7 @@ func (s *hostSite) propose(id, command string, groups ...string) {
 	}
 }
 
-// expectState checks the commands that groups have on a host after a linearizable read.
+// expectState checks which commands the groups have applied on a host, after a linearizable read.
 func (s *hostSite) expectState(id, want string, groups ...string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)

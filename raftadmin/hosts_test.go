@@ -29,14 +29,15 @@ func (s *hostSite) get(id, route string) string {
 	return request(&HostHandler{Host: s.host(id)}, "GET", "/raft/"+route, nil).Body.String()
 }
 
-// The verdict covers the groups that the addressed host lacks, and is the same by address, by URL and on the page.
+// The status of hosts includes the groups that the queried host does not run, and is the same by Raft address, by URL
+// and on the page.
 func TestStatusOfHosts(t *testing.T) {
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"near": firstThree, "\xff/": firstThree, "far": lastThree}, withTLS)
 	s.await("status @n1", 0, "All is well.", "n4    "+s.address("n4")+"  1 ")
 	s.await("status -json URL/n1", 0, `"name": "far"`)
 	s.await("status -restart n2 @n1", 0)
-	s.expect("status -restart n9 @n1", 1, "they are n1, n2, n3 and n4")
+	s.expect("status -restart n9 @n1", 1, "the hosts are n1, n2, n3 and n4")
 	s.expect("status -group= @n1", 2, "-group is empty")
 	s.expect("transfer n1 @n1", 2, "needs -group NAME")
 
@@ -48,7 +49,7 @@ func TestStatusOfHosts(t *testing.T) {
 		s.await("status -restart n1 "+at, 0)
 	}
 	if page := s.get("n1", ""); !hasAll(page, []string{`class="degraded"`, "n4 needs attention"}) {
-		t.Errorf("n4 is dead, and the page of n1 is\n%s", page)
+		t.Errorf("n4 is dead, but the page of n1 does not say so:\n%s", page)
 	}
 	s.stop("n3")
 	s.await("status @n1", 2, "Nothing can be written in 1 of 3 groups")
@@ -60,10 +61,10 @@ func TestRemoveHost(t *testing.T) {
 	s := newHostSite(t, map[string][]string{"near": firstThree, "\xff/": firstThree, "far": lastThree, "pair": {"n1", "n3"}})
 	s.stop("n3")
 	s.await("status @n1", 2, "3 groups", "Writes work without n3")
-	s.expect("remove n3 @n1", 2, "nothing is changed yet: n3 is a member of 4 groups")
+	s.expect("remove n3 @n1", 2, "nothing was changed yet: n3 is a member of 4 groups")
 	s.expect("remove -yes -group= n3 @n1", 2, "-group is empty")
 	s.expect("remove -yes n2 @n1", 2, "group near: ", "n3 does not answer", "3 groups failed")
-	s.expect("remove -yes n3 URL/n1", 2, "group near: ", "who are you?")
+	s.expect("remove -yes n3 URL/n1", 2, "group near: ", "the token is wrong")
 	s.expect("remove -yes -token-file ./token n3 URL/n1", 2, "group far: no host that you have named", "group pair: ", "2 groups failed")
 	s.expect("remove -yes n3 @n1", 2, "group pair: ", "1 group failed")
 	must(t, errors.Join(s.host("n1").Node("pair").Shutdown(t.Context()), s.host("n1").Remove("pair")))
@@ -84,22 +85,22 @@ func TestDrainHost(t *testing.T) {
 	for _, group := range []string{"a", "b", "far"} {
 		s.await("transfer -group "+group+" n2 @n2", 0)
 	}
-	s.expect("drain n2 URL/n1", 2, "who are you?")
+	s.expect("drain n2 URL/n1", 2, "the token is wrong")
 	s.expect("drain -token-file ./token n4 URL/n1", 2, `group "alone": not your group`)
-	s.expect("drain -group a n2 @n1", 2, "takes no -group")
+	s.expect("drain -group a n2 @n1", 2, "does not accept -group")
 	s.expect("drain -token-file ./token n2 URL/n1", 0, "n2 leads no group")
 	if n := s.host("n2").Status().Leading; n > 0 {
-		t.Errorf("n2 leads %d groups", n)
+		t.Errorf("n2 still leads %d groups after the drain", n)
 	}
 	s.await("status @n1", 0, "is drained", "raftctl drain -undo n2")
 	s.expect("drain -undo n2 @n1", 0, "n2 may lead again")
 	if _, output := s.raftctl("status -json @n1"); strings.Contains(output, "draining") {
-		t.Errorf("after -undo:\n%s", output)
+		t.Errorf("a host is still draining after -undo:\n%s", output)
 	}
-	s.expect("drain n4 @n1", 2, "no other voter has taken 1 group from it: alone")
+	s.expect("drain n4 @n1", 2, "no other voter has taken over the leadership of 1 group: alone")
 	for _, form := range []url.Values{nil, {"id": {"n1"}, "undo": {"n1"}}, {"host": {"n1"}}} {
 		if w := request(&HostHandler{Host: s.host("n1")}, "POST", "/raft/drain", form); w.Code != http.StatusBadRequest {
-			t.Errorf("the form %v: %d %s", form, w.Code, w.Body)
+			t.Errorf("the invalid form %v gets %d %s, want 400", form, w.Code, w.Body)
 		}
 	}
 }
@@ -110,16 +111,16 @@ func TestBackupOfHosts(t *testing.T) {
 	all := []string{"..", "\xff/", "far"}
 	s.propose("n2", "kept", all...)
 	s.expect("backup ./b @n1", 2, "add -tls")
-	s.expect("backup ./refused URL/n2", 2, "who are you?", "3 groups failed")
+	s.expect("backup ./refused URL/n2", 2, "the token is wrong", "3 groups failed")
 	s.expect("backup -token-file ./token ./part URL/n1", 2, "2 of 3 groups", "group far: no host that you have named")
 	s.expect("backup -token-file ./token ./part URL/n2", 2, "is not empty")
 	s.expect("backup -token-file ./token ./all URL/n1 URL/n4", 0, "3 of 3 groups done")
 	s.propose("n2", "lost", all...)
 
-	s.expect("restore -token-file ./token ./all URL/n2", 2, "nothing is changed yet")
+	s.expect("restore -token-file ./token ./all URL/n2", 2, "nothing was changed yet")
 	s.expect("restore -yes -token-file ./token ./refused URL/n2", 2, "has no files named *.snap")
 	s.expectState("n3", "[kept lost]", all...)
-	s.expect("restore -yes -token-file ./token ./part URL/n2", 1, "Restored 2 of 2 groups", "group far: the backup lacks it")
+	s.expect("restore -yes -token-file ./token ./part URL/n2", 1, "Restored 2 of 2 groups", "group far: the backup does not contain this group")
 	s.expectState("n3", "[kept]", all[:2]...)
 	s.propose("n2", "later", all[:2]...)
 
@@ -132,7 +133,8 @@ func TestBackupOfHosts(t *testing.T) {
 	s.expectState("n3", "[kept]", "far")
 }
 
-// n1 and n2 survive. Each has the best copy of one group, and together they are the majority of another.
+// raftctl recover treats each group separately. Only n1 and n2 survive: each has the most complete copy of one group,
+// and together they are a majority of a third group, which needs no recovery.
 func TestRecoverHosts(t *testing.T) {
 	t.Parallel()
 	four := []string{"n1", "n2", "n3", "n4"}
@@ -145,7 +147,7 @@ func TestRecoverHosts(t *testing.T) {
 	s.expectState("n2", "[last]", "two")
 	s.stop("n1", "n2")
 	before := contents(t, s.dir+"/n1")
-	s.expect("recover DIR/n1 DIR/n2", 0, "Skipping 1 group", s.dirOf("n1")+" has most in 1 group: one", s.dirOf("n2")+" has most in 1 group: two", "Nothing is changed yet")
+	s.expect("recover DIR/n1 DIR/n2", 0, "Skipping 1 group", s.dirOf("n1")+" has the most complete log in 1 group: one", s.dirOf("n2")+" has the most complete log in 1 group: two", "Nothing was changed yet")
 	s.expect("recover -yes -group= DIR/n1", 2, "-group is empty")
 	s.expect("recover -yes DIR/n1 ./", 2, "is not the directory of a host")
 	if !maps.Equal(contents(t, s.dir+"/n1"), before) {
@@ -162,7 +164,8 @@ func TestRecoverHosts(t *testing.T) {
 	s.propose("n1", "x", "whole")
 }
 
-// Hosts of earlier releases have a Coordinator and a status, and take no requests for the whole host.
+// Commands for whole hosts say that a host of an earlier release is too old. Such a host has a Coordinator and serves a
+// status, but accepts no requests for the whole host.
 func TestHostsOfEarlierReleases(t *testing.T) {
 	t.Parallel()
 	network, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, time.Second, io.Discard)
@@ -186,10 +189,10 @@ func TestHostsOfEarlierReleases(t *testing.T) {
 
 	single := openNode(t, raftnode.Config{ID: "n1", Advertise: freeAddresses(t, 1)[0]})
 	leaderOf(t, map[string]*raftnode.Node{"n1": single})
-	s.expect("drain n1 "+string(single.Status().Address), 2, "this is a single cluster")
+	s.expect("drain n1 "+string(single.Status().Address), 2, "form a single cluster")
 }
 
-// The documented alerts find their metrics on a host.
+// A host exports the metrics that the documented alert rules use.
 func TestHostMetricsForAlerts(t *testing.T) {
 	status := raftgroups.Status{
 		Peers: []raftgroups.Peer{{ID: "a"}, {ID: "b", Unreachable: 1}, {ID: "c"}}, Silent: []raft.ServerID{"c"},
@@ -204,7 +207,7 @@ func TestHostMetricsForAlerts(t *testing.T) {
 	}
 }
 
-// The manual's blocks of commands for hosts run in order, and all must be well again after each.
+// The manual's commands for hosts work when they are run in order, and the hosts are healthy again after each block.
 func TestManualForHosts(t *testing.T) {
 	needTools(t, "bash", "curl")
 	t.Parallel()

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft/internal/printable"
 )
 
-// This file words the report on hosts.
+// This file formats the report on hosts as text, and builds its advice.
 
 func countGroups(n int) string {
 	if n == 1 {
@@ -24,8 +24,8 @@ func countGroups(n int) string {
 	return fmt.Sprintf("%d groups", n)
 }
 
-// someOf lists the first few of many groups.
-func someOf(groups []string) string {
+// listFirstFew lists the first five groups, followed by the number of the remaining ones.
+func listFirstFew(groups []string) string {
 	const most = 5
 	var names []string
 	for _, name := range groups[:min(most, len(groups))] {
@@ -37,14 +37,15 @@ func someOf(groups []string) string {
 	return and(names)
 }
 
-// trouble is a verdict that some groups have in common.
+// trouble is a set of groups that need attention and have the same summary.
 type trouble struct {
 	health  Health
 	summary string
 	groups  []string
 }
 
-// troubles returns the groups that need attention by their verdict, those without writes first.
+// troubles returns the groups that need attention, grouped by their summary. Groups in which writes have stopped come
+// first.
 func (r *hostsReport) troubles() (all []trouble) {
 	index := map[string]int{}
 	for _, g := range r.Groups {
@@ -61,7 +62,7 @@ func (r *hostsReport) troubles() (all []trouble) {
 	return all
 }
 
-// advise returns what to do, the most urgent first.
+// advise returns sentences that tell the operator what to do about the hosts, the most urgent first.
 func (r *hostsReport) advise() (advice []string) {
 	i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return h.Disk != nil })
 	if i < 0 {
@@ -76,7 +77,7 @@ func (r *hostsReport) advise() (advice []string) {
 		case h.Disk == nil && h.hasBadDates:
 			advice = append(advice, adviseHandshake(h.ID, h.Error))
 		case h.Disk == nil:
-			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good, replace it, or take it out: `raftctl remove %s %s`", h.ID, operands(h.ID), address))
+			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good, replace it, or remove it: `raftctl remove %s %s`", h.ID, operands(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
 			advice = append(advice, spaceAdvice(h.ID, h.Disk.Space))
 		case len(h.damaged) > 0:
@@ -101,7 +102,7 @@ func (r *hostsReport) addressOf(group, fallback string) string {
 	return fallback
 }
 
-// group returns the group with a name, or nil.
+// group returns the group with the given name, or nil.
 func (r *hostsReport) group(name string) *groupVerdict {
 	i, isFound := slices.BinarySearchFunc(r.Groups, name, func(g groupVerdict, name string) int { return cmp.Compare(g.Name, name) })
 	if !isFound {
@@ -133,7 +134,7 @@ func (h hostVerdict) DiskText() string {
 	return text
 }
 
-// maxTroubles limits the lines on groups that need attention.
+// maxTroubles is the maximum number of lines that list groups which need attention.
 const maxTroubles = 20
 
 func (r *hostsReport) ExitStatus() int { return r.Health.exitStatus() }
@@ -158,7 +159,7 @@ func (r *hostsReport) Write(w io.Writer) error {
 		fmt.Fprintln(&b)
 	}
 	for _, t := range troubles[:min(maxTroubles, len(troubles))] {
-		fmt.Fprintf(&b, "%s (%s): %s\n", countGroups(len(t.groups)), someOf(t.groups), printable.Line(t.summary))
+		fmt.Fprintf(&b, "%s (%s): %s\n", countGroups(len(t.groups)), listFirstFew(t.groups), printable.Line(t.summary))
 	}
 	if len(troubles) > maxTroubles {
 		fmt.Fprintln(&b, "More groups need attention: -json lists all.")
@@ -168,7 +169,8 @@ func (r *hostsReport) Write(w io.Writer) error {
 	return err
 }
 
-// find returns the host with an ID, or an error that lists the hosts. It recognizes an address typed in place of an ID.
+// find returns the host with the given ID, or an error that lists the hosts. It recognizes an address typed in place of
+// an ID.
 func (r *hostsReport) find(id raft.ServerID) (*hostVerdict, error) {
 	if h := r.host(id); h != nil {
 		return h, nil
@@ -183,10 +185,11 @@ func (r *hostsReport) find(id raft.ServerID) (*hostVerdict, error) {
 		}
 		ids = append(ids, string(h.ID))
 	}
-	return nil, fmt.Errorf("no host has the ID %s: they are %s", id, and(ids))
+	return nil, fmt.Errorf("no host has the ID %s: the hosts are %s", id, and(ids))
 }
 
-// mayRestart returns nil if every group is known to keep a majority without a host, or else the reason why not.
+// mayRestart returns nil if every group is known to keep a majority while host id is down. Otherwise the error says why
+// the host must not be restarted.
 func (r *hostsReport) mayRestart(id raft.ServerID) error {
 	h, err := r.find(id)
 	if err != nil {
@@ -198,22 +201,23 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 	if c := orNone(h.Certificate); c.Error != "" {
 		return cannotReconnect(id, c)
 	}
-	var needy []string
+	var dependent []string
 	for _, g := range r.Groups {
 		if m := g.member(id); m != nil && !m.Restart || g.Health == Stopped {
-			needy = append(needy, g.Name)
+			dependent = append(dependent, g.Name)
 		}
 	}
-	if len(needy) > 0 {
+	if len(dependent) > 0 {
 		if i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return orNone(h.Certificate).Refused }); i >= 0 {
 			return cannotReach(id, r.Hosts[i].ID, *r.Hosts[i].Certificate)
 		}
-		return fmt.Errorf("without %s, writes would not work in %s: %s", id, countGroups(len(needy)), someOf(needy))
+		return fmt.Errorf("without %s, writes would not work in %s: %s", id, countGroups(len(dependent)), listFirstFew(dependent))
 	}
 	return nil
 }
 
-// checkComplete returns an error if the report may lack groups, because enough hosts are silent to have one among them.
+// checkComplete returns an error if groups may be missing from the report. That is the case if so many hosts are silent
+// that they could be all the members of a group.
 func (r *hostsReport) checkComplete() error {
 	var silent []string
 	for _, h := range r.Hosts {
@@ -222,7 +226,7 @@ func (r *hostsReport) checkComplete() error {
 		}
 	}
 	if slices.ContainsFunc(r.Groups, func(g groupVerdict) bool { return len(g.Members) > 0 && len(g.Members) <= len(silent) }) {
-		return fmt.Errorf("%s not answer, so groups that no other host has are left out", subject(silent, "does", "do"))
+		return fmt.Errorf("%s not answer, so any group that exists on no other host was left out", subject(silent, "does", "do"))
 	}
 	return nil
 }

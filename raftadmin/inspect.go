@@ -24,7 +24,7 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if f.NArg() == 0 {
-		return 2, errors.New("of which server? name the directory in which it keeps its log and its snapshots, a copy of that, or a backup")
+		return 2, errors.New("PATH is missing: name a server's data directory, a copy of that directory, or a backup")
 	}
 	for i, path := range f.Args() {
 		if i > 0 {
@@ -43,7 +43,8 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 	return exit, nil
 }
 
-// errNotChecked is the error of inspectOne after it has printed which parts it could not check.
+// errNotChecked means that inspectOne could not check all files. inspectOne has already printed which parts are
+// affected.
 var errNotChecked = errors.New("not checked in full")
 
 // inspectOne verifies and describes one backup, or the files of one server or host. If entries is set it also
@@ -79,7 +80,7 @@ func (l *inspection) write(w io.Writer, path string) error {
 	case l.isDamaged():
 		fmt.Fprintf(&b, "%s IS DAMAGED.\n", path)
 	case !l.isChecked():
-		fmt.Fprintf(&b, "%s is not checked in full. The parts that raftctl can read show no fault.\n", path)
+		fmt.Fprintf(&b, "%s was not checked in full. The parts that raftctl can read show no fault.\n", path)
 	default:
 		fmt.Fprintf(&b, "%s is whole.\n", path)
 	}
@@ -92,7 +93,7 @@ func (l *inspection) write(w io.Writer, path string) error {
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) { fmt.Fprintf(t, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	if (l.isOpen || l.checked > 0) && !l.keepsValuesElsewhere() {
-		line("server", "%s", cmp.Or(printable.Line(l.id), "its ID is not in its files"))
+		line("server", "%s", cmp.Or(printable.Line(l.id), "the files do not record the server's ID"))
 		line("cluster", "%s", l.describeCluster())
 		line("term", "%d, %s", l.term, l.describeVote())
 	}
@@ -104,14 +105,14 @@ func (l *inspection) write(w io.Writer, path string) error {
 	case l.last == 0:
 		line("log", "empty, in %s", l.log)
 	default:
-		line("log", "entries %d to %d, of terms %d to %d%s, in %s", l.first, l.last, l.terms[0], l.terms[1], at(l.written), l.log)
+		line("log", "entries %d to %d, of terms %d to %d%s, in %s", l.first, l.last, l.terms[0], l.terms[1], writtenAt(l.written), l.log)
 	}
 	for i, s := range l.whole {
 		line([]string{"snapshots", ""}[min(i, 1)], "up to entry %d, of term %d, %d bytes: %s", s.Index, s.Term, s.Size, s.ID)
 	}
 	if l.isDamaged() && l.isChecked() && l.stored != (stored{}) {
-		line("rest", "%s", l.describeSalvage())
-		line("note", "keep these files until another server is known to have the data; if none has, run raftctl recover on all directories")
+		line("salvage", "the directory %s", l.describeSalvage())
+		line("note", "keep these files until another server is known to have the data; if no server has it, run raftctl recover on all directories")
 	}
 	for _, n := range l.notes {
 		line("note", "%s", n)
@@ -121,19 +122,20 @@ func (l *inspection) write(w io.Writer, path string) error {
 	return err
 }
 
-func at(t time.Time) string {
+func writtenAt(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
-	return ", the last one from " + t.UTC().Format(time.DateTime) + " UTC"
+	return ", the last one written at " + t.UTC().Format(time.DateTime) + " UTC"
 }
 
-// describeCluster returns the cluster's ID, and its origin if a recovery of this server has drawn it.
+// describeCluster returns the cluster's ID as text. If a recovery on this server has created the ID, the text also names
+// the recovery's term and the former ID.
 func (l *inspection) describeCluster() string {
 	p := &l.plan
 	switch {
 	case p.Cluster == 0:
-		return "its ID is not known"
+		return "the files do not record the cluster's ID"
 	case p.RecoveryTerm == 0:
 		return p.Cluster.String()
 	case p.FormerCluster == 0:
@@ -145,7 +147,7 @@ func (l *inspection) describeCluster() string {
 
 func (l *inspection) describeVote() string {
 	if l.vote == "" {
-		return "no vote in it"
+		return "no vote in this term"
 	}
 	for _, s := range l.plan.Configuration.Servers {
 		if string(s.Address) == l.vote {

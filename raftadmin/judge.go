@@ -18,10 +18,10 @@ type answer struct {
 	address raft.ServerAddress // the address that was asked
 	status  *raft.Status       // nil if the request failed
 	err     error              // matches errors.ErrUnsupported if the server runs but can't report its status
-	isNamed bool               // the collection has started at this server
+	isNamed bool               // the operator has named this address; it was not found in a configuration
 
-	// askedAfter is the time from the start of the collection to the request. A LastContact in status that is
-	// shorter proves that the contacted server was still alive during the collection.
+	// askedAfter is the time from the start of the collection to the request. If a LastContact in status is shorter than
+	// askedAfter, the contacted server was still alive during the collection.
 	askedAfter time.Duration
 }
 
@@ -29,7 +29,7 @@ type answer struct {
 // up-to-date one.
 type view struct {
 	now     time.Time
-	answers []answer       // without those of other clusters
+	answers []answer       // the answers, except those from servers of other clusters
 	others  []*side        // the other clusters that have answered
 	cluster raft.ClusterID // 0 if no server has reported it
 	latest  *raft.Status   // the most up-to-date status, which determines the members and the leader
@@ -63,8 +63,8 @@ func judge(answers []answer, now time.Time) Report {
 	r.Conflict = conflictOf(found)
 	if len(v.latest.Members) == 0 {
 		r.Health, r.Summary = Stopped, "Nothing can be written: no server that answers belongs to a cluster yet."
-		r.Advice = []string{"To found a cluster, start all of its servers with the same list of addresses. Their logs say what they wait for.",
-			"If they were members and have lost their data, ask a server that still has it."}
+		r.Advice = []string{"To found a cluster, start all of its servers with the same list of addresses. Their log messages say what they are waiting for.",
+			"If these servers were members and have lost their data, ask a server that still has it."}
 		r.addFindings(found)
 		return r
 	}
@@ -134,11 +134,12 @@ func (v *view) hasLeader() bool {
 	})
 }
 
-// isSettled reports whether the answers agree on a leader and on which servers are alive. They don't during an
-// election, nor just after a server has died: it does not answer, but the others have not noticed yet. A second leader
-// and a follower that takes no entries are normal for a moment after an election, so they count only if they last.
+// isSettled reports whether the answers agree on a leader and on which servers are alive. The answers disagree during an
+// election, and just after a server has died: it does not answer, but the others have not noticed yet. A second leader,
+// or a follower that rejects entries, also makes the result false. Both are normal for a moment after an election, so
+// they are reported only if they last.
 func (v *view) isSettled() bool {
-	if slices.ContainsFunc(v.answers, func(a answer) bool { return a.status != nil && (v.isRival(a.status) || v.isTwin(a)) }) {
+	if slices.ContainsFunc(v.answers, func(a answer) bool { return a.status != nil && (v.isRival(a.status) || v.hasDuplicateID(a)) }) {
 		return false
 	}
 	if v.leader == nil {
@@ -149,12 +150,13 @@ func (v *view) isSettled() bool {
 	})
 }
 
-// isRejecting reports whether a member answers its leader, which still looks for an entry that the member accepts.
+// isRejecting reports whether a member answers its leader but rejects its entries, so that the leader is still probing
+// for the point where their logs match.
 func isRejecting(r *raft.Replication) bool {
 	return r != nil && r.Phase == phaseProbing && r.Behind > 0
 }
 
-// isInDoubt reports whether a member has answered neither us nor its leader during the collection, although the
+// isInDoubt reports whether a member has answered neither the status request nor its leader during the collection, although the
 // leader still considers it reachable. r is the leader's view of the member, if any, and a is the member's answer.
 func (v *view) isInDoubt(r *raft.Replication, a answer) bool {
 	if r == nil || r.Phase == phaseUnreachable || a.isAlive() {
@@ -171,7 +173,8 @@ func (v *view) nonmembers() []answer {
 	})
 }
 
-// asked looks up the collected status of a member by its ID, or else the reason why its address has given none.
+// asked returns the collected answer of the member with the given ID. If the member has reported no status, the answer's
+// error says what happened at its address.
 func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 	found := answer{address: address, err: errNotAsked}
 	if v.foreignAt(address) != nil {
@@ -179,7 +182,7 @@ func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 	}
 	for _, a := range v.answers {
 		switch {
-		case a.status != nil && a.status.ID == id && !v.isTwin(a):
+		case a.status != nil && a.status.ID == id && !v.hasDuplicateID(a):
 			return a
 		case a.address != address:
 		case a.status == nil:
@@ -191,7 +194,7 @@ func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 	return found
 }
 
-var errNotAsked = errors.New("was not asked")
+var errNotAsked = errors.New("the server was not asked")
 
 // isAlive reports whether the server has answered, even if only by rejecting the request.
 func (a answer) isAlive() bool { return a.status != nil || errors.Is(a.err, errors.ErrUnsupported) }
@@ -216,11 +219,11 @@ func (v *view) server(m raft.Member) Server {
 	case a.status == nil && v.foreignAt(m.Address) != nil:
 		s.Level, s.State, s.defect = Bad, v.foreignAt(m.Address).state(), foreign
 	case isRefused(r):
-		s.Level, s.State, s.defect = Bad, otherCluster+", says the leader", foreign
+		s.Level, s.State, s.defect = Bad, otherCluster+", according to the leader", foreign
 	case s.Level == Bad:
 	case outdated != "":
 		s.Level, s.State, s.defect = Bad, outdated, tooOld
-	case s.Voter && a.status != nil && a.status.LastIndex == 0 && v.last > 1 && !v.hasLeader(): // entry 1 alone is a founding
+	case s.Voter && a.status != nil && a.status.LastIndex == 0 && v.last > 1 && !v.hasLeader(): // a cluster whose logs have only entry 1 is still being founded
 		s.Level, s.State, s.defect = Bad, "has lost its data, and with it its vote", emptied
 	case isRejecting(r):
 		s.Level, s.State, s.defect = Bad, "rejects the leader's entries", rejecting
@@ -238,7 +241,7 @@ func (v *view) server(m raft.Member) Server {
 	return s
 }
 
-// Values of raft.Replication.Phase.
+// These constants are values of raft.Replication.Phase.
 const (
 	phaseProbing     = "probing"
 	phaseInstalling  = "installing"
@@ -261,21 +264,21 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 	if a.status == nil {
 		switch {
 		case v.isInDoubt(r, a):
-			return Unknown, "not known: it does not answer here: " + cause(a.err)
+			return Unknown, "unknown: the status request failed: " + cause(a.err)
 		case isReached && r.SnapshotSize > 0:
 			return Warning, installing(r)
 		case isReached && s.isBehind():
 			return Warning, fmt.Sprintf("is %d entries behind", *s.Behind)
 		case isReached && errors.Is(a.err, errors.ErrUnsupported):
-			return Good, "up to date; its version can't say more"
+			return Good, "up to date; its release does not report a status"
 		case isReached:
-			return Good, "up to date; does not answer here: " + cause(a.err)
+			return Good, "up to date; the status request failed: " + cause(a.err)
 		case v.leader == nil && s.ID == v.latest.Leader.ID && v.hasLeader():
-			return Good, "leads, according to its followers"
+			return Good, "is the leader, according to its followers"
 		case errors.Is(a.err, errors.ErrUnsupported):
-			return Unknown, "not known: it runs a version that can't be asked"
+			return Unknown, "unknown: its release does not report a status"
 		case v.leader == nil && v.hasLeader():
-			return Unknown, "not known: it does not answer here: " + cause(a.err)
+			return Unknown, "unknown: the status request failed: " + cause(a.err)
 		default:
 			return Bad, "does not answer: " + cause(a.err)
 		}
@@ -292,7 +295,7 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 	case own.StoreError != "":
 		return Bad, own.StoreError
 	case isStuck:
-		return Bad, "its disk hangs: a write takes " + span(own.WriteAge.Duration) + " so far"
+		return Bad, "its disk hangs: a write has taken " + span(own.WriteAge.Duration) + " so far"
 	case r != nil && !isReached && certificateOf(own).Refused:
 		return Bad, own.Certificate.Error
 	case r != nil && !isReached:
@@ -304,13 +307,13 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 	case own.CommitIndex > own.AppliedIndex+farBehind:
 		return Warning, fmt.Sprintf("its state machine has %d entries to apply", own.CommitIndex-own.AppliedIndex)
 	case s.Staging:
-		return Warning, "gets its vote when it has kept up for a while"
+		return Warning, "becomes a voter once it has kept up for a while"
 	case certificateOf(own).Error != "" && (own.Leader.ID != "" || !v.hasLeader()):
 		return Warning, own.Certificate.Error
 	case !v.hasLeader():
 		return Good, fmt.Sprintf("has %d entries, waits for a majority", own.LastIndex)
 	case own.Leader.ID == "":
-		return Bad, "hears no leader"
+		return Bad, "has no contact with a leader"
 	case s.lacksSpace():
 		return Warning, "its disk is filling up: the next snapshot may not fit"
 	case own.WriteTime.Duration > slowWrite:
@@ -322,9 +325,9 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 
 func installing(r *raft.Replication) string {
 	if r.SnapshotSent < r.SnapshotSize {
-		return fmt.Sprintf("catches up: %s of a snapshot of %s have arrived", megabytes(r.SnapshotSent), megabytes(r.SnapshotSize))
+		return fmt.Sprintf("is catching up: %s of a snapshot of %s have arrived", megabytes(r.SnapshotSent), megabytes(r.SnapshotSize))
 	}
-	return "catches up: restores a snapshot of " + megabytes(r.SnapshotSize)
+	return "is catching up: restoring a snapshot of " + megabytes(r.SnapshotSize)
 }
 
 // quorum holds the number of voters, the size of a majority, and how many voters are active or in an unknown
@@ -371,12 +374,12 @@ func (v *view) describeLeader() string {
 		reason = ": " + l.Reason
 	}
 	if l.ID == "" {
-		return "Nobody leads" + since + reason + "."
+		return "There has been no leader" + since + reason + "."
 	}
 	if !v.hasLeader() {
 		return "The last leader, " + string(l.ID) + ", does not answer."
 	}
-	return string(l.ID) + " leads" + since + reason + "."
+	return string(l.ID) + " has been the leader" + since + reason + "."
 }
 
 // summarize returns the overall health of the cluster, and one or two sentences on whether writes work.
@@ -403,7 +406,7 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 		}
 		return Stopped, "Nothing can be written: " + subject(missing, "is", "are") + " missing."
 	case !v.hasLeader():
-		return Stopped, "Nothing can be written: nobody leads at the moment."
+		return Stopped, "Nothing can be written: there is no leader at the moment."
 	}
 	warning := ""
 	if q.active == q.need && q.active < q.voters && q.unknown == 0 {

@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/raft/internal/attest"
 )
 
-// This file judges the servers' certificates. An expiry breaks no open connection, so it shows only at a restart. A
-// certificate that will expire soon gets advice but leaves the verdict alone, because some are issued for hours only.
+// This file judges the servers' TLS certificates. An expiry does not break open connections, so it causes failures only
+// at a restart. A certificate that will expire soon gets advice but does not change the verdict, because some
+// certificates are issued for only a few hours.
 
 // certificateOf returns a server's certificate, or the zero value if none is known.
 func certificateOf(s *raft.Status) raft.Certificate {
@@ -29,8 +30,9 @@ func orNone(c *raft.Certificate) raft.Certificate {
 	return *c
 }
 
-// checkReconnect returns an error if certificates would keep the member id from connecting after a restart: its own,
-// the leader's, or those of so many voters that the rest is no majority.
+// checkReconnect returns an error if a bad certificate would keep the member id from reconnecting after a restart. The
+// bad certificate may be the member's own or the leader's, or so many voters may have one that the others are not a
+// majority.
 func checkReconnect(servers []Server, id raft.ServerID) error {
 	var refused []Server
 	isNeeded, q := false, quorumOf(servers)
@@ -53,14 +55,14 @@ func checkReconnect(servers []Server, id raft.ServerID) error {
 }
 
 func cannotReach(id, other raft.ServerID, c raft.Certificate) error {
-	return fmt.Errorf("%s could not connect again to %s, where %s", id, other, c.Error)
+	return fmt.Errorf("after a restart, %s could not reconnect to %s: %s", id, other, c.Error)
 }
 
 func cannotReconnect(id raft.ServerID, c raft.Certificate) error {
-	return fmt.Errorf("%s could not connect again: %s", id, c.Error)
+	return fmt.Errorf("after a restart, %s could not reconnect: %s", id, c.Error)
 }
 
-// hasCertificateError reports whether the certificate of any server would fail it at a restart.
+// hasCertificateError reports whether any server has a certificate that would keep it from reconnecting after a restart.
 func hasCertificateError(servers []Server) bool {
 	return slices.ContainsFunc(servers, func(s Server) bool { return certificateOf(s.Status).Error != "" })
 }
@@ -84,23 +86,24 @@ func adviseCertificates(servers []Server) (advice []string) {
 	return advice
 }
 
-const datesAdvice = "Check the clocks, and replace that certificate: its server's log names the file."
+const datesAdvice = "Check the clocks, and replace the certificate if it is out of date: the log messages of its server name the file."
 
 // adviseHandshake returns the advice on a server that runs, but whose handshake fails because of a certificate's dates.
 func adviseHandshake(id raft.ServerID, reason string) string {
 	return fmt.Sprintf("%s runs, but %s. %s", id, reason, datesAdvice)
 }
 
-// datesError matches the error of package x509 for a certificate outside its dates, whose last part has only two times.
-// Errors that have passed through gRPC or another server are mere text.
+// datesError matches the error of package x509 for a certificate that has expired or is not valid yet. It matches text,
+// because an error loses its type when it passes through gRPC or another server.
 var datesError = regexp.MustCompile(`certificate has expired or is not yet valid: current time \S+ is (after|before) ([\dTZ:+-]+)`)
 
 func isAboutDates(text string) bool { return explainDates(text) != "" }
 
-// explainDates rewords the text of an error about the dates of a certificate in a handshake. It returns "" for any other.
+// explainDates rewords a handshake error about a certificate that has expired or is not valid yet. It returns "" for any
+// other error.
 func explainDates(text string) string {
 	if strings.Contains(text, "remote error: tls: expired certificate") {
-		return "it finds its caller's certificate expired"
+		return "it rejects the caller's certificate as expired"
 	}
 	m := datesError.FindStringSubmatch(text)
 	if m == nil {

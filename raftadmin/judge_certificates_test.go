@@ -33,18 +33,18 @@ func TestJudgeCertificates(t *testing.T) {
 		cluster       cluster
 		health        Health
 		restart       string
-		want, refusal string // parts of the report, and of the answer to -restart n3
+		want, refusal string // want is a part of the report, and refusal a part of the answer to raftctl status -restart n3
 	}{
-		{"soon", of(3).change(1, soon), Well, "n1 n2 n3", "Renew the certificate of n1: SOON.", ""},
-		{"own", of(3).change(3, expired), Degraded, "", "Restart no server now: it could not connect again.", "n3 could not connect again: EXPIRED"},
-		{"one of three", of(3).change(1, expired), Degraded, "", "Replace the certificate of n1", "n3 could not connect again to n1, where EXPIRED"},
-		{"one of five", of(5).change(1, expired), Degraded, "n2 n3 n4 n5", "Replace the certificate of n1", ""},
-		{"leader of five", of(5).change(2, expired), Degraded, "", "Replace the certificate of n2", "again to n2"},
-		{"the last good one goes on", of(3).change(1, unreadable), Degraded, "n2 n3", "UNREADABLE", ""},
-		{"cut off", of(3).dead(1).silent(1, handshake), Degraded, "n1", "n1 runs, but its certificate expired on 2026-01-01 00:00:00 UTC.", "would stop"},
-		{"cut off by the caller's", of(3).dead(1).silent(1, errors.New("remote error: tls: expired certificate")), Degraded, "n1", "n1 runs, but it finds", "would stop"},
-		{"majority cut off", of(3).dead(1).dead(3).silent(1, handshake).silent(3, handshake), Stopped, "", "See to n3: does not answer: its certificate expired", "would stop"},
-		{"nobody answers", of(1).silent(1, handshake), Stopped, "", "10.0.0.1:7000: its certificate expired on 2026-01-01 00:00:00 UTC\n" + datesAdvice, "no server"},
+		{"soon", healthy(3).change(1, soon), Well, "n1 n2 n3", "Renew the certificate of n1: SOON.", ""},
+		{"own", healthy(3).change(3, expired), Degraded, "", "a restarted server could not reconnect.", "n3 could not reconnect: EXPIRED"},
+		{"one of three", healthy(3).change(1, expired), Degraded, "", "Replace the certificate of n1", "n3 could not reconnect to n1: EXPIRED"},
+		{"one of five", healthy(5).change(1, expired), Degraded, "n2 n3 n4 n5", "Replace the certificate of n1", ""},
+		{"leader of five", healthy(5).change(2, expired), Degraded, "", "Replace the certificate of n2", "reconnect to n2"},
+		{"the last good one goes on", healthy(3).change(1, unreadable), Degraded, "n2 n3", "UNREADABLE", ""},
+		{"cut off", healthy(3).dead(1).silent(1, handshake), Degraded, "n1", "n1 runs, but its certificate expired on 2026-01-01 00:00:00 UTC.", "would stop"},
+		{"cut off by the caller's", healthy(3).dead(1).silent(1, errors.New("remote error: tls: expired certificate")), Degraded, "n1", "n1 runs, but it rejects", "would stop"},
+		{"majority cut off", healthy(3).dead(1).dead(3).silent(1, handshake).silent(3, handshake), Stopped, "", "Check n3: does not answer: its certificate expired", "would stop"},
+		{"nobody answers", healthy(1).silent(1, handshake), Stopped, "", "10.0.0.1:7000: its certificate expired on 2026-01-01 00:00:00 UTC\n" + datesAdvice, "no server"},
 	} {
 		r := judge(tt.cluster, now)
 		var text bytes.Buffer
@@ -86,7 +86,8 @@ func newCertificateFiles(t *testing.T) *certificateFiles {
 
 func (f *certificateFiles) path(name string) string { return filepath.Join(f.dir, name+".pem") }
 
-// issue replaces a certificate with one that has so many days left, and returns its date.
+// issue replaces a certificate with one that expires in the given number of days, and returns the formatted date of its
+// expiry.
 func (f *certificateFiles) issue(name string, days int) string {
 	end := time.Now().AddDate(0, 0, days)
 	issued, err := f.authority.IssueUntil(end, name)
@@ -112,20 +113,20 @@ func (f *certificateFiles) await(exit int, want string, args ...string) {
 	}
 }
 
-// expire takes the certificate of n3 through its last days, its expiry and its renewal. url is that of n3's handler,
-// and metrics returns its metrics.
+// expire checks raftctl status and the metrics while the certificate of n3 is about to expire, has expired, and is
+// renewed. url is the URL of n3's handler, and metrics returns n3's metrics.
 func (f *certificateFiles) expire(address, url string, metrics func() string) {
 	f.await(0, "", "-restart", "n3", address)
 	date := f.issue("n3", 13)
 	f.await(0, "Renew the certificate of n3: the certificate in "+f.path("n3")+" expires on "+date, url)
 	if text := metrics(); !strings.Contains(text, "\nraft_certificate_seconds_left 11") || !strings.Contains(text, "\nraft_certificate_failed 0\n") {
-		f.t.Errorf("13 days before the expiry:\n%s", text)
+		f.t.Errorf("13 days before the expiry, the certificate's metrics are wrong:\n%s", text)
 	}
 	date = f.issue("n3", -1)
-	f.await(1, "n3 could not connect again: the certificate in "+f.path("n3")+" expired on "+date, "-restart", "n3", url)
+	f.await(1, "n3 could not reconnect: the certificate in "+f.path("n3")+" expired on "+date, "-restart", "n3", url)
 	f.await(1, "expired", "-restart", "n1", url)
 	if text := metrics(); !strings.Contains(text, "\nraft_certificate_seconds_left -") || !strings.Contains(text, "\nraft_certificate_failed 1\n") {
-		f.t.Errorf("after the expiry:\n%s", text)
+		f.t.Errorf("after the expiry, the certificate's metrics are wrong:\n%s", text)
 	}
 	f.await(2, "its certificate expired on "+date, address)
 	f.issue("n3", 30)

@@ -10,8 +10,8 @@ import (
 // This file judges the comparisons of the servers' state machines. A diverged server still takes part in writes, so its
 // level is Warning.
 
-// differingSets returns the sets of equal members that a comparison has found, or nil unless there are several. A server
-// that has been removed since does not count, because an idle cluster is not compared again.
+// differingSets returns the sets of members with equal states that a comparison has found, or nil if there is only one
+// set. Servers that were removed after the comparison are ignored, because an idle cluster is not compared again.
 func differingSets(c *raft.Comparison, members []raft.Member) (sets [][]raft.ServerID) {
 	if c == nil {
 		return nil
@@ -47,8 +47,8 @@ type stateFindings struct {
 	undecided [][]raft.ServerID // the sets of equal members, if they differ and none is a majority
 }
 
-// compareStates sums up the comparisons that the servers report. A member counts as diverged by its own mark, or by the
-// latest comparison, whose verdict it may have missed.
+// compareStates sums up the comparisons that the servers report. A member counts as diverged if its own status says so,
+// or if the latest comparison does: the member may have missed that comparison's result.
 func (v *view) compareStates(servers []Server) stateFindings {
 	f := stateFindings{latest: latestComparison(servers)}
 	for _, s := range servers {
@@ -73,7 +73,8 @@ const (
 	stateUndecided = "its state differs from that of another server"
 )
 
-// rate lowers the level of the servers whose states differ. A server that takes no part in writes keeps that reason.
+// rate sets the level of the servers whose states differ to Warning. A server whose level is Bad or Unknown keeps its
+// level and its description.
 func (f stateFindings) rate(servers []Server) {
 	for i := range servers {
 		switch s := &servers[i]; {
@@ -86,7 +87,8 @@ func (f stateFindings) rate(servers []Server) {
 	}
 }
 
-// describe returns the sentences that the summary gets, each preceded by a space.
+// describe returns the sentences on differing states that are appended to the report's summary, each preceded by a
+// space.
 func (f stateFindings) describe() (text string) {
 	if len(f.diverged) > 0 {
 		text = " " + statesOf(f.diverged) + " from the majority's"
@@ -109,9 +111,9 @@ func statesOf(ids []raft.ServerID) string {
 	return fmt.Sprintf("The states of %s differ", and(texts(ids)))
 }
 
-// describeUndecided returns a sentence on sets of equal servers of which none is a majority.
+// describeUndecided returns a sentence for the case that the states differ and no set of equal servers is a majority.
 func describeUndecided(index uint64, sets [][]raft.ServerID) string {
-	text := fmt.Sprintf("The states differ at entry %d, and none has a majority: %s", index, and(texts(sets[0])))
+	text := fmt.Sprintf("The states differ at entry %d, and no state has a majority: %s", index, and(texts(sets[0])))
 	for _, set := range sets[1:] {
 		text += " against " + and(texts(set))
 	}
@@ -134,12 +136,12 @@ func (v *view) adviseStates(f stateFindings) (advice []string) {
 			"stop it while the others are a majority, and start it on a new directory. Then check with %[2]s", id, again))
 	}
 	if f.undecided != nil {
-		advice = append(advice, "Keep a copy of every server's files, and empty none: no majority shows which state is right. "+
+		advice = append(advice, "Keep a copy of every server's files, and delete no server's data: no majority shows which state is right. "+
 			"Start any voter that is down, and run "+again)
 	}
 	if l := v.leader; l != nil && l.Diverged && slices.ContainsFunc(l.Members, awaitsSnapshot) {
-		advice = append(advice, fmt.Sprintf("%s leads with a diverged state, so it sends no snapshot while a voter that agreed responds. "+
-			"Start a voter that has the whole log, and can take over.", l.ID))
+		advice = append(advice, fmt.Sprintf("The leader, %s, has a diverged state, so it sends no snapshot while a voter with the majority's state answers. "+
+			"Start a voter that has the whole log, so that it can take over.", l.ID))
 	}
 	return advice
 }

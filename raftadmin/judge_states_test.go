@@ -26,7 +26,7 @@ func (c cluster) compared(diverged string, sets ...string) cluster {
 	return c
 }
 
-// versioned gives all servers version 2, and a required one.
+// versioned sets the version of all servers to 2, and the cluster's required version to required.
 func (c cluster) versioned(required uint64) cluster {
 	for i, a := range c {
 		if a.status.Version, a.status.RequiredVersion = 2, required; i != 1 {
@@ -46,36 +46,36 @@ func TestJudgeStatesAndVersions(t *testing.T) {
 		health       Health
 		has, hasNone []string
 	}{
-		{"neither is used", of(3), Well, nil, []string{"VERSION", "version", "compared"}},
-		{"equal", of(3).compared("", "n1 n2 n3"), Well, []string{"All is well.", "last compared 5 min ago, at entry 17."}, nil},
-		{"one is missing", of(3).compared("", "n1 n2"), Well, []string{"at entry 17, without n3."}, nil},
-		{"diverged", of(3).compared("n3", "n1 n2", "n3"), Degraded, []string{
+		{"neither is used", healthy(3), Well, nil, []string{"VERSION", "version", "compared"}},
+		{"equal", healthy(3).compared("", "n1 n2 n3"), Well, []string{"All is well.", "last compared 5 min ago, at entry 17."}, nil},
+		{"one is missing", healthy(3).compared("", "n1 n2"), Well, []string{"at entry 17, without n3."}, nil},
+		{"diverged", healthy(3).compared("n3", "n1 n2", "n3"), Degraded, []string{
 			"Writes work. n3 needs attention. The state of n3 differs from the majority's at entry 17.\n",
 			"Keep a copy of the files of n3", "majority may be the wrong side", "treat its disk as lost", "raftctl compare 10.0.0.2:7000",
-		}, []string{"See to"}},
-		{"it has missed the verdict", of(3).compared("n3", "n1 n2", "n3").change(3, func(s *raft.Status) { s.Comparison, s.Diverged = nil, false }),
+		}, []string{"Check"}},
+		{"it has missed the verdict", healthy(3).compared("n3", "n1 n2", "n3").change(3, func(s *raft.Status) { s.Comparison, s.Diverged = nil, false }),
 			Degraded, []string{"The state of n3 differs"}, nil},
-		{"only the leader reaches it", of(3).compared("n3", "n1 n2", "n3").silent(3, errTheirs), Degraded, []string{"The state of n3 differs"}, nil},
-		{"it is dead", of(3).compared("n3", "n1 n2", "n3").dead(3), Degraded, []string{"Writes work without n3.", "The state of n3 differs"}, nil},
-		{"a later comparison has missed it", of(3).compared("", "n1 n2").change(3, func(s *raft.Status) { s.Diverged = true }),
+		{"only the leader reaches it", healthy(3).compared("n3", "n1 n2", "n3").silent(3, errStatusUnsupported), Degraded, []string{"The state of n3 differs"}, nil},
+		{"it is dead", healthy(3).compared("n3", "n1 n2", "n3").dead(3), Degraded, []string{"Writes work without n3.", "The state of n3 differs"}, nil},
+		{"a later comparison has missed it", healthy(3).compared("", "n1 n2").change(3, func(s *raft.Status) { s.Diverged = true }),
 			Degraded, []string{"The state of n3 differs from the majority's.\n"}, nil},
-		{"it has been removed", of(3).compared("n4", "n1 n2 n3", "n4"), Well, nil, []string{"n4"}},
-		{"no majority", of(3).compared("", "n1", "n2", "n3"), Degraded,
-			[]string{"The states differ at entry 17, and none has a majority: n1 against n2 against n3.", "empty none"}, []string{"See to", "as lost"}},
-		{"the other side has been removed", of(2).compared("", "n1 n2", "n3 n4"), Well, nil, []string{"differ"}},
-		{"a diverged leader withholds a snapshot", of(3).compared("n2", "n1 n3", "n2").dead(1).
+		{"it has been removed", healthy(3).compared("n4", "n1 n2 n3", "n4"), Well, nil, []string{"n4"}},
+		{"no majority", healthy(3).compared("", "n1", "n2", "n3"), Degraded,
+			[]string{"The states differ at entry 17, and no state has a majority: n1 against n2 against n3.", "delete no server's data"}, []string{"Check", "as lost"}},
+		{"the other side has been removed", healthy(2).compared("", "n1 n2", "n3 n4"), Well, nil, []string{"differ"}},
+		{"a diverged leader withholds a snapshot", healthy(3).compared("n2", "n1 n3", "n2").dead(1).
 			replication(3, func(r *raft.Replication) { r.Phase, r.Match, r.Behind = phaseInstalling, 1, 19_999 }),
-			Stopped, []string{"n2 leads with a diverged state, so it sends no snapshot"}, nil},
+			Stopped, []string{"The leader, n2, has a diverged state, so it sends no snapshot"}, nil},
 
-		{"no requirement", of(3).versioned(0), Well, []string{"ROLE      VERSION  BEHIND", "leader    2        0", "requires no version yet."}, nil},
-		{"an old server before a requirement", of(3).versioned(0).change(3, func(s *raft.Status) { s.Version = 1 }), Well, []string{"follower  1 "}, nil},
-		{"too old", of(3).versioned(2).change(3, func(s *raft.Status) { s.Version = 1 }), Degraded, []string{
+		{"no requirement", healthy(3).versioned(0), Well, []string{"ROLE      VERSION  BEHIND", "leader    2        0", "requires no version yet."}, nil},
+		{"an old server before a requirement", healthy(3).versioned(0).change(3, func(s *raft.Status) { s.Version = 1 }), Well, []string{"follower  1 "}, nil},
+		{"too old", healthy(3).versioned(2).change(3, func(s *raft.Status) { s.Version = 1 }), Degraded, []string{
 			"Writes work without n3. One more failure", "gets no entries: it has version 1, and the cluster requires 2",
 			"Upgrade n3 to a binary with version 2", "The cluster requires version 2.",
-		}, []string{"See to"}},
-		{"too old to say so", of(3).versioned(2).replication(3, refused).silent(3, errTheirs), Degraded,
+		}, []string{"Check"}},
+		{"too old to say so", healthy(3).versioned(2).replication(3, refused).silent(3, errStatusUnsupported), Degraded,
 			[]string{"gets no entries: it has version 0, and the cluster requires 2", "Upgrade n3"}, []string{"Start n3", "rejects"}},
-		{"upgraded since", of(3).versioned(2).replication(3, func(r *raft.Replication) { r.LastError = raft.ErrOldVersion.Error() }), Well, nil, nil},
+		{"upgraded since", healthy(3).versioned(2).replication(3, func(r *raft.Replication) { r.LastError = raft.ErrOldVersion.Error() }), Well, nil, nil},
 	} {
 		r := judge(tt.cluster, now)
 		var text strings.Builder
@@ -85,14 +85,14 @@ func TestJudgeStatesAndVersions(t *testing.T) {
 		}
 		for _, part := range tt.hasNone {
 			if strings.Contains(text.String(), part) {
-				t.Errorf("%s: the report has %q:\n%s", tt.about, part, &text)
+				t.Errorf("%s: the report must not contain %q:\n%s", tt.about, part, &text)
 			}
 		}
 	}
 }
 
 func TestMetricsOfStatesAndVersions(t *testing.T) {
-	c := of(3).compared("n3", "n1 n2", "n3").versioned(3)
+	c := healthy(3).compared("n3", "n1 n2", "n3").versioned(3)
 	for i, want := range map[int][]string{
 		0: {"\nraft_fsm_diverged 0\n", "\nraft_fsm_states_differ 1\n", "\nraft_fsm_not_compared 0\n"},
 		2: {"\nraft_fsm_diverged 1\n", "\nraft_fsm_too_old 1\n", "\nraft_version 2\n", "\nraft_required_version 3\n"},
@@ -101,7 +101,7 @@ func TestMetricsOfStatesAndVersions(t *testing.T) {
 			t.Errorf("one of %q is missing in\n%s", want, text)
 		}
 	}
-	if text := metricsText(of(3)[0].status); strings.Contains(text, "raft_fsm") || strings.Contains(text, "raft_version") {
-		t.Errorf("a service without comparisons and versions has\n%s", text)
+	if text := metricsText(healthy(3)[0].status); strings.Contains(text, "raft_fsm") || strings.Contains(text, "raft_version") {
+		t.Errorf("a service without comparisons and versions must not export their metrics:\n%s", text)
 	}
 }

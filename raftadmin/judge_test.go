@@ -11,16 +11,17 @@ import (
 )
 
 var (
-	now        = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	errRefused = errors.New("dial tcp 10.0.0.1:7000: connect: connection refused")
-	errTheirs  = fmt.Errorf("%w: EOF", errors.ErrUnsupported)
+	now                  = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	errRefused           = errors.New("dial tcp 10.0.0.1:7000: connect: connection refused")
+	errStatusUnsupported = fmt.Errorf("%w: EOF", errors.ErrUnsupported)
 )
 
-// cluster is what servers n1, n2, … answer. Each test changes some of that.
+// cluster holds the answers of the servers n1, n2, … to a status request. Its methods change the answers to simulate
+// faults.
 type cluster []answer
 
-// of returns a healthy cluster whose second server leads.
-func of(size int) cluster {
+// healthy returns the answers of a healthy cluster whose leader is n2.
+func healthy(size int) cluster {
 	c := make(cluster, size)
 	for i := range c {
 		s := &raft.Status{
@@ -45,25 +46,25 @@ func of(size int) cluster {
 	return c
 }
 
-// change changes what a server answers.
+// change modifies the status that server i reports. Servers are numbered from 1.
 func (c cluster) change(i int, f func(*raft.Status)) cluster {
 	f(c[i-1].status)
 	return c
 }
 
-// replication changes what the leader knows of a server.
+// replication modifies the leader's view of server i.
 func (c cluster) replication(i int, f func(*raft.Replication)) cluster {
 	f(c[1].status.Members[i-1].Replication)
 	return c
 }
 
-// silent has a server not answer whoever asks here.
+// silent makes the status request to server i fail with err. The leader still reaches the server.
 func (c cluster) silent(i int, err error) cluster {
 	c[i-1].status, c[i-1].err = nil, err
 	return c
 }
 
-// dead has a server answer nobody.
+// dead makes server i unreachable for the status request and for the leader.
 func (c cluster) dead(i int) cluster {
 	if c[1].status != nil && c[1].status.Members[i-1].Replication != nil {
 		c.replication(i, func(r *raft.Replication) { r.Phase, r.LastError = phaseUnreachable, errRefused.Error() })
@@ -79,7 +80,7 @@ func (c cluster) askedAfter(d time.Duration) cluster {
 	return c
 }
 
-// leaderless has nobody lead any more.
+// leaderless turns all answering servers into candidates that know no leader.
 func (c cluster) leaderless() cluster {
 	for i := range c {
 		if s := c[i].status; s != nil {
@@ -102,51 +103,51 @@ func TestJudge(t *testing.T) {
 		cluster cluster
 		health  Health
 		summary string
-		states  string   // a letter for each level, * behind it if the server may be restarted
-		advice  []string // parts, in order
+		states  string   // the first letter of each server's level, followed by * if the server may be restarted
+		advice  []string // texts that the advice must contain, in this order
 	}{
-		{"three servers", of(3), Well, "All is well.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2 (the leader last)."}},
-		{"one server", of(1), Well, "All is well.", "g", []string{"Restart no server"}},
-		{"the old leader is dead", of(3).dead(1), Degraded, "Writes work without n1. One more failure stops them.", "b*gg",
+		{"three servers", healthy(3), Well, "All is well.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2 (the leader last)."}},
+		{"one server", healthy(1), Well, "All is well.", "g", []string{"Restart no server"}},
+		{"the old leader is dead", healthy(3).dead(1), Degraded, "Writes work without n1. One more failure stops them.", "b*gg",
 			[]string{"Start n1 again. If it is gone for good: `raftctl remove n1 10.0.0.2:7000`", "Restart no other server now"}},
-		{"one of five is dead", of(5).dead(4), Degraded, "Writes work without n4.", "g*g*g*b*g*", []string{"Start n4", "Safe to restart, one at a time: n1, n3, n5, n2"}},
-		{"a follower that is reached by its leader alone", of(3).silent(3, errRefused).askedAfter(time.Second), Well, "All is well.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2"}},
-		{"a follower that its leader does not reach", of(3).replication(3, func(r *raft.Replication) { r.Phase = phaseUnreachable }), Degraded,
-			"Writes work without n3. One more failure stops them.", "ggb*", []string{"See to n3: does not answer the leader", "Restart no other"}},
-		{"a disk that hangs", of(3).change(3, hang), Degraded, "Writes work without n3. One more failure stops them.", "ggb*",
-			[]string{"See to n3: its disk hangs: a write takes 4 s so far. Writes go on while it is stopped."}},
-		{"a server with the last copy", of(3).change(3, func(s *raft.Status) { s.DisputedIndex = 7 }), Degraded,
+		{"one of five is dead", healthy(5).dead(4), Degraded, "Writes work without n4.", "g*g*g*b*g*", []string{"Start n4", "Safe to restart, one at a time: n1, n3, n5, n2"}},
+		{"a follower that is reached by its leader alone", healthy(3).silent(3, errRefused).askedAfter(time.Second), Well, "All is well.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2"}},
+		{"a follower that its leader does not reach", healthy(3).replication(3, func(r *raft.Replication) { r.Phase = phaseUnreachable }), Degraded,
+			"Writes work without n3. One more failure stops them.", "ggb*", []string{"Check n3: does not answer the leader", "Restart no other"}},
+		{"a disk that hangs", healthy(3).change(3, hang), Degraded, "Writes work without n3. One more failure stops them.", "ggb*",
+			[]string{"Check n3: its disk hangs: a write has taken 4 s so far. Writes continue while it is stopped."}},
+		{"a server with the last copy", healthy(3).change(3, func(s *raft.Status) { s.DisputedIndex = 7 }), Degraded,
 			"Writes work without n3. One more failure stops them.", "ggb*", []string{"n3 may have the last copy of acknowledged writes: stop it and copy its directory"}},
-		{"a slow disk", of(3).change(1, func(s *raft.Status) { s.WriteTime.Duration = time.Second }), Degraded, "Writes work. n1 needs attention.", "w*g*g*", []string{"See to n1: its disk is slow."}},
-		{"a snapshot that is being installed", of(3).replication(1, func(r *raft.Replication) { r.Phase, r.SnapshotSent, r.SnapshotSize = "installing", 0, 5e8 }),
+		{"a slow disk", healthy(3).change(1, func(s *raft.Status) { s.WriteTime.Duration = time.Second }), Degraded, "Writes work. n1 needs attention.", "w*g*g*", []string{"Check n1: its disk is slow."}},
+		{"a snapshot that is being installed", healthy(3).replication(1, func(r *raft.Replication) { r.Phase, r.SnapshotSent, r.SnapshotSize = "installing", 0, 5e8 }),
 			Degraded, "Writes work. n1 needs attention. One more failure stops them.", "w*gg", []string{"Wait for n1 to catch up.", "Restart no server"}},
-		{"two of three are dead", of(3).dead(2).dead(3).leaderless(), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb",
-			[]string{"Start n2 or n3: with 2 of 3 voters writes go on, and nothing is lost.", "raftctl recover"}},
-		{"two were killed a moment ago, and the leader does not know yet", of(3).dead(1).dead(3), Stopped, "Nothing can be written: n1 and n3 are missing.", "bgb", []string{"Start n1 or n3"}},
-		{"the leader and a follower were killed a moment ago", of(3).dead(2).dead(3), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb", nil},
-		{"a silent follower that its leader has not missed yet", of(3).silent(3, errRefused), Degraded, "Writes work, as far as can be known.", "ggu*", nil},
-		{"an election", of(3).leaderless(), Stopped, "Nothing can be written: nobody leads at the moment.", "ggg", []string{"Ask again"}},
-		{"an election that never ends", of(3).leaderless().change(1, func(s *raft.Status) { s.Leader.Since = now.Add(-time.Hour) }), Stopped,
-			"Nothing can be written: nobody leads at the moment.", "ggg", []string{"failed for 1 h", "raftctl recover"}},
-		{"two of three were emptied", of(3).leaderless().change(2, emptied).change(3, emptied), Stopped,
+		{"two of three are dead", healthy(3).dead(2).dead(3).leaderless(), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb",
+			[]string{"Start n2 or n3: with 2 of 3 voters writes resume, and nothing is lost.", "raftctl recover"}},
+		{"two were killed a moment ago, and the leader does not know yet", healthy(3).dead(1).dead(3), Stopped, "Nothing can be written: n1 and n3 are missing.", "bgb", []string{"Start n1 or n3"}},
+		{"the leader and a follower were killed a moment ago", healthy(3).dead(2).dead(3), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb", nil},
+		{"a silent follower that its leader has not missed yet", healthy(3).silent(3, errRefused), Degraded, "Writes work, as far as can be known.", "ggu*", nil},
+		{"an election", healthy(3).leaderless(), Stopped, "Nothing can be written: there is no leader at the moment.", "ggg", []string{"Ask again"}},
+		{"an election that never ends", healthy(3).leaderless().change(1, func(s *raft.Status) { s.Leader.Since = now.Add(-time.Hour) }), Stopped,
+			"Nothing can be written: there is no leader at the moment.", "ggg", []string{"failed for 1 h", "raftctl recover"}},
+		{"two of three were emptied", healthy(3).leaderless().change(2, emptied).change(3, emptied), Stopped,
 			"Nothing can be written, and no election can succeed: n2 and n3 have lost their data.", "gbb", []string{"n2 runs without its data", "raftctl recover"}},
-		{"one was emptied, and one is dead", of(3).dead(3).leaderless().change(2, emptied), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb",
+		{"one was emptied, and one is dead", healthy(3).dead(3).leaderless().change(2, emptied), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb",
 			[]string{"Start n3: with 2 of 3", "raftctl recover"}},
-		{"a removed server runs", append(of(3), of(4)[3]), Well, "All members are well.", "g*g*g*", []string{"n4 at 10.0.0.4:7000 is no member of this cluster: stop it"}},
-		{"a follower of another version", of(3).silent(1, errTheirs), Well, "All is well.", "g*g*g*", nil},
-		{"a leader of another version", of(3).silent(2, errTheirs), Degraded, "Writes work, as far as can be known.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2 (the leader last)."}},
-		{"the same, and a server that does not answer here", of(3).silent(2, errTheirs).silent(3, errRefused), Degraded, "Writes work, as far as can be known.", "ggu*", []string{"Safe to restart, one at a time: n3."}},
-		{"two of five are upgraded, and the leader is not", of(5).silent(2, errTheirs).silent(4, errTheirs).silent(5, errTheirs), Degraded,
+		{"a removed server runs", append(healthy(3), healthy(4)[3]), Well, "All members are well.", "g*g*g*", []string{"n4 at 10.0.0.4:7000 is not a member of this cluster: stop it"}},
+		{"a follower of another version", healthy(3).silent(1, errStatusUnsupported), Well, "All is well.", "g*g*g*", nil},
+		{"a leader of another version", healthy(3).silent(2, errStatusUnsupported), Degraded, "Writes work, as far as can be known.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2 (the leader last)."}},
+		{"the same, and a server that does not answer here", healthy(3).silent(2, errStatusUnsupported).silent(3, errRefused), Degraded, "Writes work, as far as can be known.", "ggu*", []string{"Safe to restart, one at a time: n3."}},
+		{"two of five are upgraded, and the leader is not", healthy(5).silent(2, errStatusUnsupported).silent(4, errStatusUnsupported).silent(5, errStatusUnsupported), Degraded,
 			"Writes work, as far as can be known.", "gggu*u*", []string{"Safe to restart, one at a time: n4, n5."}},
-		{"a leader that only its followers reach", of(3).silent(2, errRefused).askedAfter(time.Second), Degraded, "Writes work, as far as can be known.", "g*g*g*", nil},
-		{"a disk fills up", of(3).change(1, low), Degraded, "Writes work. n1 needs attention.", "w*g*g*", []string{"Give n1 more disk space: it has 20 MB free and needs 40 MB."}},
-		{"a follower's disk is full", of(3).change(1, full), Degraded, "Writes work without n1. One more failure stops them.", "b*gg", []string{"Give n1"}},
-		{"the leader's disk is full", of(3).change(2, full), Stopped, "Nothing can be written: n2 has no disk space left.", "gb*g", []string{"Give n2"}},
-		{"two disks are full", of(3).change(1, full).change(3, full), Stopped, "Nothing can be written: n1 and n3 have no disk space left.", "bgb", []string{"Give n1", "Give n3"}},
-		{"two disks hang", of(3).change(1, hang).change(3, hang), Stopped, "Nothing can be written: n1 and n3 are missing.", "bgb", []string{"See to n1: its disk hangs", "See to n3"}},
-		{"four of five are dead", of(5).dead(2).dead(3).dead(4).dead(5).leaderless(), Stopped, "Nothing can be written: n2, n3, n4 and n5 are missing.", "gbbbb",
+		{"a leader that only its followers reach", healthy(3).silent(2, errRefused).askedAfter(time.Second), Degraded, "Writes work, as far as can be known.", "g*g*g*", nil},
+		{"a disk fills up", healthy(3).change(1, low), Degraded, "Writes work. n1 needs attention.", "w*g*g*", []string{"Give n1 more disk space: it has 20 MB free and needs 40 MB."}},
+		{"a follower's disk is full", healthy(3).change(1, full), Degraded, "Writes work without n1. One more failure stops them.", "b*gg", []string{"Give n1"}},
+		{"the leader's disk is full", healthy(3).change(2, full), Stopped, "Nothing can be written: n2 has no disk space left.", "gb*g", []string{"Give n2"}},
+		{"two disks are full", healthy(3).change(1, full).change(3, full), Stopped, "Nothing can be written: n1 and n3 have no disk space left.", "bgb", []string{"Give n1", "Give n3"}},
+		{"two disks hang", healthy(3).change(1, hang).change(3, hang), Stopped, "Nothing can be written: n1 and n3 are missing.", "bgb", []string{"Check n1: its disk hangs", "Check n3"}},
+		{"four of five are dead", healthy(5).dead(2).dead(3).dead(4).dead(5).leaderless(), Stopped, "Nothing can be written: n2, n3, n4 and n5 are missing.", "gbbbb",
 			[]string{"Start n2, n3, n4 and n5: with 3 of 5", "raftctl recover"}},
-		{"only an older version is asked", of(1).silent(1, errTheirs), Stopped, "It is not known whether writes work: no server reports its status.", "", []string{"older version", "-tls"}},
+		{"only an older version is asked", healthy(1).silent(1, errStatusUnsupported), Stopped, "It is not known whether writes work: no server reports its status.", "", []string{"older version", "-tls"}},
 		{"nobody answers", cluster{{address: "10.0.0.1:7000", err: errRefused}}, Stopped, "It is not known whether writes work: no server reports its status.", "", []string{"10.0.0.1:7000: connection refused", "ask another member"}},
 	} {
 		t.Run(tt.about, func(t *testing.T) {
@@ -156,8 +157,8 @@ func TestJudge(t *testing.T) {
 			}
 			states := ""
 			for _, s := range r.Servers {
-				if s.Level == Bad && s.Status == nil && strings.HasPrefix(r.Leader, string(s.ID)+" leads") {
-					t.Errorf("%s is dead, but: %s", s.ID, r.Leader)
+				if s.Level == Bad && s.Status == nil && strings.HasPrefix(r.Leader, string(s.ID)+" has been the leader") {
+					t.Errorf("%s is dead, but the report says: %s", s.ID, r.Leader)
 				}
 				states += string(s.Level[0])
 				if s.Restart {
@@ -176,7 +177,7 @@ func TestJudge(t *testing.T) {
 				rest = after
 			}
 			if strings.Contains(states, "u") && strings.Contains(strings.Join(r.Advice, ""), "remove") {
-				t.Errorf("a server that can't be asked is to be removed: %s", r.Advice)
+				t.Errorf("the report advises removing a server whose state is unknown: %s", r.Advice)
 			}
 		})
 	}
@@ -184,12 +185,12 @@ func TestJudge(t *testing.T) {
 
 func TestText(t *testing.T) {
 	var b strings.Builder
-	r := judge(of(3).dead(1), now)
+	r := judge(healthy(3).dead(1), now)
 	if err := r.Write(&b); err != nil {
 		t.Fatal(err)
 	}
 	want := `Writes work without n1. One more failure stops them.
-n2 leads for 2 s: the process of n1 has ended.
+n2 has been the leader for 2 s: the process of n1 has ended.
 
 SERVER  ADDRESS        ROLE      BEHIND  DISK    STATE
 n1      10.0.0.1:7000  -         -       -       does not answer: connection refused

@@ -10,12 +10,13 @@ import (
 
 // This file judges the versions of the service that the servers run; see [raft.Raft.RequireVersion].
 
-// isTooOld reports whether a server has heard of a required version that it lacks.
+// isTooOld reports whether a server knows that the cluster requires a higher version than its own.
 func isTooOld(s *raft.Status) bool { return s.Version < s.RequiredVersion }
 
-// describeTooOld returns the state of a member that gets no entries because of its version, or "" for any other. r is
-// the leader's view of the member, and own the member's status; either may be nil. Servers of hashicorp/raft and of earlier
-// releases know of no requirement, so only the leader can tell of them.
+// describeTooOld describes a member that gets no entries because its version is too low. It returns "" for any other
+// member. r is the leader's view of the member, and own is the member's status; either may be nil. Servers of
+// hashicorp/raft and of earlier releases don't know about required versions, so only the leader's view reveals that they
+// are too old.
 func (v *view) describeTooOld(r *raft.Replication, own *raft.Status) string {
 	const format = "gets no entries: it has version %d, and the cluster requires %d"
 	switch {
@@ -33,7 +34,7 @@ func (v *view) describeTooOld(r *raft.Replication, own *raft.Status) string {
 func adviseVersions(servers []Server) (advice []string) {
 	for _, s := range servers {
 		if s.defect == tooOld {
-			advice = append(advice, fmt.Sprintf("Upgrade %s to a binary with version %d or later. If it has one, its log says why that does not count.",
+			advice = append(advice, fmt.Sprintf("Upgrade %s to a binary with version %d or later. If it already runs such a binary, its log messages say why the version is not accepted.",
 				s.ID, requiredVersion(servers)))
 		}
 	}
@@ -58,7 +59,7 @@ func (r *Report) usesVersions() bool {
 	})
 }
 
-// versionOf returns a member's version by its own status, or else by that of its leader.
+// versionOf returns a member's version from its own status, or else from its leader's status.
 func (r *Report) versionOf(s *Server) (version uint64, isKnown bool) {
 	if s.Status != nil {
 		return s.Status.Version, true

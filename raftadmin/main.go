@@ -19,7 +19,7 @@ import (
 // statusTimeout is how long servers have to report their status. It lets raftctl status finish within 2 s.
 const statusTimeout = 1500 * time.Millisecond
 
-// statusPatience is how long raftctl status waits for all URLs, if one of them has answered.
+// statusPatience is how long raftctl status waits for the remaining URLs once one URL has answered.
 const statusPatience = statusTimeout + 300*time.Millisecond
 
 // Main runs raftctl with the arguments that follow the program's name and returns the exit status, which is 2 if
@@ -51,7 +51,7 @@ func subcommands() []subcommand {
 		{"drain", "[-undo] ID ADDR...", "move all leaderships away from the host ID, and keep them away until it restarts", (*command).drain},
 		{"compare", "[-timeout 10m] ADDR...", "compare the states of all members; exit with 1 if one differs or is missing", (*command).compare},
 		{"backup", "FILE ADDR...", "write a verified backup to FILE, or those of all groups of hosts into a new directory", (*command).backup},
-		{"restore", "[-yes] FILE ADDR...", "replace the state of the cluster, or of the hosts' groups, with such a backup", (*command).restore},
+		{"restore", "[-yes] FILE ADDR...", "replace the state of the cluster, or of the hosts' groups, with a backup that raftctl backup has written", (*command).restore},
 		{"inspect", "[-log] PATH...", "describe and verify a server's directory, a copy of it, or a backup", (*command).inspect},
 		{"recover", "[-yes] [-id ID] DIR...", "after losing the majority for good, continue with the most complete directory", (*command).recover},
 	}
@@ -85,7 +85,7 @@ func (c *command) run(args []string) int {
 	if s == nil {
 		mistake := "there is no command " + quote(args[0])
 		if strings.HasPrefix(args[0], "-") {
-			mistake = "the command comes first, and " + quote(args[0]) + " behind it"
+			mistake = "the command comes first, and " + quote(args[0]) + " after it"
 		}
 		fmt.Fprintln(c.errors, "raftctl:", mistake)
 		c.printUsage()
@@ -128,8 +128,8 @@ func (c *command) flagsOf(name string) *flag.FlagSet {
 	return f
 }
 
-// parse parses the flags. It rejects a flag after an argument, which package flag would take for an argument, unless --
-// has ended the flags.
+// parse parses the flags. It rejects a flag that follows an argument, because package flag would silently treat it as
+// another argument. After --, arguments may begin with a dash.
 func parse(f *flag.FlagSet, args []string) error {
 	const dashed = "If this is an ID or a path, put -- before the first argument"
 	if err := f.Parse(args); err == flag.ErrHelp {
@@ -188,7 +188,7 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 	}
 }
 
-// verdict is the report on a cluster, or that on hosts.
+// verdict is the result of raftctl status: a Report for a cluster, or a hostsReport for hosts.
 type verdict interface {
 	ExitStatus() int
 	Write(io.Writer) error

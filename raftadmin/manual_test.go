@@ -53,7 +53,8 @@ func manualBlocks(t *testing.T) (single, forHosts []string) {
 	return captures(block, before+after), captures(block, section)
 }
 
-// The blocks of commands run in order against one cluster, which must be healthy again after each.
+// The manual's commands work when they are run in order against one cluster, and the cluster is healthy again after each
+// block.
 func TestManual(t *testing.T) {
 	needTools(t, "bash", "curl")
 	t.Parallel()
@@ -98,7 +99,7 @@ func needTools(t *testing.T, names ...string) {
 	t.Helper()
 	for _, name := range names {
 		if _, err := exec.LookPath(name); err != nil {
-			t.Skipf("there is no %s", name)
+			t.Skipf("%s is not installed", name)
 		}
 	}
 }
@@ -188,7 +189,8 @@ func (s *site) systemctl(verb, id string) error {
 	return err
 }
 
-// prelude makes ssh act on the site, and shortens the manual's polling.
+// prelude is a shell script that precedes each block of the manual. It redirects ssh to the test's servers, and shortens
+// sleep.
 const prelude = `
 ssh() {
 	local id=$1; shift
@@ -207,7 +209,7 @@ func (s *site) run(t *testing.T, dir, block string) {
 		block = strings.ReplaceAll(block, fmt.Sprintf("http://10.0.0.%d:8000", i+1), fmt.Sprintf("%s/n%d", s.web, i+1))
 	}
 	if strings.Contains(block, "10.0.0.") {
-		t.Fatalf("an address is not one of the site:\n%s", block)
+		t.Fatalf("the block uses an address that the test does not replace:\n%s", block)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()

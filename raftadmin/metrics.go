@@ -71,7 +71,7 @@ func metrics() []metric {
 	}, fsmMetrics(), certificateMetrics())
 }
 
-// fsmMetrics returns the metrics of the state machine, which a host has for its worst group.
+// fsmMetrics returns the metrics of the state machine. A host reports the highest value among its groups.
 func fsmMetrics() []metric {
 	return []metric{
 		{"raft_fsm_too_old", "1 if this server gets no entries because it is below the required version.", func(s *raft.Status) (float64, bool) {
@@ -92,7 +92,7 @@ func fsmMetrics() []metric {
 	}
 }
 
-// certificateMetrics returns the metrics of a TLS certificate, which a host has too.
+// certificateMetrics returns the metrics of the TLS certificate. Single servers and hosts both report them.
 func certificateMetrics() []metric {
 	return []metric{
 		{"raft_certificate_seconds_left", "The time until the TLS certificate, or one that vouches for it, expires; negative afterwards.", func(s *raft.Status) (float64, bool) {
@@ -105,7 +105,7 @@ func certificateMetrics() []metric {
 	}
 }
 
-// spaceMetrics returns the metrics of a disk's space, which a host has too.
+// spaceMetrics returns the metrics of disk space. Single servers and hosts both report them.
 func spaceMetrics() []metric {
 	return []metric{
 		spaceMetric("raft_disk_total_bytes", "The size of the file system with this server's directory.", func(s *raft.Space) float64 { return float64(s.Total) }),
@@ -188,7 +188,7 @@ func metricsText(s *raft.Status) string {
 	return g.text.String()
 }
 
-// The help texts of the metrics that a host has in common with a single server.
+// These help texts belong to metrics that both a host and a single server report.
 const (
 	helpWriteAge    = "The age of the disk write in progress; 0 if there is none."
 	helpWriteTime   = "The typical duration of recent disk writes."
@@ -197,10 +197,10 @@ const (
 	helpReachable   = "1 if the server answers this leader."
 )
 
-// groupFaults sums up the faults of a host's groups that the host's status lacks.
+// groupFaults sums up those faults of a host's groups that raftgroups.Status does not report.
 type groupFaults struct {
 	hasStoreError bool
-	disputedIndex uint64             // the highest of any group
+	disputedIndex uint64             // the highest DisputedIndex of any group
 	fsm           map[string]float64 // the highest value of each of fsmMetrics that any group knows
 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 func TestMetrics(t *testing.T) {
-	c := of(3).replication(1, func(r *raft.Replication) { *r = raft.Replication{Phase: phaseUnreachable} }).
+	c := healthy(3).replication(1, func(r *raft.Replication) { *r = raft.Replication{Phase: phaseUnreachable} }).
 		change(2, func(s *raft.Status) {
 			s.Members[0].ID = "a \"b\"\\\n\xff"
 			s.LastIndex, s.WriteAge.Duration = 1766250000000001, 1500*time.Millisecond
@@ -19,7 +19,7 @@ func TestMetrics(t *testing.T) {
 		"# HELP raft_term The latest term that this server has seen. It grows with every election.\n# TYPE raft_term gauge\nraft_term 4\n",
 		"\nraft_has_leader 1\n", "\nraft_is_leader 1\n", "\nraft_last_index 1766250000000001\n", "\nraft_write_age_seconds 1.5\n", "\nraft_write_time_seconds 0.0025\n",
 		"\nraft_member_reachable{member=\"a \\\"b\\\"\\\\\\n\uFFFD\"} 0\nraft_member_reachable{member=\"n3\"} 1\n",
-		"\n# TYPE raft_member_behind gauge\nraft_member_behind{member=\"n3\"} 0\n", // nothing of the one that has not answered
+		"\n# TYPE raft_member_behind gauge\nraft_member_behind{member=\"n3\"} 0\n", // the member that has not answered has no sample
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing in\n%s", want, text)
@@ -27,13 +27,13 @@ func TestMetrics(t *testing.T) {
 	}
 	for _, unknown := range []string{"raft_snapshot_index", "raft_leader_contact_seconds", "raft_member_snapshot_bytes"} {
 		if strings.Contains(text, unknown) {
-			t.Errorf("%s is not known, and yet in\n%s", unknown, text)
+			t.Errorf("%s has no known value, but is exported in\n%s", unknown, text)
 		}
 	}
 	seen := map[string]bool{}
 	for line := range strings.Lines(text) {
 		if name, ok := strings.CutPrefix(line, "# TYPE "); ok && seen[name] {
-			t.Errorf("twice: %s", name)
+			t.Errorf("a metric is declared twice: %s", name)
 		} else if ok {
 			seen[name] = true
 		}

@@ -12,8 +12,8 @@ import (
 //go:embed *.html
 var templateFiles embed.FS
 
-// The templates of the status pages of a cluster and of a host. page.html is the frame of both, with the style
-// and the script.
+// clusterTemplate and hostTemplate render the status pages of a cluster and of a host. page.html is the frame of both,
+// with the style and the script.
 var (
 	clusterTemplate = template.Must(template.ParseFS(templateFiles, "page.html", "page_cluster.html"))
 	hostTemplate    = template.Must(template.ParseFS(templateFiles, "page.html", "page_host.html"))
@@ -72,7 +72,8 @@ func newPage(r Report) page {
 	return p
 }
 
-// backquoted matches a command in advice. Its boundaries keep a backquote in an ID from passing for one.
+// backquoted matches a command in backquotes within advice. The \B at both ends keeps a backquote inside a server's ID
+// from starting or ending a match.
 var backquoted = regexp.MustCompile("\\B`[^`\\s][^`]*`\\B")
 
 // phrasesOf splits each line of advice into prose and commands.
@@ -99,5 +100,5 @@ func servePage(w http.ResponseWriter, t *template.Template, content any) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Content-Security-Policy",
 		fmt.Sprintf("default-src 'none'; connect-src 'self'; style-src 'unsafe-inline'; script-src 'nonce-%s'", nonce))
-	t.Execute(w, map[string]any{"Content": content, "Nonce": nonce}) // fails only if the client has gone
+	t.Execute(w, map[string]any{"Content": content, "Nonce": nonce}) // this fails only if the client has disconnected
 }

@@ -15,7 +15,7 @@ func (m *meter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// showProgress prints a line such as "12 MB sent in 4 s" now and then, and a last one when end is called.
+// showProgress periodically prints a line such as "12 MB sent in 4 s", and prints a last line when end is called.
 func (j *archiveJob) showProgress(verb string) (end func()) {
 	began, ended := time.Now(), make(chan struct{})
 	show := func() {

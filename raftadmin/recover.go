@@ -27,16 +27,16 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	var opts options
 	f := c.flagsOf(name)
 	opts.addRaftFlags(f)
-	yes := f.Bool("yes", false, "do it: the server that has most is alone from its next start on")
-	f.StringVar(&id, "id", "", "the `ID` of the server that has most, if its files don't say it")
+	yes := f.Bool("yes", false, "carry out the recovery: the server with the most complete log becomes the only member")
+	f.StringVar(&id, "id", "", "the `ID` of the server with the most complete log, if its files do not record the ID")
 	if err := parse(f, args); err != nil {
 		return 2, err
 	}
 	if f.NArg() == 0 {
-		return 2, errors.New("from what? name the directories of all servers that are left")
+		return 2, errors.New("DIR is missing: name the directories of all surviving servers")
 	}
 	if i := slices.IndexFunc(f.Args(), isArchive); i >= 0 {
-		return 2, fmt.Errorf("%s is a backup, and this command takes the directories of servers: start a new cluster, and run raftctl restore", f.Arg(i))
+		return 2, fmt.Errorf("%s is a backup, but this command takes the directories of servers: start a new cluster, and run raftctl restore", f.Arg(i))
 	}
 	if opts.group == "" && slices.ContainsFunc(f.Args(), isHostDir) {
 		if id != "" {
@@ -52,11 +52,11 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if r.kind == layout.HashiWAL {
-		return 2, fmt.Errorf("nothing is changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
-			"such as a file peers.json, or take the log over with raftwal.Move first", r.log, r.self.ID)
+		return 2, fmt.Errorf("nothing was changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
+			"such as a file peers.json, or convert the log with raftwal.Move first", r.log, r.self.ID)
 	}
 	if !*yes {
-		fmt.Fprintf(c.out, "Nothing is changed yet. If the others are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags()+r.idFlag(), operands(r.path))
+		fmt.Fprintf(c.out, "Nothing was changed yet. If the other servers are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags()+r.idFlag(), operands(r.path))
 		return 0, nil
 	}
 	client, err := newRaftClient(&opts, nil)
@@ -77,24 +77,25 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if opts.group != "" {
-		fmt.Fprintf(c.out, "%s leads the group alone at its next start. Its other hosts must not open their old copy. "+
-			"Copy their files, which alone may have the lost writes, then call Host.Remove and Host.Join there.\n", r.self.ID)
+		fmt.Fprintf(c.out, "%s will be the group's only member at its next start. The other hosts must not open their old copy. "+
+			"Copy their files, which may be the only copy of the lost writes, then call Host.Remove and Host.Join on them.\n", r.self.ID)
 		return 0, nil
 	}
-	fmt.Fprintf(c.out, "%s leads alone at its next start. Start the others on empty directories only, never on what they had. "+
-		"Keep their old directories, which alone may have the lost writes.\n", r.self.ID)
+	fmt.Fprintf(c.out, "%s will be the only member at its next start. Start the other servers on empty directories only, never on their old data. "+
+		"Keep their old directories, which may be the only copy of the lost writes.\n", r.self.ID)
 	return 0, nil
 }
 
-// refuseUnchecked returns the error for a directory that may have more than the others, or may be damaged.
+// refuseUnchecked returns the error for a directory that raftctl could not check in full. Such a directory may have the
+// most complete log, or may be damaged.
 func refuseUnchecked(path, parts string) error {
-	return fmt.Errorf("nothing is changed: %s is not checked (%s), so raftctl can't tell which server has most. "+
+	return fmt.Errorf("nothing was changed: %s was not checked in full (%s), so raftctl can't tell which server has the most complete log. "+
 		"Recover with the service's own means, which call raft.RecoverCluster on its stores", path, parts)
 }
 
 func refuseForAlive(alive []string) error {
-	return fmt.Errorf("nothing is changed: %s. Two clusters would go on from the same data. "+
-		"If most servers can run again start them, else stop those that do", strings.Join(alive, "; "))
+	return fmt.Errorf("nothing was changed: %s. A recovery now would create two clusters from the same data. "+
+		"If a majority of the servers can run again, start them; otherwise stop the servers that still run", strings.Join(alive, "; "))
 }
 
 // recovery describes a surviving server's directory from which a cluster that has lost its majority could
@@ -128,14 +129,14 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 		case l.isPart && l.plan.LastIndex == 0 && l.term > 0 && !l.isDamaged():
 			return nil, refuseUnchecked(path, "the snapshots are not beside the log")
 		case l.unsalvageable != nil:
-			fmt.Fprintf(t, "%s\t%s\t\tis damaged: raftctl inspect says how. It %s\n", path, cmp.Or(l.id, "?"), l.describeSalvage())
+			fmt.Fprintf(t, "%s\t%s\t\tdamaged (see raftctl inspect); the directory %s\n", path, cmp.Or(l.id, "?"), l.describeSalvage())
 		case l.isDamaged():
-			fmt.Fprintf(t, "%s\t%s\t%d\tis damaged: raftctl inspect says how. It %s\n", path, cmp.Or(l.id, "?"), l.plan.LastTerm, l.describeSalvage())
+			fmt.Fprintf(t, "%s\t%s\t%d\tdamaged (see raftctl inspect); the directory %s\n", path, cmp.Or(l.id, "?"), l.plan.LastTerm, l.describeSalvage())
 			all = append(all, recovery{inspection: l, path: path})
 		case l.plan.LastIndex == 0:
-			fmt.Fprintf(t, "%s\t%s\t\thas nothing\n", path, cmp.Or(l.id, "?"))
+			fmt.Fprintf(t, "%s\t%s\t\thas no entries\n", path, cmp.Or(l.id, "?"))
 		default:
-			fmt.Fprintf(t, "%s\t%s\t%d\t%d%s\n", path, cmp.Or(l.id, "?"), l.plan.LastTerm, l.plan.LastIndex, at(l.written))
+			fmt.Fprintf(t, "%s\t%s\t%d\t%d%s\n", path, cmp.Or(l.id, "?"), l.plan.LastTerm, l.plan.LastIndex, writtenAt(l.written))
 			all = append(all, recovery{inspection: l, path: path})
 		}
 	}
@@ -143,33 +144,33 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 	if len(all) == 0 {
 		return nil, errors.New("none of these directories can be used: keep them, start a new cluster, and restore a backup into it")
 	}
-	most, err := chooseAmong(all, id)
+	best, err := chooseAmong(all, id)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.describeLoss(most, all); err != nil {
+	if err := c.describeLoss(best, all); err != nil {
 		return nil, err
 	}
-	warning, err := most.checkState(all)
+	warning, err := best.checkState(all)
 	if warning != "" {
 		fmt.Fprintln(c.out, warning)
 	}
-	return most, err
+	return best, err
 }
 
 // chooseAmong returns the directory with the most up-to-date log. id is the value of the -id flag.
 func chooseAmong(all []recovery, id raft.ServerID) (*recovery, error) {
-	most := slices.MaxFunc(all, func(a, b recovery) int {
+	best := slices.MaxFunc(all, func(a, b recovery) int {
 		return cmp.Or(cmp.Compare(a.plan.LastTerm, b.plan.LastTerm), cmp.Compare(a.plan.LastIndex, b.plan.LastIndex),
 			cmp.Compare(a.trust(), b.trust()), cmp.Compare(len(b.problems), len(a.problems)))
 	})
-	if err := checkOneHistory(all, &most); err != nil {
+	if err := checkOneHistory(all, &best); err != nil {
 		return nil, err
 	}
-	if err := most.identify(id); err != nil {
+	if err := best.identify(id); err != nil {
 		return nil, err
 	}
-	return &most, nil
+	return &best, nil
 }
 
 // identify sets r.self to the member that owns the directory. id is the value of the -id flag.
@@ -186,21 +187,22 @@ func (r *recovery) identify(id raft.ServerID) error {
 		members = append(members, string(s.ID))
 	}
 	if cmp.Or(r.id, id) == "" {
-		return fmt.Errorf("%s has most, and its files don't say whose it is: name its server by -id, one of %s", r.path, strings.Join(members, ", "))
+		return fmt.Errorf("%s has the most complete log, but does not record its server's ID. Pass -id with one of %s", r.path, strings.Join(members, ", "))
 	}
-	return fmt.Errorf("%s is no member of the cluster that %s names: %s", cmp.Or(r.id, id), r.path, strings.Join(members, ", "))
+	return fmt.Errorf("%s is not a member of the cluster in %s, whose members are %s", cmp.Or(r.id, id), r.path, strings.Join(members, ", "))
 }
 
-// countSurvivors returns the sorted members whose data is lost, and how many of the voters still have theirs.
-func countSurvivors(most *recovery, all []recovery) (lost []string, left, voters int) {
+// countSurvivors returns the sorted IDs of the members whose data is lost, the number of voters that still have their
+// data, and the number of all voters.
+func countSurvivors(best *recovery, all []recovery) (lost []string, left, voters int) {
 	whole := slices.DeleteFunc(slices.Clone(all), func(r recovery) bool { return r.isDamaged() })
 	for _, r := range whole {
-		if r.id == "" && r.path != most.path {
+		if r.id == "" && r.path != best.path {
 			left++ // the directory records no ID: assume that it belongs to another voter
 		}
 	}
-	for _, s := range most.plan.Configuration.Servers {
-		isThere := s.ID == most.self.ID && !most.isDamaged() || slices.ContainsFunc(whole, func(r recovery) bool { return r.id == s.ID })
+	for _, s := range best.plan.Configuration.Servers {
+		isThere := s.ID == best.self.ID && !best.isDamaged() || slices.ContainsFunc(whole, func(r recovery) bool { return r.id == s.ID })
 		if !isThere {
 			lost = append(lost, string(s.ID))
 		}
@@ -217,21 +219,21 @@ func countSurvivors(most *recovery, all []recovery) (lost []string, left, voters
 
 // describeLoss prints which entries a recovery loses. It returns an error if a majority of the voters still have
 // their data, so that no recovery is needed.
-func (c *command) describeLoss(most *recovery, all []recovery) error {
-	lost, left, voters := countSurvivors(most, all)
+func (c *command) describeLoss(best *recovery, all []recovery) error {
+	lost, left, voters := countSurvivors(best, all)
 	if left > voters/2 {
 		return fmt.Errorf("%d of %d voters have their data: start them as they are, and nothing is lost", left, voters)
 	}
 	since := ""
-	if !most.written.IsZero() && !most.isDamaged() {
-		since = ", which is from " + most.written.UTC().Format(time.DateTime) + " UTC"
+	if !best.written.IsZero() && !best.isDamaged() {
+		since = " (written at " + best.written.UTC().Format(time.DateTime) + " UTC)"
 	}
-	fmt.Fprintf(c.out, "%s has most. What %s had beyond entry %d%s, is lost, acknowledged or not.\n", most.self.ID, and(lost), most.plan.LastIndex, since)
-	if last := slices.MaxFunc(all, func(a, b recovery) int { return cmp.Compare(a.last, b.last) }); last.isDamaged() && last.last > most.plan.LastIndex {
-		fmt.Fprintf(c.out, "The recovery loses %s, which %s has had.\n", entryRange(most.plan.LastIndex+1, last.last), last.path)
+	fmt.Fprintf(c.out, "%s has the most complete log. Any entries that %s had after entry %d%s are lost, even if they were acknowledged.\n", best.self.ID, and(lost), best.plan.LastIndex, since)
+	if last := slices.MaxFunc(all, func(a, b recovery) int { return cmp.Compare(a.last, b.last) }); last.isDamaged() && last.last > best.plan.LastIndex {
+		fmt.Fprintf(c.out, "The recovery loses %s, which %s had before it was damaged.\n", entryRange(best.plan.LastIndex+1, last.last), last.path)
 	}
-	if most.isDamaged() {
-		fmt.Fprintf(c.out, "The recovery replaces the log in %s by its intact part, and keeps the damaged files.\n", most.path)
+	if best.isDamaged() {
+		fmt.Fprintf(c.out, "The recovery replaces the log in %s by its intact part, and keeps the damaged files.\n", best.path)
 	}
 	return nil
 }
@@ -244,7 +246,7 @@ func findAlive(trans raft.Transport, plan *raft.RecoveryPlan) (alive []string) {
 	defer cancel()
 	answers := make(chan string)
 	for _, s := range members {
-		go func() { answers <- describeLife(ctx, trans, s, plan) }()
+		go func() { answers <- probeMember(ctx, trans, s, plan) }()
 	}
 	for range members {
 		if a := <-answers; a != "" {
@@ -255,9 +257,9 @@ func findAlive(trans raft.Transport, plan *raft.RecoveryPlan) (alive []string) {
 	return alive
 }
 
-// describeLife probes a member's address and returns a phrase saying that a process still runs there. It
+// probeMember probes a member's address and returns a phrase saying that a process still runs there. It
 // returns "" if the member is down or has no data, or if an unrelated cluster has taken its address.
-func describeLife(ctx context.Context, trans raft.Transport, s raft.Server, plan *raft.RecoveryPlan) string {
+func probeMember(ctx context.Context, trans raft.Transport, s raft.Server, plan *raft.RecoveryPlan) string {
 	status, err := raft.AskStatus(ctx, trans, s.Address)
 	switch {
 	case err == nil:
@@ -271,7 +273,7 @@ func describeLife(ctx context.Context, trans raft.Transport, s raft.Server, plan
 	}
 }
 
-// describeRunning is describeLife for a member's address at which a server has reported its status.
+// describeRunning is like probeMember, for the case that a server at the member's address has reported its status.
 func describeRunning(status *raft.Status, s raft.Server, plan *raft.RecoveryPlan) string {
 	switch {
 	case status.LastIndex == 0:
@@ -294,7 +296,7 @@ func isListening(address raft.ServerAddress) bool {
 }
 
 func describeListener(s raft.Server) string {
-	return fmt.Sprintf("something takes connections at %s, the address of %s, and does not answer", s.Address, s.ID)
+	return fmt.Sprintf("a process accepts connections at %s, the address of %s, but does not answer", s.Address, s.ID)
 }
 
 // run appends a configuration with r.self as the only member to the server's log.

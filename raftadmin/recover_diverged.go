@@ -8,21 +8,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file keeps raftctl recover from spreading a diverged state unnoticed. The recovered server's state becomes that of
-// all others, and its mark ends.
+// This file keeps raftctl recover from spreading a diverged state unnoticed. After a recovery, all other servers copy
+// the recovered server's state, and that server is no longer marked as diverged.
 
-// checkMark reads the value of the stable key Diverged.
+// checkMark decodes the stable value Diverged, with which a comparison marks a server whose state differs, and records
+// it in l.
 func (l *inspection) checkMark(value string) {
 	var mark *raft.Comparison
 	if err := json.Unmarshal([]byte(value), &mark); err != nil && value != "" {
 		l.problem("Diverged: %w", err)
 	} else if mark != nil {
 		l.divergedAt = mark.Index
-		l.notes = append(l.notes, fmt.Sprintf("its state has differed from the majority's at entry %d", mark.Index))
+		l.notes = append(l.notes, fmt.Sprintf("the server's state differed from the majority's at entry %d", mark.Index))
 	}
 }
 
-// trust ranks a directory among those with equal logs.
+// trust returns 0 for the directory of a diverged server and 1 for any other. It breaks ties between directories with
+// equal logs.
 func (l *inspection) trust() int {
 	if l.divergedAt > 0 {
 		return 0
@@ -30,15 +32,16 @@ func (l *inspection) trust() int {
 	return 1
 }
 
-// checkState returns a warning if the chosen directory is that of a diverged server. If another directory is not, the
-// operator has to choose between the later writes and the agreed state, so the result is an error.
+// checkState returns a warning if the chosen directory belongs to a diverged server. If a directory of a server that has
+// not diverged was named too, it returns an error instead, because the operator must choose between the later writes and
+// the agreed state.
 func (r *recovery) checkState(all []recovery) (warning string, err error) {
 	if r.divergedAt == 0 {
 		return "", nil
 	}
-	finding := fmt.Sprintf("%s has differed from the majority's at entry %d", r.path, r.divergedAt)
+	finding := fmt.Sprintf("%s differed from the majority's at entry %d", r.path, r.divergedAt)
 	if !slices.ContainsFunc(all, func(other recovery) bool { return other.divergedAt == 0 }) {
-		return fmt.Sprintf("The state in %s, and a recovery gives it to all servers. Consider restoring a backup afterwards.", finding), nil
+		return fmt.Sprintf("The state in %s, and a recovery copies that state to all servers. Consider restoring a backup afterwards.", finding), nil
 	}
 	return "", fmt.Errorf("the state in %s, so choose: leave that directory out, and lose its later writes, "+
 		"or keep them and its state with: raftctl recover%s %s", finding, flagText("group", r.group), operands(r.path))

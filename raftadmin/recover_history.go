@@ -7,15 +7,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file checks that the directories given to raftctl recover have one history. Indexes and terms of different
-// histories can't be compared, and their servers form no majority together.
+// This file checks that the directories given to raftctl recover come from the same history of one cluster. Indexes and
+// terms of different histories can't be compared, and servers of different histories don't form a majority together.
 
-// recoveryLeap is less than any rise of the term by a recovery, and more than elections ever add to it.
+// recoveryLeap is the increase of the term that reveals a recovery. Every recovery raises the term by more than this,
+// and elections never add that much.
 const recoveryLeap = 1 << 22
 
-// checkOneHistory returns an error if the directories are from both sides of a recovery, or of several clusters. most is
-// the one with the latest entry.
-func checkOneHistory(all []recovery, most *recovery) error {
+// checkOneHistory returns an error if some directories are from before a recovery and some from after it, or if they
+// belong to different clusters. best is the directory with the latest entry.
+func checkOneHistory(all []recovery, best *recovery) error {
 	var before, after []string
 	for _, r := range all {
 		if slices.ContainsFunc(all, func(later recovery) bool { return precedesRecovery(&r.plan, &later.plan) }) {
@@ -25,27 +26,27 @@ func checkOneHistory(all []recovery, most *recovery) error {
 		}
 	}
 	if len(before) > 0 {
-		return fmt.Errorf("nothing is changed: %s from before a recovery, and %s from after it. Go on with the latter, and name only those. "+
-			"Start no server on the former, but keep them: they may have the only copy of writes that the recovery has lost",
+		return fmt.Errorf("nothing was changed: %s from before a recovery, and %s from after it. Name only the directories from after the recovery. "+
+			"Start no server on the older directories, but keep them: they may have the only copy of writes that the recovery has lost",
 			subject(before, "is", "are"), and(after))
 	}
 	for i, a := range all {
 		for _, b := range all[:i] {
 			if areApart(&a.plan, &b.plan) {
-				return fmt.Errorf("nothing is changed: %s%s and %s%s belong to different clusters, or were recovered separately. "+
+				return fmt.Errorf("nothing was changed: %s%s and %s%s belong to different clusters, or were recovered separately. "+
 					"Name the directories of one cluster, and keep the others", b.path, inParentheses(b.plan.Cluster), a.path, inParentheses(a.plan.Cluster))
 			}
 		}
-		if hasForcedMembers(&a.plan, &most.plan) || hasForcedMembers(&most.plan, &a.plan) {
-			return fmt.Errorf("nothing is changed: %s and %s disagree on the members, so one is from before a recovery and one from after it. "+
-				"Name the directories of one side, and keep the others; raftctl inspect shows the members", a.path, most.path)
+		if hasForcedMembers(&a.plan, &best.plan) || hasForcedMembers(&best.plan, &a.plan) {
+			return fmt.Errorf("nothing was changed: %s and %s disagree on the members, so one is from before a recovery and one from after it. "+
+				"Name only the directories from before it or only those from after it, and keep the others; raftctl inspect shows the members", a.path, best.path)
 		}
 	}
 	return nil
 }
 
-// precedesRecovery reports whether a is from before a recovery that b has come out of. Without IDs, the leap of the term
-// shows it, except between servers that were each recovered alone.
+// precedesRecovery reports whether directory a is from before a recovery and directory b from after it. Without cluster
+// IDs it relies on the jump of the term, which does not work for two servers that were each recovered alone.
 func precedesRecovery(a, b *raft.RecoveryPlan) bool {
 	if a.Cluster != 0 && b.Cluster != 0 {
 		return a.Cluster == b.FormerCluster
@@ -68,8 +69,9 @@ func shareMember(a, b *raft.RecoveryPlan) bool {
 	})
 }
 
-// hasForcedMembers reports whether the snapshot of a covers the latest configuration of b, and has other members. Only
-// RecoverCluster with an FSM does that: it keeps the ID and the term, and dates its configuration from the first entry.
+// hasForcedMembers reports whether the snapshot of a is at least as new as the latest configuration of b, but lists
+// different members. Only RecoverCluster with an FSM causes that: it keeps the cluster ID and the term, and gives its
+// configuration the index 1.
 func hasForcedMembers(a, b *raft.RecoveryPlan) bool {
 	if a.ConfigurationIndex != 1 || a.SnapshotIndex < max(1, b.ConfigurationIndex) {
 		return false

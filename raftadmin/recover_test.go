@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Two of three servers are lost. Two commands, and there is a cluster of three again with all that the third one had. While
-// another server runs nothing is changed.
+// After two of three servers are lost, raftctl recover lets the survivor form a new cluster of three with all its
+// entries. The command refuses while another server runs, or while a majority has its data.
 func TestRecover(t *testing.T) {
 	for _, kind := range []string{"wal", "bolt"} {
 		t.Run(kind, func(t *testing.T) {
@@ -56,25 +56,25 @@ func TestRecover(t *testing.T) {
 			must(t, nodes[0].WaitApplied(ctx, last))
 			stop(t, nodes[0])
 			if text := call(2, "-yes", dirs[0]); !strings.Contains(text, "n2 runs") || !strings.Contains(text, "n3 runs") {
-				t.Errorf("others run: %s", text)
+				t.Errorf("the refusal does not name the running servers n2 and n3: %s", text)
 			}
 			stop(t, nodes[1])
 			stop(t, nodes[2])
 			if text := call(2, "-yes", dirs[0], dirs[1]); !strings.Contains(text, "start them as they are") {
-				t.Errorf("two of three are there: %s", text)
+				t.Errorf("recover does not advise starting the two surviving servers: %s", text)
 			}
 			must(t, os.RemoveAll(dirs[1]))
 			must(t, os.RemoveAll(dirs[2]))
 
-			if text := call(0, dirs[0]); !strings.Contains(text, "What n2 and n3 had") {
-				t.Errorf("it does not say what is lost: %s", text)
+			if text := call(0, dirs[0]); !strings.Contains(text, "entries that n2 and n3 had") {
+				t.Errorf("recover does not say which entries are lost: %s", text)
 			}
 			hung, err := net.Listen("tcp", join[2])
 			must(t, err)
 			text := call(2, "-yes", dirs[0])
 			must(t, hung.Close())
-			if !strings.Contains(text, "takes connections at "+join[2]) {
-				t.Errorf("a server hangs: %s", text)
+			if !strings.Contains(text, "accepts connections at "+join[2]) {
+				t.Errorf("the refusal does not name the server that hangs: %s", text)
 			}
 			call(0, "-yes", dirs[0])
 			must(t, os.MkdirAll(dirs[1], 0o700))
@@ -88,20 +88,21 @@ func TestRecover(t *testing.T) {
 					}
 				}
 				if ctx.Err() != nil {
-					t.Fatalf("the others are no members: %+v", nodes[0].GetConfiguration().Configuration())
+					t.Fatalf("the other servers have not become voters: %+v", nodes[0].GetConfiguration().Configuration())
 				}
 			}
 			_, last, err = nodes[2].Propose(ctx, []byte("a new entry"))
 			must(t, err)
 			must(t, nodes[2].WaitApplied(ctx, last))
 			if got := fmt.Sprintf("%s", fsms[2].Logs()); !strings.Contains(got, "entry 0") || !strings.Contains(got, "entry 9") {
-				t.Errorf("the cluster has %s", got)
+				t.Errorf("the recovered cluster lacks entries: it has %s", got)
 			}
 		})
 	}
 }
 
-// Of several directories that with the newest term is taken, and only a member can be alone.
+// Among several directories, raftctl recover chooses the most complete log. It rejects a wrong -id and missing
+// directories, and changes nothing without -yes.
 func TestRecoverChooses(t *testing.T) {
 	short, long := disk{store: "wal", entries: 50}.make(t), disk{store: "bolt", entries: 60, snapshot: 40, deleted: 20}.make(t)
 	for _, tt := range []struct {
@@ -112,7 +113,7 @@ func TestRecoverChooses(t *testing.T) {
 		{[]string{short, long}, 0, "recover -yes " + long},
 		{[]string{"-id", "n2", long}, 2, "is the directory of n1"},
 		{[]string{filepath.Join(short, "nothing")}, 2, "no such file"},
-		{nil, 2, "from what?"},
+		{nil, 2, "DIR is missing"},
 	} {
 		before := contents(t, short)
 		var out bytes.Buffer

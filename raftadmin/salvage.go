@@ -20,7 +20,8 @@ import (
 
 // This file finds the intact part of a damaged directory, and replaces the log by a copy of that part.
 
-// readRemains opens the readable parts of a damaged log. Of a BoltDB file that does not open there are none.
+// readRemains opens the readable parts of a damaged log. For a BoltDB file that does not open, it returns an empty
+// store.
 func (l *inspection) readRemains() (logStore, error) {
 	switch {
 	case l.isOpen:
@@ -40,8 +41,8 @@ func (l *inspection) intactPrefix(remains logStore) *salvage.Prefix {
 	return salvage.IntactPrefix(remains, *l.whole[0])
 }
 
-// planSalvage names the damaged entries of a log that does not open. It sets l.plan to the state that a recovery can save,
-// or returns the reason why there is none.
+// planSalvage sets l.plan to the state that a recovery can save from damaged files, or returns the reason why nothing
+// can be saved. If the log does not open, planSalvage also records which entries are damaged.
 func (l *inspection) planSalvage() error {
 	switch {
 	case l.log == "":
@@ -91,7 +92,7 @@ func (l *inspection) describeSalvage() string {
 	case l.last > kept:
 		return fmt.Sprintf("is intact up to entry %d, without %s", kept, entryRange(kept+1, l.last))
 	default:
-		return fmt.Sprintf("is intact up to entry %d, and no later entry has left a trace", kept)
+		return fmt.Sprintf("is intact up to entry %d, and shows no sign of later entries", kept)
 	}
 }
 
@@ -118,7 +119,8 @@ func (r *recovery) salvage() (originals string, err error) {
 		}
 		defer unlock()
 	}
-	// The logs are two levels down, where no later command takes them for the server's.
+	// The old and the new log are kept two directories down, so that no later command mistakes them for the server's
+	// log.
 	work, err := os.MkdirTemp(dir, "damaged-"+time.Now().UTC().Format("20060102-150405")+"-")
 	if err != nil {
 		return "", err
@@ -129,7 +131,7 @@ func (r *recovery) salvage() (originals string, err error) {
 		err = r.recoverCopy(copied, filepath.Base(log))
 	}
 	if err != nil {
-		return "", errors.Join(fmt.Errorf("nothing is changed: %w", err), os.RemoveAll(work))
+		return "", errors.Join(fmt.Errorf("nothing was changed: %w", err), os.RemoveAll(work))
 	}
 	if r.kind == layout.Bolt {
 		err = replaceFiles(dir, copied, originals, filepath.Base(log))
@@ -143,8 +145,8 @@ func (r *recovery) salvage() (originals string, err error) {
 	return originals, nil
 }
 
-// recoverCopy writes the intact part of the log to a new store in dir, and recovers the server there. name is that of a
-// BoltDB file.
+// recoverCopy writes the intact part of the log to a new store in dir, and runs the recovery on that store. name is the
+// file name to use if the store is BoltDB.
 func (r *recovery) recoverCopy(dir, name string) error {
 	remains, err := r.readRemains()
 	if err != nil {
@@ -195,8 +197,8 @@ func (s *stored) stableKeys() (keys []string, err error) {
 	return keys, err
 }
 
-// replaceWAL replaces the files of raftwal in dir by those in copied. The new mark comes first, so that no server takes
-// the directory for an empty log if a crash interrupts this.
+// replaceWAL replaces the raftwal files in dir with the files in copied. It moves the new mark file first, so that no
+// server mistakes the directory for an empty log if a crash interrupts the moves.
 func replaceWAL(dir, copied, originals string) error {
 	var segments []string
 	for _, d := range []string{dir, copied} {

@@ -15,10 +15,10 @@ type side struct {
 	answers []answer       // each has a status
 }
 
-// splitByCluster returns the answers about the cluster that the operator means, and the other clusters that have
-// answered. Failed requests and servers that have never been in a cluster count as the former's.
+// splitByCluster separates the answers of the cluster that the operator means from the answers of other clusters. Failed
+// requests, and servers that have never been in a cluster, count as part of the operator's cluster.
 //
-// The order of the answers plays no part, because the first address may be the wrong one.
+// The result does not depend on the order of the answers, because the first address may be the wrong one.
 func splitByCluster(answers []answer) (own []answer, others []*side) {
 	var placed []answer
 	for _, a := range answers {
@@ -36,8 +36,8 @@ func splitByCluster(answers []answer) (own []answer, others []*side) {
 	return append(sides[0].answers, own...), sides[1:]
 }
 
-// sidesOf groups answers by cluster ID. A server without an ID joins a side with which it has a member in common,
-// preferably one with its leader.
+// sidesOf groups answers by cluster ID. A server without a cluster ID is put with a cluster that shares a member with
+// it, preferably a cluster that has the same leader.
 func sidesOf(answers []answer) (sides []*side) {
 	slices.SortStableFunc(answers, func(a, b answer) int { // servers with an ID come first
 		return cmp.Or(cmp.Compare(b.status.Cluster, a.status.Cluster), cmp.Compare(a.address, b.address))
@@ -55,7 +55,7 @@ func sidesOf(answers []answer) (sides []*side) {
 	return sides
 }
 
-// admits reports whether a server can be of this side's cluster.
+// admits reports whether the server with the given status can belong to the cluster s.
 func (s *side) admits(status *raft.Status) bool {
 	if status.Cluster != 0 {
 		return status.Cluster == s.cluster
@@ -74,7 +74,8 @@ func hasSameLeader(a, b *raft.Status) bool {
 	return a.Leader.ID == b.Leader.ID && a.Leader.Address == b.Leader.Address && a.Leader.Term == b.Leader.Term
 }
 
-// rank returns the side's claim to be the cluster that the operator means, the weightiest reason first.
+// rank returns scores for how likely s is the cluster that the operator means. The scores are compared in order, the
+// most important first.
 func (s *side) rank(all []answer) []int {
 	number := map[bool]int{true: 1}
 	return []int{number[s.isNamed() || s.isListed(all)], number[s.works()], len(s.answers), number[s.isNamed()]}
@@ -84,8 +85,8 @@ func (s *side) isNamed() bool {
 	return slices.ContainsFunc(s.answers, func(a answer) bool { return a.isNamed })
 }
 
-// isListed reports whether the named servers list most of this side's addresses. A neighbouring cluster that has only
-// taken over one address is not meant, however large it is.
+// isListed reports whether the configurations of the servers that the operator has named contain most addresses of the
+// cluster s. That is false for a neighbouring cluster that has only taken over one address, however large it is.
 func (s *side) isListed(all []answer) bool {
 	members, listed := s.latest().Members, 0
 	for _, m := range members {
@@ -98,7 +99,7 @@ func (s *side) isListed(all []answer) bool {
 	return 2*listed > len(members)
 }
 
-// works reports whether the side has a leader, or enough voters to elect one.
+// works reports whether the cluster s has a leader, or enough answering voters to elect one.
 func (s *side) works() bool {
 	voters, present := 0, 0
 	for _, m := range s.latest().Members {
@@ -112,7 +113,7 @@ func (s *side) works() bool {
 	return 2*present > voters || s.latest().Leader.ID != ""
 }
 
-// latest returns the side's most up-to-date status.
+// latest returns the most up-to-date status that any server of the cluster s has reported.
 func (s *side) latest() *raft.Status {
 	latest := s.answers[0].status
 	for _, a := range s.answers {

@@ -61,16 +61,16 @@ func findStored(path, group string) (s stored, err error) {
 	case info.Name() == layout.LMDBName || info.Name() == layout.HashiWALName:
 		return findInDir(filepath.Dir(path))
 	case info.Mode().IsRegular() && isArchive(path):
-		return s, fmt.Errorf("%s is a backup, which has no log: start a new cluster, and give it the backup with raftctl restore", path)
+		return s, fmt.Errorf("%s is a backup, which has no log: start a new cluster, and restore the backup into it with raftctl restore", path)
 	case !info.Mode().IsRegular() || !layout.MayBeBoltLog(path):
-		return s, fmt.Errorf("%s is not checked: it is neither a log nor a backup that raftctl knows. Name the directory of the server", path)
+		return s, fmt.Errorf("%s was not checked: the file is neither a log nor a backup that raftctl knows. Name the directory of the server", path)
 	}
 	s = storedIn(filepath.Dir(path))
 	s.log, s.kind, s.isPart = path, layout.Bolt, s.snapshots == ""
 	return s, nil
 }
 
-// storedIn returns the files of a server whose directory is home, without the log.
+// storedIn returns the paths for a server whose directory is home. The caller fills in the log.
 func storedIn(home string) stored {
 	if exists(filepath.Join(home, snapshotsName)) {
 		return stored{home: home, snapshots: home}
@@ -97,16 +97,17 @@ func findInDir(dir string) (s stored, err error) {
 		dir, layout.BoltName, snapshotsName)
 }
 
-// withoutCopies drops Bolt files with names like raft.db.old, unless there is no other log.
+// withoutCopies drops BoltDB files with names like raft.db.old from logs, unless no other log remains.
 func withoutCopies(logs []layout.Log) []layout.Log {
-	rest := slices.DeleteFunc(slices.Clone(logs), func(l layout.Log) bool { return l.Kind == layout.Bolt && filepath.Ext(l.Path) != boltSuffix })
-	if len(rest) == 0 {
+	originals := slices.DeleteFunc(slices.Clone(logs), func(l layout.Log) bool { return l.Kind == layout.Bolt && filepath.Ext(l.Path) != boltSuffix })
+	if len(originals) == 0 {
 		return logs
 	}
-	return rest
+	return originals
 }
 
-// storedWith returns the files of the server that has its log among the logs in home.
+// storedWith returns the paths for a server whose directory is home, given the logs found there. It fails if there are
+// several logs.
 func storedWith(home string, logs []layout.Log) (stored, error) {
 	s, log, parent := storedIn(home), logs[0], filepath.Join(home, "..")
 	switch {
@@ -119,7 +120,7 @@ func storedWith(home string, logs []layout.Log) (stored, error) {
 	case log.Path == home && isHostDir(parent):
 		return s, fmt.Errorf("%s is the shared log of a host: name the directory above it", home)
 	case log.Kind == layout.LMDB && lmdbhook.Open == nil:
-		return s, fmt.Errorf("%s is not checked: it has its log in LMDB, which this program can't open: use a program that imports "+
+		return s, fmt.Errorf("%s was not checked: its log is in LMDB, which this program can't open: use a program that imports "+
 			"github.com/hashicorp/raft/raftmdb and calls raftadmin.Main, built with cgo", home)
 	case log.Path == home && s.snapshots == "":
 		s = storedIn(parent)
@@ -135,10 +136,10 @@ func exists(path string) bool {
 }
 
 // errInUse means that a running server holds an exclusive lock on the log.
-var errInUse = errors.New("is in use by a server that runs")
+var errInUse = errors.New("is in use by a running server")
 
 func (s *stored) inUse() error {
-	return fmt.Errorf("%s %w: ask that with raftctl status ADDR, or stop it first. A copy that is made meanwhile is of no use", s.log, errInUse)
+	return fmt.Errorf("%s %w: query the server with raftctl status ADDR, or stop it first. A copy made while the server runs is not usable", s.log, errInUse)
 }
 
 // readLog opens the log read-only. A raftwal.Store may be in use by a running server.
@@ -183,7 +184,8 @@ func (s *stored) readBolt(path string) (logStore, error) {
 
 // readHashiWAL opens a log of hashicorp/raft-wal read-only.
 func (s *stored) readHashiWAL() (logStore, error) {
-	// bbolt ends the process on a damaged page. An intact file passes the check of its pages, and then lacks the buckets of a log.
+	// The pages of the metadata file are verified first, because bbolt crashes the process on a damaged page. For an
+	// intact file, readBolt fails with ErrBucketNotFound, since the file is not a log.
 	meta, err := s.readBolt(filepath.Join(s.log, layout.HashiWALName))
 	if err == nil {
 		err = meta.Close()

@@ -8,18 +8,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file finds the servers that answer and must not be taken for members, and words the advice on them. Any of them
-// may have the only copy of acknowledged writes, so the advice never is to empty one.
+// This file finds the servers that answer but must not be treated as members, and builds the advice on them. Such a
+// server may have the only copy of acknowledged writes, so the advice is never to delete its data.
 
 // otherCluster is in the text of every error by which a server refuses another cluster.
 const otherCluster = "belongs to another cluster"
 
-// finding is a reason to distrust one or more servers.
+// finding is a reason why one or more servers must not be treated as members.
 type finding struct {
 	answers []answer
-	state   string // the reason in a few words, as they follow a server's ID
+	state   string // the reason in a few words, such as "is not a member", printed after the server's ID
 	advice  string
-	isRival bool // the server leads beside the cluster's leader
+	isRival bool // the server is a second leader besides the cluster's leader
 }
 
 // findStrangers returns the findings about other clusters, second leaders, servers with a member's ID, and servers that
@@ -34,17 +34,17 @@ func (v *view) findStrangers() (found []finding) {
 		case s == nil:
 			continue
 		case v.isRival(s):
-			f.state, f.isRival = "leads too", true
+			f.state, f.isRival = "is a second leader", true
 			f.advice = fmt.Sprintf("Two servers lead: %s at %s in term %d, and %s at %s in term %d. If this lasts, each may have writes that the other lacks: "+
 				"stop the one that clients should not use, with its followers, and keep their files.",
 				v.latest.Leader.ID, v.latest.Leader.Address, v.latest.Leader.Term, s.ID, a.address, s.Term)
-		case v.isTwin(a):
+		case v.hasDuplicateID(a):
 			f.state = "has the ID of another server"
 			f.advice = fmt.Sprintf("Two servers have the same ID, %s: the member at %s, and another at %s. Both would vote: %s, and keep its files.",
 				s.ID, v.member(s.ID).Address, a.address, stopAt(s, "at "+string(a.address)))
 		case s.LastIndex > 0 && v.member(s.ID) == nil && !v.wasRemoved(s):
-			f.state = "is no member"
-			f.advice = fmt.Sprintf("%s at %s is no member of this cluster: %s, and keep its files. It may be from before a recovery, and have the only copy of some writes.",
+			f.state = "is not a member"
+			f.advice = fmt.Sprintf("%s at %s is not a member of this cluster: %s, and keep its files. It may be from before a recovery, and have the only copy of some writes.",
 				s.ID, a.address, stopAt(s, "there"))
 		default:
 			continue
@@ -54,7 +54,7 @@ func (v *view) findStrangers() (found []finding) {
 	return found
 }
 
-// member returns the member with an ID, or nil.
+// member returns the member with the given ID, or nil.
 func (v *view) member(id raft.ServerID) *raft.Member {
 	if i := slices.IndexFunc(v.latest.Members, func(m raft.Member) bool { return m.ID == id }); i >= 0 {
 		return &v.latest.Members[i]
@@ -68,9 +68,9 @@ func (v *view) isRival(s *raft.Status) bool {
 	return s.Role == raft.RoleLeader && (!hasSameLeader(s, l) || l.Role == raft.RoleLeader && !s.Leader.Since.Equal(l.Leader.Since))
 }
 
-// isTwin reports whether a server has a member's ID, while that member runs at its configured address. A member that has
-// moved, or advertises another address than the configured one, is no twin.
-func (v *view) isTwin(a answer) bool {
+// hasDuplicateID reports whether the answering server has the ID of a member that also runs at its configured address. The
+// result is false for a member that has only moved, or that advertises another address than the configured one.
+func (v *view) hasDuplicateID(a answer) bool {
 	s := a.status
 	m := v.member(s.ID)
 	if m == nil || m.Address == s.Address || m.Address == a.address {
@@ -81,10 +81,11 @@ func (v *view) isTwin(a answer) bool {
 			return b.status.Address != s.Address
 		}
 	}
-	return s.Leader.ID == "" && m.Replication != nil && m.Replication.Phase != phaseUnreachable // the leader is heard by another
+	return s.Leader.ID == "" && m.Replication != nil && m.Replication.Phase != phaseUnreachable // the leader reaches a server with this ID, but it is not this server
 }
 
-// wasRemoved reports whether a server that is no member is known to share the cluster's history.
+// wasRemoved reports whether a server that is not a member is known to have been one, because it shares the cluster's ID
+// or leader.
 func (v *view) wasRemoved(s *raft.Status) bool {
 	if s.Cluster == v.cluster && (s.Cluster != 0 || s.Role == raft.RoleRemoved) {
 		return true
@@ -102,7 +103,7 @@ func (v *view) foreignAt(address raft.ServerAddress) *side {
 	return nil
 }
 
-// isRefused reports whether the leader and a member refuse each other for their cluster IDs.
+// isRefused reports whether the leader and a member refuse each other because their cluster IDs differ.
 func isRefused(r *raft.Replication) bool {
 	return r != nil && r.Phase == phaseUnreachable && strings.Contains(r.LastError, otherCluster)
 }
@@ -125,7 +126,7 @@ func locate(answers []answer) (names []string) {
 	return slices.Compact(names)
 }
 
-// stopAt returns the advice to stop a server. place says which one, such as "there".
+// stopAt returns the advice to stop a server. place says where the server runs, such as "there" or "at 10.0.0.1:7000".
 func stopAt(s *raft.Status, place string) string {
 	if s.Group != "" { // the process runs other groups too
 		return "shut this group's node down " + place
@@ -137,8 +138,8 @@ func stopAt(s *raft.Status, place string) string {
 func (v *view) adviseOtherCluster(s *side) string {
 	advice := subject(locate(s.answers), "belongs", "belong") + " to another cluster" + inParentheses(s.cluster)
 	if s.works() {
-		return advice + ", which works too. Check the addresses. If one of the two clusters is a recovery of the other, stop the servers from before the recovery. " +
-			"Otherwise such a server is no member of this cluster: " + stopAt(s.latest(), "there") + " only if it should not run at all. " +
+		return advice + ", which is also running. Check the addresses. If one of the two clusters is a recovery of the other, stop the servers from before the recovery. " +
+			"Otherwise such a server is not a member of this cluster: " + stopAt(s.latest(), "there") + " only if it should not run at all. " +
 			"Keep all files: each cluster may have the only copy of some writes."
 	}
 	advice += ". If the address is right, " + stopAt(s.latest(), "there") + ", and keep its files: they may be the only copy of that cluster's writes."
@@ -150,9 +151,10 @@ func (v *view) adviseOtherCluster(s *side) string {
 	return advice
 }
 
-// adviseLockOut returns the way out of the one refusal that can be wrong.
+// adviseLockOut returns the advice for a real member that is wrongly refused as a server of another cluster, because it
+// was down while the cluster ID changed.
 func adviseLockOut(id raft.ServerID) string {
-	return fmt.Sprintf("If %s is the right server, and was down while its cluster drew a new ID, copy its files and start it once with ClusterIDDisabled: "+
+	return fmt.Sprintf("If %s is the right server, and was down while its cluster got a new ID, copy its files and start it once with ClusterIDDisabled: "+
 		"the leader then overwrites its data.", id)
 }
 
@@ -175,13 +177,14 @@ func (r *Report) addFindings(found []finding) {
 	if len(found) == 1 && len(all) == 1 {
 		r.Summary += fmt.Sprintf(" %s %s.", locate(all)[0], found[0].state)
 	} else {
-		r.Summary += " " + subject(locate(all), "is", "are") + " not of this cluster."
+		r.Summary += " " + subject(locate(all), "is", "are") + " not part of this cluster."
 	}
 	r.Advice = append(advice, r.Advice...)
 }
 
-// conflictOf returns the finding that makes it unsafe to change the cluster or to restart a server, or "". A stranger
-// that is merely found at a member's address is none, or that member could not be removed.
+// conflictOf describes the finding that makes it unsafe to change the cluster or to restart a server, or returns "". A
+// foreign server that the operator has not named, and that only occupies a member's address, is not a conflict:
+// otherwise that member could never be removed.
 func conflictOf(found []finding) string {
 	for _, f := range found {
 		for _, a := range f.answers {

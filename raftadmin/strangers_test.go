@@ -40,7 +40,7 @@ func (c cluster) inNetwork(n int) cluster {
 	return c
 }
 
-// named marks the answers at the given positions, from 1 on, as those of the addresses on the command line.
+// named marks the answers at the given positions, counted from 1, as coming from addresses on the command line.
 func (c cluster) named(positions ...int) cluster {
 	for _, i := range positions {
 		c[i-1].isNamed = true
@@ -48,9 +48,9 @@ func (c cluster) named(positions ...int) cluster {
 	return c
 }
 
-// alone returns the answer of server i after a recovery that has drawn id.
+// alone returns the answer of server i after a recovery has made it the only member of a cluster with the given ID.
 func alone(i int, id raft.ClusterID) answer {
-	a := of(3)[i-1]
+	a := healthy(3)[i-1]
 	s := a.status
 	s.Cluster, s.Role, s.Term, s.Members = id, raft.RoleLeader, 1<<23+uint64(i), []raft.Member{{ID: s.ID, Address: s.Address, Voter: true}}
 	s.Leader = raft.LeaderInfo{ID: s.ID, Address: s.Address, Term: s.Term}
@@ -64,33 +64,33 @@ const (
 
 // foreignDisk returns a cluster whose third server has booted from a disk of another cluster.
 func foreignDisk() cluster {
-	c := of(3).withID(ours).replication(3, func(r *raft.Replication) {
+	c := healthy(3).withID(ours).replication(3, func(r *raft.Replication) {
 		r.Phase, r.LastError = phaseUnreachable, "the server at 10.0.0.3:7000 belongs to another cluster: and so on"
 	})
-	c[2] = of(3).withID(theirs).leaderless().change(3, func(s *raft.Status) { s.Term, s.LastIndex = 90, 90_000 })[2]
+	c[2] = healthy(3).withID(theirs).leaderless().change(3, func(s *raft.Status) { s.Term, s.LastIndex = 90, 90_000 })[2]
 	return c
 }
 
 func TestJudgeStrangers(t *testing.T) {
-	twin := of(3).withID(ours).leaderless().change(3, func(s *raft.Status) { s.Address = "10.0.0.6:7000" })[2]
+	twin := healthy(3).withID(ours).leaderless().change(3, func(s *raft.Status) { s.Address = "10.0.0.6:7000" })[2]
 	twin.address = twin.status.Address
-	alias := of(3)[2]
+	alias := healthy(3)[2]
 	alias.address = "n3.example:7000"
-	neighbour := of(5).withID(theirs).inNetwork(1)
+	neighbour := healthy(5).withID(theirs).inNetwork(1)
 	neighbour[4].address = "10.0.0.3:7000"
 	for _, tt := range []struct {
 		about     string
 		cluster   cluster
 		health    Health
-		strangers string // their addresses
+		strangers string // the addresses of the expected Report.Strangers
 		conflict  bool
 		text      []string // parts of the printed report
 	}{
-		{"one cluster", of(3).withID(ours).named(1, 3), Well, "", false, []string{"The cluster's ID is 00000000000000a0."}},
-		{"a member without the ID", of(3).withID(ours).change(1, func(s *raft.Status) { s.Cluster = 0 }).named(1, 2), Well, "", false, nil},
-		{"a member that is named by another address", append(of(3), alias).named(4), Well, "", false, nil},
-		{"a member behind NAT", of(3).change(3, func(s *raft.Status) { s.Address = "192.168.0.3:7000" }).named(3), Well, "", false, nil},
-		{"a removed server", append(of(3), of(4).leaderless()[3]).withID(ours).named(1, 4), Well, "", false, []string{"stop it there, or add it again"}},
+		{"one cluster", healthy(3).withID(ours).named(1, 3), Well, "", false, []string{"The cluster's ID is 00000000000000a0."}},
+		{"a member without the ID", healthy(3).withID(ours).change(1, func(s *raft.Status) { s.Cluster = 0 }).named(1, 2), Well, "", false, nil},
+		{"a member that is named by another address", append(healthy(3), alias).named(4), Well, "", false, nil},
+		{"a member behind NAT", healthy(3).change(3, func(s *raft.Status) { s.Address = "192.168.0.3:7000" }).named(3), Well, "", false, nil},
+		{"a removed server", append(healthy(3), healthy(4).leaderless()[3]).withID(ours).named(1, 4), Well, "", false, []string{"stop it there, or add it again"}},
 		{"a foreign disk", foreignDisk().named(1), Degraded, "10.0.0.3:7000", false,
 			[]string{"Writes work without n3", "n3 at 10.0.0.3:7000 belongs to another cluster (ID 00000000000000b0)", "ClusterIDDisabled", "raftctl remove n3 10.0.0.2:7000"}},
 		{"a foreign disk that alone is named", foreignDisk().named(3), Degraded, "10.0.0.3:7000", true, []string{"ID is 00000000000000a0"}},
@@ -98,24 +98,24 @@ func TestJudgeStrangers(t *testing.T) {
 			[]string{"The server at 10.0.0.3:7000 belongs to another cluster", "ClusterIDDisabled"}},
 		{"a foreign disk and a dead member", foreignDisk().dead(2).leaderless().named(1), Stopped, "10.0.0.3:7000", false, []string{"Start n2 or the real n3"}},
 		{"a larger neighbour has a member's address", append(foreignDisk()[:2], neighbour...).named(1), Degraded,
-			"10.0.0.3:7000 10.0.1.1:7000 10.0.1.2:7000 10.0.1.3:7000 10.0.1.4:7000", false, []string{"ID is 00000000000000a0", "which works too"}},
-		{"two clusters", append(of(3).withID(ours), of(3).withID(theirs).inNetwork(1)...).named(1, 4), Degraded,
+			"10.0.0.3:7000 10.0.1.1:7000 10.0.1.2:7000 10.0.1.3:7000 10.0.1.4:7000", false, []string{"ID is 00000000000000a0", "which is also running"}},
+		{"two clusters", append(healthy(3).withID(ours), healthy(3).withID(theirs).inNetwork(1)...).named(1, 4), Degraded,
 			"10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000", true, nil},
-		{"two clusters without IDs", append(of(3), of(3).inNetwork(1)...).named(1, 4), Degraded, "10.0.1.1:7000 10.0.1.2:7000 10.0.1.3:7000", true, nil},
+		{"two clusters without IDs", append(healthy(3), healthy(3).inNetwork(1)...).named(1, 4), Degraded, "10.0.1.1:7000 10.0.1.2:7000 10.0.1.3:7000", true, nil},
 		{"two recoveries", cluster{alone(1, theirs), alone(2, ours)}.named(1, 2), Degraded, "10.0.0.2:7000", true, nil},
 		{"two recoveries without IDs", cluster{alone(1, 0), alone(2, 0)}.named(1, 2), Degraded, "10.0.0.2:7000", true, nil},
-		{"an old server after a recovery", cluster{alone(1, ours), of(3).withID(theirs).leaderless()[2]}.named(2), Degraded, "10.0.0.3:7000", true, nil},
-		{"an old server without an ID", cluster{alone(1, ours), of(3).leaderless()[2]}.named(2), Degraded, "10.0.0.3:7000", true, []string{"before a recovery"}},
-		{"old servers have a leader", append(of(3).withID(theirs).dead(1)[1:], alone(1, ours)).named(1), Degraded, "10.0.0.1:7000", false,
+		{"an old server after a recovery", cluster{alone(1, ours), healthy(3).withID(theirs).leaderless()[2]}.named(2), Degraded, "10.0.0.3:7000", true, nil},
+		{"an old server without an ID", cluster{alone(1, ours), healthy(3).leaderless()[2]}.named(2), Degraded, "10.0.0.3:7000", true, []string{"before a recovery"}},
+		{"old servers have a leader", append(healthy(3).withID(theirs).dead(1)[1:], alone(1, ours)).named(1), Degraded, "10.0.0.1:7000", false,
 			[]string{"stop the servers from before the recovery"}},
-		{"old servers without IDs have a leader", append(of(3).dead(1)[1:], alone(1, 0)).named(3), Degraded, "10.0.0.2:7000 10.0.0.3:7000", true,
+		{"old servers without IDs have a leader", append(healthy(3).dead(1)[1:], alone(1, 0)).named(3), Degraded, "10.0.0.2:7000 10.0.0.3:7000", true,
 			[]string{"Two servers lead: n1 at 10.0.0.1:7000", "n2 at 10.0.0.2:7000 in term 4"}},
-		{"a copy of a member", append(of(3).withID(ours), twin).named(4), Degraded, "10.0.0.6:7000", true,
+		{"a copy of a member", append(healthy(3).withID(ours), twin).named(4), Degraded, "10.0.0.6:7000", true,
 			[]string{"Two servers have the same ID, n3", "Writes work. n3 at 10.0.0.6:7000"}},
-		{"a copy that can't ask the member", append(of(3).withID(ours).silent(3, errNotAsked).askedAfter(1), twin).named(4), Degraded, "10.0.0.6:7000", true, nil},
-		{"a follower rejects all entries", of(3).replication(3, func(r *raft.Replication) { r.Phase, r.Match, r.Behind = phaseProbing, 0, 7 }), Degraded, "", false,
+		{"a copy that can't ask the member", append(healthy(3).withID(ours).silent(3, errNotAsked).askedAfter(1), twin).named(4), Degraded, "10.0.0.6:7000", true, nil},
+		{"a follower rejects all entries", healthy(3).replication(3, func(r *raft.Replication) { r.Phase, r.Match, r.Behind = phaseProbing, 0, 7 }), Degraded, "", false,
 			[]string{"Writes work without n3", "n3 at 10.0.0.3:7000 rejects the leader's entries"}},
-		{"a follower gets no snapshot", of(3).replication(3, func(r *raft.Replication) { r.Phase, r.Behind = phaseInstalling, 7 }), Degraded, "", false,
+		{"a follower gets no snapshot", healthy(3).replication(3, func(r *raft.Replication) { r.Phase, r.Behind = phaseInstalling, 7 }), Degraded, "", false,
 			[]string{"waits for a snapshot", "One more failure"}},
 	} {
 		t.Run(tt.about, func(t *testing.T) {
@@ -151,12 +151,13 @@ func raftctl(args ...string) (exit int, text string) {
 	return exit, out.String()
 }
 
-// No handler can know that the other URL leads to another cluster, so raftctl compares their reports.
+// raftctl detects that two URLs belong to different clusters by comparing their reports, since neither handler can know
+// of the other.
 func TestURLsOfTwoClusters(t *testing.T) {
 	reports := map[string]Report{
-		"a": judge(of(3).withID(ours).named(1), now), "a2": judge(of(3).withID(ours).named(2), now),
-		"b":   judge(of(3).withID(theirs).named(1), now), // has the same addresses, in another network
-		"old": judge(of(3), now), "old-b": judge(of(3).inNetwork(1), now),
+		"a": judge(healthy(3).withID(ours).named(1), now), "a2": judge(healthy(3).withID(ours).named(2), now),
+		"b":   judge(healthy(3).withID(theirs).named(1), now), // cluster b uses the same addresses as cluster a, in another network
+		"old": judge(healthy(3), now), "old-b": judge(healthy(3).inNetwork(1), now),
 		"member": judge(foreignDisk().named(1), now), "stranger": judge(foreignDisk().named(3), now),
 	}
 	mux := http.NewServeMux()
@@ -184,7 +185,8 @@ func TestURLsOfTwoClusters(t *testing.T) {
 	}
 }
 
-// Two real clusters: no command that names both changes either, and the page shows the ID.
+// A command that names servers of two real clusters changes neither cluster. The page and the JSON status show the
+// cluster's ID.
 func TestTwoRealClusters(t *testing.T) {
 	addresses := freeAddresses(t, 2)
 	var nodes []*raftnode.Node
@@ -195,7 +197,7 @@ func TestTwoRealClusters(t *testing.T) {
 		nodes = append(nodes, node)
 	}
 	for _, args := range [][]string{{"remove", "n1"}, {"transfer", "n1"}, {"add", "n3", freeAddresses(t, 1)[0]}} {
-		if exit, text := raftctl(append(args, addresses...)...); exit != 2 || !strings.Contains(text, "nothing is changed") {
+		if exit, text := raftctl(append(args, addresses...)...); exit != 2 || !strings.Contains(text, "nothing was changed") {
 			t.Errorf("%q: exit status %d: %s", args, exit, text)
 		}
 	}

@@ -25,10 +25,11 @@ func (t terminal) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// indented returns the text of an error with all lines but the first indented, so that none passes for a line of raftctl.
+// indented returns the text of an error with all lines but the first indented, so that no part of the error looks like a
+// line of raftctl's own output.
 func indented(err error) string { return strings.ReplaceAll(printable.Text(err.Error()), "\n", "\n  ") }
 
-// cells returns a row for a tabwriter.
+// cells escapes the texts and joins them with tabs, as one row for a tabwriter.
 func cells(texts ...string) string {
 	for i, text := range texts {
 		texts[i] = printable.Line(text)

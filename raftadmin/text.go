@@ -64,7 +64,8 @@ func writeAdvice(b *strings.Builder, advice []string) {
 	}
 }
 
-// explain says why a cluster can't be asked to do something. If no server has reported its status, only the advice has the reasons.
+// explain describes the cluster's condition for the error of a command that needs a leader. If no server has reported
+// its status, it appends the advice, which has the reasons.
 func (r *Report) explain() string {
 	var b strings.Builder
 	b.WriteString(printable.Line(strings.TrimSpace(r.Summary + " " + r.Leader)))

@@ -17,7 +17,7 @@ import (
 // inspection is the result of reading a server's files.
 type inspection struct {
 	stored
-	isOpen   bool          // the log could be opened; otherwise the fields describe its remains, if any
+	isOpen   bool          // the log could be opened; if not, the fields below describe its readable parts, if any
 	id       raft.ServerID // the server's ID; empty if the files don't record it
 	term     uint64
 	vote     string // address of the candidate that the server voted for in term, if any
@@ -38,13 +38,14 @@ type inspection struct {
 	// hasForeignSnapshots says that the service has state in a format of its own, which may cover any part of the log.
 	hasForeignSnapshots bool
 
-	// skipped is a gap in the log that a snapshot may cover; see skipGap.
+	// skipped is a gap in the log that is not damage, because a snapshot may cover it; see skipGap.
 	skipped gaps
 
 	// divergedAt is the entry at which a comparison has marked the server as diverged, or 0.
 	divergedAt uint64
 
-	// unsalvageable says why a recovery can use nothing of damaged files. If it is nil, plan describes their intact part.
+	// unsalvageable is the reason why a recovery can't use any of the damaged files. If it is nil, plan describes their
+	// intact part.
 	unsalvageable error
 }
 
@@ -127,9 +128,9 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	l.isOpen = true
 	l.checkValues(store)
 	l.checkLog(store)
-	l.checkFit(store)
+	l.checkSnapshotAgainstLog(store)
 	if l.keepsValuesElsewhere() {
-		l.notChecked("term and vote: %s has none, so the service seems to keep them in a store of their own", l.log)
+		l.notChecked("term and vote: %s contains neither, so the service seems to keep them in a separate store", l.log)
 	}
 	if l.isDamaged() {
 		return nil
@@ -166,7 +167,7 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 			l.problem("snapshot %s: %w", name, err)
 			continue
 		}
-		_ = state.Close() // read only
+		_ = state.Close() // the snapshot was only read, so Close can't lose data
 		l.whole = append(l.whole, meta)
 	}
 	slices.SortFunc(l.whole, func(a, b *raft.SnapshotMeta) int {
@@ -195,7 +196,7 @@ func (l *inspection) checkValues(store raft.StableStore) {
 	l.checkMark(text("Diverged"))
 	switch voted := number("LastVoteTerm"); {
 	case voted > l.term:
-		l.problem("its term is %d, and it has voted in term %d", l.term, voted)
+		l.problem("the stored term is %d, but the server has voted in the later term %d", l.term, voted)
 	case voted == l.term:
 		l.vote = text("LastVoteCand")
 	}
@@ -210,7 +211,7 @@ func (l *inspection) checkLog(store raft.LogStore) {
 	first, err1 := store.FirstIndex()
 	last, err2 := store.LastIndex()
 	if err := errors.Join(err1, err2); err != nil {
-		l.problem("the log: %w", err)
+		l.problem("reading the log's first and last index: %w", err)
 		return
 	}
 	l.first, l.last = first, last
@@ -237,7 +238,7 @@ func (l *inspection) checkLog(store raft.LogStore) {
 			damaged.add(i, err)
 			continue
 		case e.Term < before.Term:
-			l.problem("entry %d is of term %d, and entry %d before it of term %d", i, e.Term, before.Index, before.Term)
+			l.problem("entry %d is of term %d, but the earlier entry %d is of the higher term %d", i, e.Term, before.Index, before.Term)
 		}
 		if i == first {
 			l.terms[0] = e.Term
@@ -246,7 +247,7 @@ func (l *inspection) checkLog(store raft.LogStore) {
 	}
 	l.terms[1], l.written = before.Term, before.AppendedAt
 	if missing.count > 0 {
-		l.problem("%s are missing in the log, which has %d to %d", &missing, first, last)
+		l.problem("%s are missing from the log, which spans entries %d to %d", &missing, first, last)
 	}
 	switch {
 	case damaged.count == 0:
@@ -256,12 +257,13 @@ func (l *inspection) checkLog(store raft.LogStore) {
 		l.problem("%s can't be read: %w", &damaged, damaged.err)
 	}
 	if before.Term > l.term && !l.keepsValuesElsewhere() {
-		l.problem("its term is %d, and it has an entry of term %d: it has forgotten its votes", l.term, before.Term)
+		l.problem("the stored term is %d, but the log has an entry of term %d: the server has forgotten its votes", l.term, before.Term)
 	}
 }
 
-// skipGap reports whether the entries that are missing from an index on may be covered by a snapshot, and if so notes them in
-// l.skipped. A server of hashicorp/raft that receives a snapshot keeps its old entries in a database, and goes on after the snapshot.
+// skipGap reports whether a snapshot may cover the missing entries that begin at index from, and if so records them in
+// l.skipped. Such a gap is normal in BoltDB and LMDB: a server of hashicorp/raft that receives a snapshot keeps its old
+// entries, and appends new ones after the snapshot.
 func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
 	if l.kind != layout.Bolt && l.kind != layout.LMDB {
 		return false
@@ -274,7 +276,7 @@ func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
 		return false
 	}
 	l.skipped = gaps{first: from, last: to, count: to - from + 1}
-	l.notes = append(l.notes, fmt.Sprintf("the log goes on without %s, as after hashicorp/raft has received a snapshot", entryRange(from, to)))
+	l.notes = append(l.notes, fmt.Sprintf("the log continues without %s, which is normal after hashicorp/raft has received a snapshot", entryRange(from, to)))
 	return true
 }
 
@@ -309,8 +311,8 @@ func (g *gaps) String() string {
 	return fmt.Sprintf("%d entries between %d and %d", g.count, g.first, g.last)
 }
 
-// checkFit checks that the newest snapshot is consistent with the log and with the current term.
-func (l *inspection) checkFit(store raft.LogStore) {
+// checkSnapshotAgainstLog checks that the newest snapshot is consistent with the log and with the current term.
+func (l *inspection) checkSnapshotAgainstLog(store raft.LogStore) {
 	if l.hasForeignSnapshots {
 		return
 	}
@@ -318,12 +320,12 @@ func (l *inspection) checkFit(store raft.LogStore) {
 		begins := max(l.first, l.skipped.last+1)
 		switch {
 		case begins > 1 && l.isPart:
-			l.notes = append(l.notes, fmt.Sprintf("the snapshots are not checked: what was before entry %d is in one, which is not here", begins))
+			l.notes = append(l.notes, fmt.Sprintf("the snapshots were not checked: the state before entry %d is in a snapshot that is not beside this log", begins))
 		case begins > 1 && l.mayHaveOtherSnapshots():
 			l.notChecked("the snapshots: the log begins with entry %d, and %s has no snapshot of FileSnapshotStore. "+
-				"Unless the service keeps its state in another way, the entries before are lost", begins, l.home)
+				"Unless the service keeps its state in another way, the earlier entries are lost", begins, l.home)
 		case begins > 1:
-			l.problem("the log begins with entry %d, and no usable snapshot has what was before", begins)
+			l.problem("the log begins with entry %d, but no usable snapshot covers the earlier entries", begins)
 		case l.last == 0 && l.term > 0 && !l.isPart && l.mayHaveOtherSnapshots():
 			l.notChecked("the snapshots: the log is empty, and %s has no snapshot of FileSnapshotStore", l.home)
 		}
@@ -331,18 +333,18 @@ func (l *inspection) checkFit(store raft.LogStore) {
 	}
 	newest := l.whole[0]
 	if newest.Term > l.term && !l.keepsValuesElsewhere() {
-		l.problem("its term is %d, and snapshot %s is of term %d: it has forgotten its votes, or the snapshot is another server's", l.term, newest.ID, newest.Term)
+		l.problem("the stored term is %d, but snapshot %s is of term %d: the server has forgotten its votes, or the snapshot is another server's", l.term, newest.ID, newest.Term)
 	}
 	var e raft.Log
 	switch {
 	case l.last == 0:
-		l.notes = append(l.notes, "the log is empty, as after a recovery, or after a snapshot was received")
+		l.notes = append(l.notes, "the log is empty, which is normal after a recovery, or after a snapshot was received")
 	case l.last < newest.Index:
-		l.notes = append(l.notes, fmt.Sprintf("the log ends before the newest snapshot, as it may after that was received: the server goes on from entry %d", newest.Index))
+		l.notes = append(l.notes, fmt.Sprintf("the log ends before the newest snapshot, which is normal after a snapshot was received: the server continues from entry %d", newest.Index))
 	case l.first > newest.Index+1:
 		l.problem("there is a gap: the newest usable snapshot ends with entry %d, and the log begins with entry %d", newest.Index, l.first)
 	case l.first <= newest.Index && store.GetLog(newest.Index, &e) == nil && e.Term != newest.Term:
-		l.notes = append(l.notes, fmt.Sprintf("the log is of another history than the newest snapshot, as it may be after a crash while that was received: "+
-			"the server goes on from entry %d", newest.Index))
+		l.notes = append(l.notes, fmt.Sprintf("the log conflicts with the newest snapshot, which can happen after a crash while a snapshot was received: "+
+			"the server continues from entry %d", newest.Index))
 	}
 }

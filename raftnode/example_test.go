@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// counter is a state machine: Apply does the same on every server.
+// counter is a state machine that adds up numbers. Apply must give the same result on every server.
 type counter struct{ sum int }
 
 func (c *counter) Apply(l *raft.Log) any {
@@ -25,7 +25,7 @@ func (c *counter) Apply(l *raft.Log) any {
 	return c.sum
 }
 
-// Snapshot takes the state, which is written while commands go on.
+// Snapshot copies the sum, so that the snapshot can be written while later commands are applied.
 func (c *counter) Snapshot() (raft.FSMSnapshot, error) {
 	sum := c.sum
 	return raft.SnapshotFunc(func(w io.Writer) error {
@@ -40,7 +40,8 @@ func (c *counter) Restore(r io.ReadCloser) error {
 	return err
 }
 
-// A replicated service of one server. With Advertise and Join it is one of several, and nothing else changes.
+// This example runs a replicated service on one server. To run it on several servers, set Advertise and Join; nothing
+// else changes.
 func Example() {
 	dir, err := os.MkdirTemp("", "counter")
 	if err != nil {

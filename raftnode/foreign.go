@@ -13,31 +13,31 @@ import (
 	"github.com/hashicorp/raft/internal/layout"
 )
 
-// This file keeps a server from starting on a new log while its real one lies beside it. Such a server would have
-// forgotten its votes and its entries, and would lead without them.
+// This file keeps a server from starting with a new, empty log while its real log is in the same directory in another
+// format. Such a server would have forgotten its votes and its entries, and could become the leader without them.
 
 // foreignLog is a log in Config.Dir that the default store does not open. Its Kind is layout.None if there is none.
 type foreignLog struct {
 	layout.Log
-	dir, own string // Config.Dir, and the directory of the default store
+	dir, own string // dir is Config.Dir, and own is the directory of the default log store
 }
 
-// findForeignLog looks for another log than the default one. It returns an error, before anything is created, if the
-// default one is absent.
+// findForeignLog looks in dir for a log other than the default log. If it finds one and the default log does not exist,
+// it returns an error before anything is created.
 func findForeignLog(dir string) (foreignLog, error) {
 	dir = filepath.Clean(dir)
 	f := foreignLog{dir: dir, own: filepath.Join(dir, layout.OwnName)}
 	if _, err := os.Lstat(filepath.Join(dir, layout.BoltName)); err == nil {
-		return f, fmt.Errorf("%s has a log in BoltDB, %s: open it with package raftboltdb, as Store, "+
-			"or take it over with raftwal.Move to the directory log in it, and move %[2]s away", dir, layout.BoltName)
+		return f, fmt.Errorf("%s has a log in BoltDB, %s: open it with package raftboltdb and pass it as Store.Log, "+
+			"or convert it with raftwal.Move into the subdirectory log, and then move %[2]s away", dir, layout.BoltName)
 	}
 	for _, home := range layout.Homes(dir) {
 		for _, log := range layout.LogsIn(home) {
 			switch {
 			case isSameFile(log.Path, f.own) && log.Kind == layout.WAL, log.Path == layout.SharedLog(dir):
-			case log.Path == home && log.Kind == layout.LMDB: // the state of a service; a log is in the directory mdb
+			case log.Path == home && log.Kind == layout.LMDB: // this is a service's own LMDB database; a Raft log would be in the subdirectory mdb
 			case log.Path == f.own:
-				return f, fmt.Errorf("%s has a log of %s: rename that directory, and start again to be told how to take it over", f.own, openers[log.Kind])
+				return f, fmt.Errorf("%s has a log of %s: rename that directory, and start again; the next error says how to convert the log", f.own, openers[log.Kind])
 			case f.Kind == layout.None:
 				f.Log = log
 			}
@@ -71,11 +71,12 @@ func (f foreignLog) refusal() error {
 		hint = fmt.Sprintf("set Dir to %s, where the snapshots belong; ", home)
 	}
 	return fmt.Errorf("%s has a log that this server would ignore, %s: %sopen it with %s and pass it as Store.Log, "+
-		"or take it over once with raftwal.Move(%q, store) and then move it out of the directory",
+		"or convert it once with raftwal.Move(%q, store) and then move it out of the directory",
 		f.dir, f.Path, hint, openers[f.Kind], filepath.Join(home, layout.OwnName))
 }
 
-// judge returns an error if the default log is empty beside a foreign one, and warns if both exist.
+// judge returns an error if a foreign log exists and the default log is empty. If the default log has entries, it only
+// logs a warning about the foreign log.
 func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
 	if f.Kind == layout.None {
 		return nil
@@ -85,15 +86,15 @@ func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
 		return err
 	}
 	if last == 0 {
-		return fmt.Errorf("%w; %s has no entries: move it away before raftwal.Move, unless it is the result of that", f.refusal(), f.own)
+		return fmt.Errorf("%w; %s has no entries: move that directory away before calling raftwal.Move, unless raftwal.Move has created it", f.refusal(), f.own)
 	}
 	logger.Warn("the directory has another log, which is ignored: if it was not taken over with raftwal.Move, its writes are missing here",
 		"path", f.Path, "log-in-use", f.own)
 	return nil
 }
 
-// markDefaultLog records in dir whether the server uses the default log. By that mark raftctl inspect tells a lost log from
-// one in a store that it does not know. Errors are ignored, because the server does not need the mark.
+// markDefaultLog records in dir whether the server uses the default log. With that mark, raftctl inspect can tell a lost
+// log from a log in a store that it does not know. Errors are ignored, because the server itself does not need the mark.
 func markDefaultLog(dir string, isUsed bool) {
 	switch mark := filepath.Join(dir, layout.OwnMarkName); {
 	case isUsed:

@@ -18,9 +18,10 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// A real log of hashicorp/raft-wal is taken over in testing/suites/compat, which may import it.
+// This file tests how Open treats logs of other formats. The conversion of a real log of hashicorp/raft-wal is tested in
+// testing/suites/compat, because only that module may import the package.
 
-// place creates a file below dir: a log in BoltDB if the name says so, and otherwise an empty one.
+// place creates a file below dir. The file is a BoltDB log if its name ends in raft.db or .dat, and is empty otherwise.
 func place(t *testing.T, dir, name string) {
 	t.Helper()
 	path := filepath.Join(dir, name)
@@ -39,7 +40,7 @@ func refusal(t *testing.T, dir string) string {
 	node, err := raftnode.Open(raftnode.Config{Dir: dir, ID: "a"}, new(rafttest.MockFSM))
 	if err == nil {
 		stop(t, node)
-		t.Fatal("the server starts")
+		t.Fatal("Open has succeeded, want a refusal")
 	}
 	return err.Error()
 }
@@ -70,13 +71,13 @@ func TestOpenRefusesForeignLog(t *testing.T) {
 			must(t, err)
 			must(t, empty.Set([]byte("ServerID"), []byte("a")), empty.Close())
 			if text := refusal(t, dir); !strings.Contains(text, "has no entries") {
-				t.Errorf("beside an empty log: %s", text)
+				t.Errorf("the error does not say that the default log is empty: %s", text)
 			}
 		})
 	}
 }
 
-// A foreign log in the place of the default one is not called damaged.
+// If DIR/log contains a log of hashicorp/raft-wal, the error of Open names that format instead of reporting damage.
 func TestOpenRefusesForeignLogInItsPlace(t *testing.T) {
 	dir := t.TempDir()
 	place(t, dir, "log/00000000000000000001-0000000000000000.wal")
@@ -85,7 +86,8 @@ func TestOpenRefusesForeignLogInItsPlace(t *testing.T) {
 	}
 }
 
-// Files of the service are no log. Once the server has entries, a foreign log only gets a warning.
+// Open does not mistake a service's own database files for a log. Once the default log has entries, a foreign log causes
+// only a warning.
 func TestOpenBesideOtherFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"data.mdb", "state/data.mdb", "wal-staging/00000001.wal", "empty.db"} {
@@ -104,7 +106,7 @@ func TestOpenBesideOtherFiles(t *testing.T) {
 		must(t, err)
 		stop(t, node)
 		if strings.Contains(lines.String(), "has another log") != isForeign {
-			t.Errorf("with a foreign log: %v; the messages:\n%s", isForeign, &lines)
+			t.Errorf("a warning about another log is expected: %v; the log messages are:\n%s", isForeign, &lines)
 		}
 	}
 }

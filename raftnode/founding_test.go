@@ -20,15 +20,15 @@ import (
 
 var runs = flag.Int("founding.runs", 15, "how many clusters are founded under faults")
 
-// world is the servers of one run, in a bubble of testing/synctest, and what they have told clients.
+// world holds the servers of one test run, which uses testing/synctest, and the writes that they have acknowledged.
 type world struct {
 	t       *testing.T
 	rng     *rand.Rand
 	net     *rafttest.Network
 	servers []*server
-	dying   sync.WaitGroup // servers that have crashed
+	dying   sync.WaitGroup // waits for the shutdown of the servers that have crashed
 
-	compacts bool // a server that is behind gets a snapshot
+	compacts bool // the servers compact their logs often, so a lagging server needs a snapshot
 	log      lockedBuffer
 
 	mu        sync.Mutex
@@ -47,18 +47,19 @@ func (b *lockedBuffer) Write(p []byte) (int, error) {
 	return b.Buffer.Write(p)
 }
 
-// server is a raftnode.Node while it is up, and a disk that outlives it.
+// server is one machine of the test: a raftnode.Node while it is up, and a disk that survives crashes.
 type server struct {
 	*world
 	addr  raft.ServerAddress
-	id    string // "": raftnode makes one
+	id    string // empty lets raftnode generate the ID
 	disk  *rafttest.Disk
 	trans raft.Transport
 	fsm   *journal
-	node  *raftnode.Node // nil: it is down
+	node  *raftnode.Node // nil while the server is down
 }
 
-// journal is a state machine that holds all servers, in all their lives, to one history.
+// journal is a state machine that fails the test if two servers apply different commands at the same index, even across
+// restarts.
 type journal struct {
 	rafttest.MockFSM
 	world *world
@@ -73,7 +74,7 @@ func (w *world) commit(index uint64, command string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if other, ok := w.committed[index]; ok && other != command {
-		w.t.Errorf("two clusters: entry %d is %q and %q", index, other, command)
+		w.t.Errorf("two clusters were founded: entry %d was applied both as %q and as %q", index, other, command)
 	}
 	w.committed[index] = command
 }
@@ -134,13 +135,13 @@ func (w *world) end() {
 		s.crash()
 	}
 	w.dying.Wait()
-	time.Sleep(time.Minute) // what they were sent times out
+	time.Sleep(time.Minute) // let the requests that were sent to the crashed servers time out
 	if w.t.Failed() {
 		w.t.Logf("%s", w.log.Bytes())
 	}
 }
 
-// propose has a command applied by a server, and says whether it was.
+// propose proposes a command on server s, and reports whether the command was acknowledged in time.
 func (w *world) propose(s *server, command string, within time.Duration) bool {
 	ctx, cancel := context.WithTimeout(w.t.Context(), within)
 	defer cancel()
@@ -155,23 +156,23 @@ func (w *world) propose(s *server, command string, within time.Duration) bool {
 	return true
 }
 
-// Servers that have nothing but a list of their addresses found one cluster, whatever the order in which they are
-// started, killed at any moment, and with some that lose their disks. No acknowledged write is lost.
+// Servers that know only a list of their addresses found exactly one cluster, and lose no acknowledged write. The test
+// starts them in random order, crashes them at random moments, and wipes the disks of a minority.
 func TestFounding(t *testing.T) {
 	for seed := range uint64(*runs) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			race.Synctest(t, func(t *testing.T) {
 				w := newWorld(t, seed, []int{3, 3, 3, 5}[seed%4])
 				defer w.end()
-				w.suffer()
+				w.injectFaults()
 				w.check()
 			})
 		})
 	}
 }
 
-// A cluster that has been founded serves as soon as more than half of its voters are up with their disks, also if one of
-// them has heard nothing since it was founded, and the founder is gone.
+// A founded cluster accepts writes as soon as any majority of its voters is up with their disks. That holds even if the
+// founder is down and one of the running voters has received no entry since the founding.
 func TestFoundedMajority(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3)
@@ -185,15 +186,15 @@ func TestFoundedMajority(t *testing.T) {
 		}
 		w.net.Isolate(third.addr)
 		if !w.propose(first, "a", time.Minute) || third.node.LastIndex() > 0 {
-			t.Fatal("the cluster was not founded, or all have the log")
+			t.Fatal("the setup has failed: the cluster was not founded, or the isolated server has received entries")
 		}
-		w.serveWithin(second, third)
-		w.serveWithin(first, third)
-		w.serveWithin(first, second)
+		w.expectWritesWith(second, third)
+		w.expectWritesWith(first, third)
+		w.expectWritesWith(first, second)
 	})
 }
 
-// A leader that is shut down has handed its leadership over.
+// When Shutdown of a leader returns, another server is already the leader.
 func TestShutdownHandsOver(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3)
@@ -203,7 +204,7 @@ func TestShutdownHandsOver(t *testing.T) {
 		}
 		for range 3 {
 			if !w.propose(w.servers[0], "a", time.Minute) {
-				t.Fatal("nobody leads")
+				t.Fatal("no write was acknowledged within a minute")
 			}
 			leads := func(s *server) bool { return s.node.State() == raft.Leader }
 			leader := w.servers[slices.IndexFunc(w.servers, leads)]
@@ -211,15 +212,16 @@ func TestShutdownHandsOver(t *testing.T) {
 				t.Error(err)
 			}
 			if !slices.ContainsFunc(w.servers, leads) {
-				t.Error("nobody leads when Shutdown has returned")
+				t.Error("there is no leader when Shutdown returns")
 			}
 			leader.start()
 		}
 	})
 }
 
-// serveWithin crashes all servers, starts two of them and has them serve.
-func (w *world) serveWithin(two ...*server) {
+// expectWritesWith crashes all servers, restarts two of them, and checks that they acknowledge a write within five
+// seconds.
+func (w *world) expectWritesWith(two ...*server) {
 	for _, s := range w.servers {
 		s.crash()
 	}
@@ -229,12 +231,12 @@ func (w *world) serveWithin(two ...*server) {
 		s.start()
 	}
 	if !w.propose(two[0], fmt.Sprint("by ", two[0].addr, two[1].addr), 5*time.Second) {
-		w.t.Errorf("%s and %s do not serve", two[0].addr, two[1].addr)
+		w.t.Errorf("%s and %s do not acknowledge a write", two[0].addr, two[1].addr)
 	}
 }
 
-// suffer starts the servers and lets faults happen, while clients write.
-func (w *world) suffer() {
+// injectFaults starts the servers, and then crashes, isolates and wipes them at random while clients write.
+func (w *world) injectFaults() {
 	between := func(lo, hi time.Duration) time.Duration { return lo + time.Duration(w.rng.Int64N(int64(hi-lo))) }
 	w.net.SetLatency(0, between(1, 30*time.Millisecond))
 	w.net.SetLoss(float64(w.rng.IntN(3)) / 100)
@@ -243,7 +245,7 @@ func (w *world) suffer() {
 		time.Sleep(between(0, time.Second))
 		w.servers[i].start()
 	}
-	var wipes []time.Time // more than half of the servers keep their disks
+	var wipes []time.Time // the times at which a disk is wiped; a majority keeps its disks
 	for range len(w.servers) / 2 {
 		wipes = append(wipes, time.Now().Add(between(0, []time.Duration{time.Second, 5 * time.Second, 20 * time.Second}[w.rng.IntN(3)])))
 	}
@@ -284,7 +286,8 @@ func (w *world) suffer() {
 	clients.Wait()
 }
 
-// check has all servers up, and holds them to what clients were told.
+// check starts all servers, and checks that they have the same state and have applied every acknowledged write exactly
+// once.
 func (w *world) check() {
 	w.net.Heal()
 	for _, s := range w.servers {
@@ -294,9 +297,9 @@ func (w *world) check() {
 	}
 	for _, s := range w.servers {
 		deadline := time.Now().Add(time.Minute)
-		for try := 0; !w.propose(s, fmt.Sprint(s.addr, " at last, try ", try), time.Until(deadline)); try++ { // its outcome may be open
+		for try := 0; !w.propose(s, fmt.Sprint(s.addr, " at last, try ", try), time.Until(deadline)); try++ { // each try has its own command, because a failed one may still be applied
 			if !time.Now().Before(deadline) {
-				w.t.Fatalf("%s does not serve", s.addr)
+				w.t.Fatalf("%s does not acknowledge a write within a minute", s.addr)
 			}
 			time.Sleep(time.Millisecond)
 		}
@@ -315,11 +318,11 @@ func (w *world) check() {
 		}
 		for _, command := range w.acked {
 			if applied[command] != 1 {
-				w.t.Errorf("%s has applied %q %d times, and it was acknowledged", s.addr, command, applied[command])
+				w.t.Errorf("%s has applied the acknowledged command %q %d times, want once", s.addr, command, applied[command])
 			}
 		}
 		if !slices.EqualFunc(s.fsm.Logs(), w.servers[0].fsm.Logs(), bytes.Equal) {
-			w.t.Errorf("%s and %s differ", s.addr, w.servers[0].addr)
+			w.t.Errorf("%s and %s have applied different commands", s.addr, w.servers[0].addr)
 		}
 	}
 	w.t.Logf("%d writes acknowledged", len(w.acked))

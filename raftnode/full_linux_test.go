@@ -24,7 +24,8 @@ import (
 
 // This file tests disks that other programs have filled.
 
-// btrfsDisk returns a directory on a new btrfs that is attached nowhere, so that it cannot outlive the test.
+// btrfsDisk returns a directory on a new btrfs file system. The mount is detached at once, so that it cannot outlive the
+// test.
 func btrfsDisk(t *testing.T) string {
 	image, dir := filepath.Join(t.TempDir(), "image"), t.TempDir()
 	must(t, os.WriteFile(image, nil, 0o600), os.Truncate(image, 128<<20))
@@ -56,7 +57,8 @@ func fillUp(t *testing.T, dir string) {
 	must(t, f.Sync(), f.Close())
 }
 
-// On btrfs an overwrite needs space too. Votes are stored although another program takes all space before each start.
+// The stores can save a new term on a full btrfs, where even an overwrite needs space. The test fills the disk again
+// before each start, as another program might.
 func TestVotesOnFullBtrfs(t *testing.T) {
 	type store interface {
 		raft.LogStore
@@ -78,7 +80,7 @@ func TestVotesOnFullBtrfs(t *testing.T) {
 			use(func(s store) error { // leaves free pages in a Bolt file
 				return errors.Join(s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 4<<20)}), s.DeleteRange(1, 1))
 			})
-			must(t, os.RemoveAll(filepath.Join(dir, "log.reserve"))) // as in a file of hashicorp/raft
+			must(t, os.RemoveAll(filepath.Join(dir, "log.reserve"))) // a file that hashicorp/raft has written has no reserve file
 			use(func(s store) error { return s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 512<<10)}) })
 			for term := range uint64(3) {
 				fillUp(t, dir)
@@ -88,7 +90,7 @@ func TestVotesOnFullBtrfs(t *testing.T) {
 	}
 }
 
-// Each part that a reserve gives on btrfs is free at once, and not only with the last one.
+// On a full btrfs, space that a reserve file releases can be used at once, before the whole reserve is released.
 func TestReserveOnFullBtrfs(t *testing.T) {
 	const part = 4 * reserve.Piece
 	dir := btrfsDisk(t)
@@ -101,7 +103,7 @@ func TestReserveOnFullBtrfs(t *testing.T) {
 	}
 }
 
-// A server starts without inodes, and names their lack in its status and in errors.
+// A server starts on a file system that is out of inodes, and reports the lack of inodes in its status and in errors.
 func TestOutOfInodes(t *testing.T) {
 	dir, _ := smallDisk(t, 50)
 	config := raftnode.Config{Dir: dir, Advertise: freeAddrs(t, 1)[0]}
@@ -113,13 +115,13 @@ func TestOutOfInodes(t *testing.T) {
 	node = open(t, config)
 	propose(t, node, "y")
 	if err := node.Snapshot().Error(); err == nil || !strings.Contains(err.Error(), "out of inodes") {
-		t.Errorf("a snapshot returns %v", err)
+		t.Errorf("Snapshot returns %v, want an error about inodes", err)
 	}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 		if space := node.Status().Space; space != nil && space.OutOfInodes && space.Low {
 			return
 		} else if time.Now().After(deadline) {
-			t.Fatalf("the status has %+v", space)
+			t.Fatalf("the status does not report the lack of inodes: %+v", space)
 		}
 	}
 }

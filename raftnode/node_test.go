@@ -21,7 +21,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// freeAddrs returns addresses that nobody listens on.
+// freeAddrs returns n loopback addresses whose ports are free.
 func freeAddrs(t *testing.T, n int) (addrs []string) {
 	t.Helper()
 	for range n {
@@ -42,7 +42,7 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-// quick are timeouts with which an election takes no second.
+// quick returns a configuration whose timeouts let an election finish in less than a second.
 func quick() *raft.Config {
 	conf := raft.DefaultConfig()
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = 200*time.Millisecond, 200*time.Millisecond, 200*time.Millisecond
@@ -72,7 +72,8 @@ func stop(t *testing.T, node *raftnode.Node) {
 	}
 }
 
-// propose has a command applied once at least: the outcome is open if it was on its way to a leader that is stopped.
+// propose retries a command until it is acknowledged. The command may be applied more than once, because its outcome is
+// unknown if the leader stops meanwhile.
 func propose(t *testing.T, node *raftnode.Node, command string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -86,7 +87,8 @@ func propose(t *testing.T, node *raftnode.Node, command string) {
 	}
 }
 
-// A server that has lost its disk joins the cluster of most servers on its list, not another one that is there by mistake.
+// A server that has lost its disk rejoins the cluster of the majority of its Join list, and not another cluster that is
+// on the list by mistake.
 func TestStrayOnTheList(t *testing.T) {
 	addrs, dir := freeAddrs(t, 4), t.TempDir()
 	slices.Sort(addrs)
@@ -103,12 +105,12 @@ func TestStrayOnTheList(t *testing.T) {
 	}
 	propose(t, start(3, addrs), "b")
 	if s := stray.GetConfiguration().Configuration().Servers; len(s) != 1 {
-		t.Errorf("it has joined the stray: %+v", s)
+		t.Errorf("the server has joined the wrong cluster: %+v", s)
 	}
 }
 
-// Three servers over TCP, with TLS and files: founded, one after the other restarted, one with an empty directory, and
-// a fourth one that comes later.
+// Three servers found a cluster over TCP with TLS and real files. One of them rejoins with an empty directory, a fourth
+// server joins later, and all four become voters.
 func TestServers(t *testing.T) {
 	authority, err := certs.NewAuthority("test")
 	if err != nil {
@@ -144,12 +146,12 @@ func TestServers(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("the servers are %+v", servers)
+			t.Fatalf("the configuration is %+v, want four voters", servers)
 		}
 	}
 }
 
-// A cluster of one that comes back at another address tells those that join it.
+// A single server that restarts at another address keeps its ID, and a server that joins it learns the new address.
 func TestAlone(t *testing.T) {
 	dir := t.TempDir()
 	node := open(t, raftnode.Config{Dir: dir})
@@ -159,16 +161,16 @@ func TestAlone(t *testing.T) {
 	addrs := freeAddrs(t, 2)
 	node = open(t, raftnode.Config{Dir: dir, Listen: addrs[0]})
 	if got := node.Status().ID; got != id {
-		t.Errorf("the server was %s, and is %s", id, got)
+		t.Errorf("the server's ID has changed from %s to %s", id, got)
 	}
 	other := open(t, raftnode.Config{Dir: t.TempDir(), Advertise: addrs[1], Join: addrs})
 	propose(t, other, "b")
 	if got := other.GetConfiguration().Configuration().Servers[0]; got.ID != id || string(got.Address) != addrs[0] {
-		t.Errorf("the first server is %+v", got)
+		t.Errorf("the configuration has %+v, want the first server's ID and new address", got)
 	}
 }
 
-// A service that adds voters itself, as with hashicorp/raft, may do so for a server that has a list.
+// A service may call AddVoter itself, as with hashicorp/raft, for a server that is started with a Join list.
 func TestAddVoterThatJoins(t *testing.T) {
 	addrs := freeAddrs(t, 2)
 	first := open(t, raftnode.Config{Dir: t.TempDir(), ID: "a", Advertise: addrs[0]})
@@ -179,7 +181,8 @@ func TestAddVoterThatJoins(t *testing.T) {
 	propose(t, open(t, raftnode.Config{Dir: t.TempDir(), ID: "b", Advertise: addrs[1], Join: addrs}), "b")
 }
 
-// The log's directory is gone, and the snapshots are there: such a server has forgotten what it has promised.
+// Open refuses a directory that has snapshots but has lost its log, because the server has forgotten its votes and its
+// entries.
 func TestLostLogBesideSnapshots(t *testing.T) {
 	dir, addrs := t.TempDir(), freeAddrs(t, 1)
 	config := raftnode.Config{Dir: dir, ID: "a", Advertise: addrs[0], Join: addrs}
@@ -193,7 +196,7 @@ func TestLostLogBesideSnapshots(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := raftnode.Open(config, new(rafttest.MockFSM)); err == nil || !strings.Contains(err.Error(), "has lost its StableStore") {
-		t.Errorf("got %v", err)
+		t.Errorf("Open returns %v, want an error about the lost StableStore", err)
 	}
 }
 
@@ -203,7 +206,7 @@ func TestNewDirectoryWithOwnSnapshots(t *testing.T) {
 	propose(t, open(t, config), "a")
 }
 
-// A server whose log goes to a writer, as with hashicorp/raft, says there that it has moved.
+// Without a Logger, the warning about a changed address goes to raft.Config.LogOutput, as with hashicorp/raft.
 func TestLogOutput(t *testing.T) {
 	dir, addrs := t.TempDir(), freeAddrs(t, 2)
 	for _, addr := range addrs {
@@ -215,19 +218,21 @@ func TestLogOutput(t *testing.T) {
 		}
 		stop(t, node)
 		if got := strings.Contains(log.String(), "another address"); got != (addr == addrs[1]) {
-			t.Errorf("at %s the log has %q", addr, log)
+			t.Errorf("the warning about another address must appear only after the move; at %s the messages are %q", addr, log)
 		}
 	}
 }
 
-// A server that waits for others can be started without them after all.
+// A server that was still waiting for the others on its Join list can be restarted without the list, as a single-server
+// cluster.
 func TestAloneAfterAll(t *testing.T) {
 	dir, addrs := t.TempDir(), freeAddrs(t, 2)
 	stop(t, open(t, raftnode.Config{Dir: dir, Advertise: addrs[0], Join: addrs}))
 	propose(t, open(t, raftnode.Config{Dir: dir, Advertise: addrs[0]}), "a")
 }
 
-// Two of three servers are lost for ever, with their disks: the third goes on with what it has, and new ones join it.
+// After two of three servers are lost with their disks, Recover lets the third continue with its data, and new servers
+// join it.
 func TestRecover(t *testing.T) {
 	addrs, dir := freeAddrs(t, 3), t.TempDir()
 	configOf := func(i int) raftnode.Config {
@@ -261,17 +266,17 @@ func TestRecover(t *testing.T) {
 	defer stop(t, first)
 	propose(t, first, "b")
 	if got := fmt.Sprintf("%s", fsm.Logs()); got != "[a b]" {
-		t.Errorf("the state is %s", got)
+		t.Errorf("the state is %s, want [a b]", got)
 	}
 	propose(t, open(t, configOf(1)), "c")
 	propose(t, open(t, configOf(2)), "d")
 
 	if err := raftnode.Recover(raftnode.Config{Dir: t.TempDir()}, new(rafttest.MockFSM)); err == nil || !strings.Contains(err.Error(), "no server has been started") {
-		t.Errorf("a server that never was: %v", err)
+		t.Errorf("Recover on an empty directory returns %v, want an error that no server has been started", err)
 	}
 }
 
-// What is wrong is said at once, with what to do, and changes nothing.
+// Open rejects each invalid configuration at once with an error that says what to do, and leaves the directory usable.
 func TestOpenRefuses(t *testing.T) {
 	addrs := freeAddrs(t, 3)
 	used, kept := t.TempDir(), t.TempDir()
@@ -292,8 +297,8 @@ func TestOpenRefuses(t *testing.T) {
 	}{
 		{"no directory", raftnode.Config{}, "needs a directory"},
 		{"a directory in use", raftnode.Config{Dir: used}, "in use by another process or another store of this one: stop that, or use another directory"},
-		{"another server's directory", raftnode.Config{Dir: kept, ID: "b"}, `is the directory of the server "a", and ID is "b": an ID never changes`},
-		{"an address of all interfaces", raftnode.Config{Dir: kept, Listen: ":7000"}, "set Advertise to the address at which the other servers do"},
+		{"another server's directory", raftnode.Config{Dir: kept, ID: "b"}, `is the directory of the server "a", but Config.ID is "b": an ID never changes`},
+		{"an address of all interfaces", raftnode.Config{Dir: kept, Listen: ":7000"}, "set Advertise to the address at which they can reach this server"},
 		{"a loopback address", raftnode.Config{Dir: kept, Advertise: addrs[0], Join: []string{addrs[0], "10.0.0.2:7000"}}, "10.0.0.2:7000 can't reach this server"},
 		{"no port", raftnode.Config{Dir: kept, Advertise: "db1"}, "missing port"},
 		{"a changing port", raftnode.Config{Dir: kept, Advertise: "db1:0", Join: []string{"db1:0"}}, "needs a port that does not change"},

@@ -24,10 +24,11 @@ import (
 
 var processRuns = flag.Int("founding.processes", 1, "how many clusters of processes are founded under kills")
 
-// serverVariable is set, to the address, in a process that is a server.
+// serverVariable is the environment variable that makes the test binary run as a server. Its value is the server's
+// address.
 const serverVariable = "RAFTNODE_TEST_SERVER"
 
-// kindVariable selects which of servers such a process runs.
+// kindVariable is the environment variable that selects which function in the map servers the child process runs.
 const kindVariable = "RAFTNODE_TEST_KIND"
 
 var servers = map[string]func(addr, dir string, join []string){"": serve}
@@ -40,8 +41,8 @@ func TestMain(m *testing.M) {
 	leaks.Main(m)
 }
 
-// serve runs a server until standard input ends. Each line of that is a command, answered by a line: "ok" when it was
-// applied, or the error. "list" is answered with all commands that there are.
+// serve runs a server until standard input ends. It proposes each line of input as a command, and prints "ok" or the
+// error. For the line "list" it prints all applied commands instead.
 func serve(addr, dir string, join []string) {
 	fsm := new(rafttest.MockFSM)
 	node, err := raftnode.Open(raftnode.Config{
@@ -69,10 +70,10 @@ func serve(addr, dir string, join []string) {
 	}
 }
 
-// process is a server of its own, which can be killed.
+// process is a server that runs as a child process, so that the test can kill it.
 type process struct {
 	addr, dir string
-	cmd       *exec.Cmd // nil: it is down
+	cmd       *exec.Cmd // nil while the server is down
 	in        io.WriteCloser
 	out       *bufio.Reader
 }
@@ -101,7 +102,7 @@ func (p *process) kill() {
 	}
 }
 
-// ask returns the answer to a line, "" if the process is down.
+// ask sends a line to the process and returns its answer, or "" if the process is down.
 func (p *process) ask(line string) string {
 	if p.cmd == nil {
 		return ""
@@ -113,8 +114,8 @@ func (p *process) ask(line string) string {
 	return strings.TrimSpace(answer)
 }
 
-// Three processes with the same list found one cluster, started in any order and killed at any moment, with one that
-// loses its directory, and keep what they have acknowledged.
+// Three processes with the same Join list found one cluster and lose no acknowledged write. The test starts them in
+// random order, kills them at random moments, and deletes the directory of one.
 func TestProcesses(t *testing.T) {
 	for run := range *processRuns {
 		t.Run(fmt.Sprint(run), func(t *testing.T) {
@@ -130,7 +131,7 @@ func TestProcesses(t *testing.T) {
 				defer p.kill()
 				all = append(all, p)
 			}
-			acked := processesSuffer(t, all, addrs, log)
+			acked := writeWhileKilling(t, all, addrs, log)
 			lists := map[string]bool{}
 			for _, p := range all {
 				list := "error"
@@ -140,12 +141,12 @@ func TestProcesses(t *testing.T) {
 				lists[list] = true
 				for _, command := range acked {
 					if n := len(slices.DeleteFunc(strings.Fields(list), func(c string) bool { return c != command })); n != 1 {
-						t.Errorf("%s has applied %q %d times, and it was acknowledged", p.addr, command, n)
+						t.Errorf("%s has applied the acknowledged command %q %d times, want once", p.addr, command, n)
 					}
 				}
 			}
 			if len(lists) != 1 {
-				t.Errorf("the servers differ: %v", lists)
+				t.Errorf("the servers have applied different commands: %v", lists)
 			}
 			if t.Failed() {
 				text, _ := os.ReadFile(log.Name())
@@ -156,15 +157,16 @@ func TestProcesses(t *testing.T) {
 	}
 }
 
-// processesSuffer kills and starts servers, writes to them, and returns what they have acknowledged. All are up then.
-func processesSuffer(t *testing.T, all []*process, addrs []string, log io.Writer) (acked []string) {
+// writeWhileKilling kills and restarts servers while it writes to them, and returns the acknowledged commands. All
+// servers are up when it returns.
+func writeWhileKilling(t *testing.T, all []*process, addrs []string, log io.Writer) (acked []string) {
 	const rounds = 8
 	wiped := rand.IntN(rounds)
 	for round := range rounds + 1 {
 		for _, i := range rand.Perm(len(all)) {
 			if p := all[i]; p.cmd == nil && (round == rounds || rand.IntN(3) > 0) {
 				p.start(t, log, addrs)
-				time.Sleep(time.Duration(rand.IntN(200)) * time.Millisecond) // the order of the starts
+				time.Sleep(time.Duration(rand.IntN(200)) * time.Millisecond) // a random delay varies the timing of the starts
 			}
 		}
 		for i, p := range all {

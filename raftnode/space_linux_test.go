@@ -36,7 +36,8 @@ const (
 
 func init() { servers["values"] = serveValues }
 
-// values is a state machine, and its own snapshot. A command is a value that begins with its key.
+// values is a state machine that maps keys to large values; a copy of the map serves as its snapshot. A command is a
+// value whose first eight bytes are its key.
 type values map[uint64][]byte
 
 func (v values) Apply(e *raft.Log) any {
@@ -99,8 +100,8 @@ func serveValues(addr, dir string, join []string) {
 	}
 }
 
-// smallDisk creates a tmpfs that is attached nowhere, so that it cannot outlive the test. It returns a path that
-// child processes can use, and a function that changes the size. 0 inodes is no limit.
+// smallDisk creates a detached tmpfs, which cannot outlive the test. It returns a path that child processes can use, and
+// a function that changes the size. If inodes is 0, their number is unlimited.
 func smallDisk(t *testing.T, inodes int) (dir string, resize func(size int)) {
 	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -117,8 +118,8 @@ func smallDisk(t *testing.T, inodes int) (dir string, resize func(size int)) {
 	}
 }
 
-// writeWhile writes through all servers at once. Each client goes on while more, given its own counts, returns
-// true. It returns the total counts; any other answer fails the test.
+// writeWhile writes through all servers at once, with one client for each. A client continues while more returns true
+// for its counts of successful and refused writes. writeWhile returns the total counts; any other answer fails the test.
 func writeWhile(t *testing.T, phase string, all []*process, key func() int64, more func(ok, full int) bool) (allOK, allFull int) {
 	var (
 		clients sync.WaitGroup
@@ -160,7 +161,7 @@ func writeWhile(t *testing.T, phase string, all []*process, key func() int64, mo
 }
 
 // Three processes on small disks can overwrite their state indefinitely. When new data fills the disks,
-// writes are refused and have no effect, and they succeed again once there is space (R35).
+// writes are refused and have no effect, and they succeed again once there is space.
 func TestSmallDisks(t *testing.T) {
 	t.Setenv(kindVariable, "values")
 	output, err := os.Create(filepath.Join(t.TempDir(), "log"))
@@ -200,7 +201,7 @@ func TestSmallDisks(t *testing.T) {
 	_, refused := writeWhile(t, "overwriting", all, oldKey, func(ok, _ int) bool {
 		return len(all)*ok*valueSize < diskSize || time.Now().Before(end)
 	})
-	if refused > 0 && *overwriteFor > 0 { // the short form may write faster than a busy machine takes snapshots
+	if refused > 0 && *overwriteFor > 0 { // without -space.duration, writes may be refused because a busy machine takes snapshots too slowly
 		t.Fatal("writes were refused although the state fits")
 	}
 	filled, _ := writeWhile(t, "filling", all, newKey, func(_, full int) bool { return full < 30 })
@@ -211,7 +212,7 @@ func TestSmallDisks(t *testing.T) {
 			p.kill()
 			p.start(t, output, addrs)
 		}
-		checkCount(stateKeys + filled) // after a restart on full disks
+		checkCount(stateKeys + filled) // no key is lost in a restart on full disks
 	}
 	for _, resize := range resizers {
 		resize(4 * diskSize)

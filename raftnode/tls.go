@@ -29,7 +29,7 @@ func TLSFiles(certificate, authority string) *raft.TransportTLS {
 		}
 		roots := x509.NewCertPool()
 		if !roots.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s: there is no certificate in it", authority)
+			return nil, fmt.Errorf("%s contains no PEM certificate", authority)
 		}
 		return &tls.Config{Certificates: []tls.Certificate{own}, RootCAs: roots}, nil
 	}}
@@ -44,7 +44,7 @@ func checkUsages(certificate *x509.Certificate) error {
 	}
 	for usage, name := range map[x509.ExtKeyUsage]string{x509.ExtKeyUsageServerAuth: "servers (serverAuth)", x509.ExtKeyUsageClientAuth: "clients (clientAuth)"} {
 		if !slices.Contains(uses, usage) {
-			return fmt.Errorf("the server's certificate is not for %s, and each server is called by the others and calls them: have one issued with both extended key usages", name)
+			return fmt.Errorf("the server's certificate is not for %s, but each Raft server is both a TLS client and a TLS server: have a certificate issued with both extended key usages", name)
 		}
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Files that can't work are refused when the server is started, not when the first other one connects.
+// Open rejects unusable TLS files at the start, before any other server connects.
 func TestTLSFiles(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name string, pem []byte) string {
@@ -54,12 +54,12 @@ func TestTLSFiles(t *testing.T) {
 	for _, tt := range []struct {
 		what string
 		tls  *raft.TransportTLS
-		want string // "": it starts
+		want string // a part of the error, or "" if the server must start
 	}{
 		{"good files", raftnode.TLSFiles(ours, root), ""},
 		{"files with a byte-order mark", raftnode.TLSFiles(marked(ours), marked(root)), ""},
 		{"no file", raftnode.TLSFiles(ours+"x", root), "no such file"},
-		{"an authority without a certificate", raftnode.TLSFiles(ours, write("empty", nil)), "there is no certificate in it"},
+		{"an authority without a certificate", raftnode.TLSFiles(ours, write("empty", nil)), "contains no PEM certificate"},
 		{"another authority", raftnode.TLSFiles(theirs, root), "does not come from the authority"},
 	} {
 		node, err := raftnode.Open(raftnode.Config{Dir: t.TempDir(), ID: "n1", TLS: tt.tls}, new(rafttest.MockFSM))

@@ -16,10 +16,11 @@ import (
 
 const (
 	callTimeout = 30 * time.Second       // long enough for the cluster to find a new leader
-	pause       = 100 * time.Millisecond // between one ticket and the next
+	pause       = 100 * time.Millisecond // the pause between two tickets
 )
 
-// takeTickets takes n tickets, one after the other, and prints them, and at the end how many there are in all.
+// takeTickets takes n tickets one after the other and prints them. It then prints how many tickets the cluster has given
+// out in total.
 func takeTickets(ctx context.Context, servers []raft.Server, n int) error {
 	var addresses []string
 	for _, server := range servers {
@@ -29,7 +30,7 @@ func takeTickets(ctx context.Context, servers []raft.Server, n int) error {
 	defer conn.Close()
 	client := pb.NewTicketsClient(conn)
 	for range n {
-		// The ID is chosen once for all attempts: by it the service knows those that it has served already.
+		// All attempts use the same request ID, so that the service can recognize a request that it has already served.
 		request := &pb.TakeRequest{RequestId: rand.Text()}
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		ticket, err := client.Take(call, request)

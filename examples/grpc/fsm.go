@@ -14,15 +14,15 @@ import (
 // tickets is the replicated state, a [raft.FSM]. Raft changes it while clients read it.
 type tickets struct {
 	mu      sync.RWMutex
-	given   []string          // the IDs of requests: the first has ticket 1
+	given   []string          // the request IDs in the order of their tickets; the first has ticket 1
 	numbers map[string]uint64 // tickets by the ID of the request
 }
 
 func newTickets() *tickets { return &tickets{numbers: map[string]uint64{}} }
 
-// Apply runs on every server, in the order of the log, and must do the same on each: no clock, no randomness.
+// Apply runs on every server in the order of the log. It must be deterministic, so it uses no clock and no randomness.
 //
-// A request may be in the log more than once, as a client that has heard no answer sends it again. Only the first
+// A request may be in the log more than once, because a client that gets no answer sends it again. Only the first copy
 // takes a ticket.
 func (t *tickets) Apply(entry *raft.Log) any {
 	var request pb.TakeRequest
@@ -40,21 +40,22 @@ func (t *tickets) Apply(entry *raft.Log) any {
 	return t.numbers[id]
 }
 
-// last returns the newest ticket, 0 before the first.
+// last returns the number of the newest ticket, or 0 if no ticket has been taken.
 func (t *tickets) last() uint64 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return uint64(len(t.given))
 }
 
-// Snapshot returns at once: Persist writes what there is now while Apply adds more behind it.
+// Snapshot returns at once without copying. That is safe because Apply only appends to the slice, and never changes the
+// part that Persist writes.
 func (t *tickets) Snapshot() (raft.FSMSnapshot, error) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return snapshot(t.given), nil
 }
 
-type snapshot []string // tickets.given
+type snapshot []string // the request IDs in tickets.given when the snapshot was taken
 
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
 	if err := json.NewEncoder(sink).Encode(s); err != nil {
@@ -65,7 +66,7 @@ func (s snapshot) Persist(sink raft.SnapshotSink) error {
 
 func (snapshot) Release() {}
 
-// Restore replaces the state by that of a snapshot.
+// Restore replaces the state with the content of a snapshot.
 func (t *tickets) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	var given []string

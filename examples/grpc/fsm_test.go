@@ -12,7 +12,7 @@ import (
 	pb "github.com/hashicorp/raft/examples/grpc/ticketspb"
 )
 
-// The state machine keeps what Raft asks of one: snapshots among other things.
+// The state machine passes the conformance checks of rafttest, which include snapshots and restores.
 func TestFSM(t *testing.T) {
 	rafttest.CheckFSM(t, func() raft.FSM { return newTickets() }, func(rng *rand.Rand) []byte {
 		return take(fmt.Sprint(rng.IntN(100)))
@@ -27,7 +27,7 @@ func take(request string) []byte {
 	return command
 }
 
-// A request that comes again gets the ticket that it has, also after a snapshot.
+// A repeated request gets the same ticket as the first time.
 func TestAgain(t *testing.T) {
 	state := newTickets()
 	for i, request := range []string{"a", "b", "a", "c", "b"} {

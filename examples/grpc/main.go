@@ -1,5 +1,5 @@
-// Command tickets gives out numbers, each once, whatever fails meanwhile: an example of a service that has a gRPC
-// API of its own on the port where its servers talk to each other. README.md tells how to run it.
+// Command tickets hands out numbers, each exactly once, even if servers fail. It is an example of a service that serves
+// its own gRPC API on the port that Raft uses. README.md says how to run it.
 package main
 
 import (
@@ -19,10 +19,10 @@ import (
 const defaultCluster = "n1=127.0.0.1:7001,n2=127.0.0.1:7002,n3=127.0.0.1:7003"
 
 func main() {
-	cluster := flag.String("cluster", defaultCluster, "all `servers`, with their addresses for each other and clients")
+	cluster := flag.String("cluster", defaultCluster, "all `servers` as NAME=HOST:PORT, separated by commas; servers and clients use the same addresses")
 	serve := flag.String("serve", "", "run the server with this `name`")
-	data := flag.String("data", "data", "`directory` in which each server has one of its own")
-	take := flag.Int("take", 0, "take so many `tickets`")
+	data := flag.String("data", "data", "`directory` in which each server gets a subdirectory")
+	take := flag.Int("take", 0, "run as a client, and take this number of `tickets`")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -43,7 +43,7 @@ func main() {
 	}
 }
 
-// parseCluster parses NAME=HOST:PORT,…
+// parseCluster parses a list of servers of the form NAME=HOST:PORT, separated by commas.
 func parseCluster(text string) ([]raft.Server, error) {
 	var servers []raft.Server
 	for _, server := range strings.Split(text, ",") {

@@ -21,7 +21,8 @@ import (
 	pb "github.com/hashicorp/raft/examples/grpc/ticketspb"
 )
 
-// asCommand is the environment variable that makes the test binary the command, so that servers are processes.
+// asCommand is the environment variable that makes the test binary run main, so that the test can start servers as child
+// processes.
 const asCommand = "TICKETS_COMMAND"
 
 func TestMain(m *testing.M) {
@@ -29,7 +30,7 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	go func() {
-		io.Copy(io.Discard, os.Stdin) // a pipe from the test, which ends with it, however that ends
+		io.Copy(io.Discard, os.Stdin) // standard input is a pipe from the test, so the child exits when the test does, even if the test is killed
 		os.Exit(1)
 	}()
 	main()
@@ -39,7 +40,7 @@ func TestMain(m *testing.M) {
 func start(t *testing.T, stdout io.Writer, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], args...)
-	cmd.Env = append(os.Environ(), asCommand+"=1", "GORACE=atexit_sleep_ms=0") // or each takes a second to end
+	cmd.Env = append(os.Environ(), asCommand+"=1", "GORACE=atexit_sleep_ms=0") // without the GORACE setting, each child would take a second to exit
 	cmd.Stdout, cmd.Stderr = stdout, t.Output()
 	if _, err := cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
@@ -56,8 +57,8 @@ func kill(cmd *exec.Cmd) {
 	cmd.Wait()
 }
 
-// freeAddress returns an address that nobody listens on. Its port is below those of outgoing connections, one of
-// which might take it while its server is down.
+// freeAddress returns a loopback address whose port is free. The port is below the ephemeral range, so that no outgoing
+// connection takes it while its server is down.
 func freeAddress(t *testing.T) string {
 	for {
 		address := fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(10_000))
@@ -68,8 +69,8 @@ func freeAddress(t *testing.T) string {
 	}
 }
 
-// TestFailover kills each server, and so the leader too, and starts it again, while clients take tickets. Every
-// ticket is taken once, and none is left out.
+// TestFailover kills and restarts each server in turn, including the leader, while clients take tickets. It checks that
+// every ticket is given out exactly once.
 func TestFailover(t *testing.T) {
 	var addresses, cluster []string
 	for i := range 3 {
@@ -90,7 +91,7 @@ func TestFailover(t *testing.T) {
 	defer cancel()
 	const (
 		clients = 4
-		each    = 100 // tickets
+		each    = 100 // the number of tickets that each client takes
 	)
 	taken := make(chan uint64)
 	for c := range clients {
@@ -114,21 +115,21 @@ func TestFailover(t *testing.T) {
 	}
 	slices.Sort(got)
 	if !slices.Equal(got, want) {
-		t.Errorf("tickets %d, want each from 1 to %d once", got, len(want))
+		t.Errorf("the clients got the tickets %d, want each from 1 to %d once", got, len(want))
 	}
 	var out strings.Builder
 	err := start(t, &out, append(flags, "-take", "2")...).Wait()
 	next := len(want) + 1
 	says := fmt.Sprintf("ticket %d\nticket %d\ntaken so far: %d\n", next, next+1, next+1)
 	if err != nil || out.String() != says {
-		t.Errorf("the client says %q, %v, want %q", &out, err, says)
+		t.Errorf("the client prints %q with the error %v, want %q", &out, err, says)
 	}
 	for i, server := range servers {
 		if err := server.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Error(err)
 		}
 		if err := server.Wait(); err != nil {
-			t.Errorf("n%d, after SIGTERM: %v", i+1, err)
+			t.Errorf("n%d does not exit cleanly after SIGTERM: %v", i+1, err)
 		}
 	}
 }

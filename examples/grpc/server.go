@@ -21,7 +21,7 @@ import (
 
 const retainedSnapshots = 2
 
-// runServer runs the server called id until ctx ends, or until it can't go on.
+// runServer runs the server named id until ctx ends or the server fails.
 func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir string) error {
 	i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == id })
 	if i < 0 {
@@ -50,7 +50,8 @@ func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir
 
 	conf := raft.DefaultConfig()
 	conf.LocalID = id
-	// Every server begins with the same members. One that has been started before knows them: then this does nothing.
+	// Every server bootstraps with the same members. On a restart, BootstrapCluster changes nothing and returns
+	// ErrCantBootstrap.
 	err = raft.BootstrapCluster(conf, store, store, snapshots, transport, raft.Configuration{Servers: servers})
 	if err != nil && err != raft.ErrCantBootstrap {
 		return err
@@ -75,18 +76,20 @@ func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir
 		err = node.Err()
 	case err = <-served:
 	}
-	// In this order: the calls of the other servers end with the transport, which Shutdown closes.
+	// Shut Raft down first: that closes the transport and ends the other servers' streams, for which GracefulStop would
+	// wait.
 	err = errors.Join(err, node.Shutdown().Error())
 	server.GracefulStop()
 	return err
 }
 
-// handOver gives the leadership away if node has it: the others would find out only by a timeout that it is gone.
+// handOver transfers leadership if node is the leader. Otherwise the other servers would notice the leader's absence
+// only after a timeout.
 func handOver(node *raft.Raft) {
 	if node.State() != raft.Leader {
 		return
 	}
 	if err := node.LeadershipTransfer().Error(); err != nil {
-		log.Print("nobody has taken over the leadership: ", err)
+		log.Print("the leadership transfer has failed: ", err)
 	}
 }

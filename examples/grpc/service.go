@@ -13,25 +13,25 @@ import (
 	pb "github.com/hashicorp/raft/examples/grpc/ticketspb"
 )
 
-const maxRequestID = 100 // bytes
+const maxRequestID = 100 // the maximum length of a request ID in bytes
 
-// queueTimeout is how long a write may wait for a leader that has too much to do.
+// queueTimeout is how long a write may wait to be accepted by an overloaded leader.
 const queueTimeout = time.Second
 
-// service answers clients.
+// service implements the gRPC API that clients call.
 type service struct {
 	pb.UnimplementedTicketsServer
 	raft  *raft.Raft
 	state *tickets
 }
 
-// Take implements [pb.TicketsServer]. It returns when the ticket is safe on a majority of the servers.
+// Take implements [pb.TicketsServer]. It returns when the ticket is committed on a majority of the servers.
 func (s *service) Take(_ context.Context, request *pb.TakeRequest) (*pb.Ticket, error) {
 	id := request.GetRequestId()
 	if len(id) == 0 || len(id) > maxRequestID {
-		return nil, status.Errorf(codes.InvalidArgument, "request_id has %d bytes, not 1 to %d", len(id), maxRequestID)
+		return nil, status.Errorf(codes.InvalidArgument, "request_id has %d bytes, but must have 1 to %d", len(id), maxRequestID)
 	}
-	// Not the request itself: it may have megabytes of fields that nobody has looked at.
+	// Only the ID goes into the log, because the client's request may carry megabytes of unknown fields.
 	command, err := proto.Marshal(&pb.TakeRequest{RequestId: id})
 	if err != nil {
 		return nil, err
@@ -48,15 +48,15 @@ func (s *service) Take(_ context.Context, request *pb.TakeRequest) (*pb.Ticket, 
 
 // Last implements [pb.TicketsServer].
 func (s *service) Last(ctx context.Context, _ *pb.LastRequest) (*pb.Ticket, error) {
-	// From here on the state has every write that was acknowledged before the call.
+	// After ReadIndex, the local state contains every write that was acknowledged before this call.
 	if _, err := s.raft.ReadIndex(ctx); err != nil {
 		return nil, s.failure(err)
 	}
 	return &pb.Ticket{Number: s.state.last()}, nil
 }
 
-// failure is what a client is told of an error of Raft. If a write is certain to have had no effect it is redirected,
-// else it may still be applied, by this leader or the next.
+// failure converts an error of Raft into the error for the client. A write that certainly had no effect gets a redirect.
+// Any other write may still be applied, by this leader or the next.
 func (s *service) failure(err error) error {
 	switch err {
 	case raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout:

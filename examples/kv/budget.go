@@ -6,16 +6,16 @@ import (
 )
 
 // errBusy is the answer when a budget is used up.
-var errBusy = unavailable("too many values are being written")
+var errBusy = unavailable("too many bytes of values are being written at once: retry later")
 
-// A budget bounds the memory that values on their way into the log may take. It
-// refuses rather than waits: a waiting request holds memory, too.
+// A budget limits the memory used by values that are being uploaded and replicated. It refuses a request instead of
+// making it wait, because a waiting request holds memory too.
 type budget struct {
 	limit int64
 	used  atomic.Int64
 }
 
-// take reports whether there was room for n bytes; give returns them.
+// take reserves n bytes, and reports whether they were available. The caller releases them with give.
 func (b *budget) take(n int64) bool {
 	if b.used.Add(n) > b.limit {
 		b.used.Add(-n)
@@ -26,11 +26,11 @@ func (b *budget) take(n int64) bool {
 
 func (b *budget) give(n int64) { b.used.Add(-n) }
 
-// fits reports whether there is room for n bytes now. It takes none.
+// fits reports whether n bytes are available now, without reserving them.
 func (b *budget) fits(n int64) bool { return b.used.Load()+n <= b.limit }
 
-// A countedReader takes from a budget what has come through it, not what was announced:
-// an announcement costs its sender nothing. It fails with errBusy when there is no room.
+// A countedReader charges a budget for the bytes that it has actually read. It ignores Content-Length, because a client
+// can announce a large value and never send it. Read fails with errBusy when the budget is used up.
 type countedReader struct {
 	from   io.Reader
 	budget *budget
@@ -46,5 +46,5 @@ func (c *countedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// giveBack returns all that was taken.
+// giveBack releases all bytes that the reader has reserved.
 func (c *countedReader) giveBack() { c.budget.give(c.taken) }

@@ -11,8 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// status is the answer of GET /status: what this node knows, without asking
-// others.
+// status is the response of GET /status. It has only this node's own knowledge; no other node is asked.
 type status struct {
 	ID     raft.ServerID `json:"id"`
 	State  string        `json:"state"` // Leader, Follower, Candidate, Non-voter, Removed or Stopped
@@ -20,7 +19,7 @@ type status struct {
 	Leader raft.ServerID `json:"leader,omitempty"`
 	olderStatus
 
-	// Positions in the log.
+	// These fields are indexes in the log.
 	LastIndex     uint64 `json:"last_index"`
 	CommitIndex   uint64 `json:"commit_index"`
 	AppliedIndex  uint64 `json:"applied_index"`
@@ -37,10 +36,9 @@ type status struct {
 	Members []member `json:"members"`
 }
 
-// stateHash is the answer of GET /hash: nodes that are at the same index have the
-// same hash.
+// stateHash is the response of GET /hash. Nodes that have applied the same index have the same hash.
 type stateHash struct {
-	Index uint64 `json:"hash_index"` // of the last write that the state contains
+	Index uint64 `json:"hash_index"` // the index of the last write that the state contains
 	Hash  string `json:"hash"`
 }
 
@@ -48,7 +46,7 @@ type member struct {
 	ID       raft.ServerID      `json:"id"`
 	RaftAddr raft.ServerAddress `json:"raft_addr"`
 	Suffrage string             `json:"suffrage"`
-	HTTPAddr string             `json:"http_addr"` // as in olderStatus
+	HTTPAddr string             `json:"http_addr"` // the address at which the member serves clients; see older.go
 }
 
 // getStatus serves GET /status.
@@ -77,7 +75,7 @@ func (s *service) getHash(w http.ResponseWriter, r *http.Request) error {
 		if err != nil {
 			return badRequest("at_least: %w", err)
 		}
-		ctx, cancel := s.patience(r)
+		ctx, cancel := s.requestContext(r)
 		defer cancel()
 		if err := s.node.WaitApplied(ctx, index); err != nil {
 			return unavailable("waiting for index %d: %w", index, err)
@@ -101,7 +99,7 @@ func (s *service) join(w http.ResponseWriter, r *http.Request) error {
 	if slices.ContainsFunc(s.node.Status().Members, isVoter) {
 		return s.changed(w, s.node.AddVoter(m.ID, m.RaftAddr, 0, s.conf.requestTimeout).Error())
 	}
-	ctx, cancel := s.patience(r)
+	ctx, cancel := s.requestContext(r)
 	defer cancel()
 	return s.changed(w, s.node.AddServer(ctx, m.ID, m.RaftAddr))
 }
@@ -112,15 +110,16 @@ func (s *service) leave(w http.ResponseWriter, r *http.Request) error {
 	isMember := slices.ContainsFunc(s.node.Status().Members, func(m raft.Member) bool { return m.ID == id })
 	err := s.node.RemoveServer(id, 0, s.conf.requestTimeout).Error()
 	if err == nil && !isMember {
-		return notFound("%q is no node of this cluster", id)
+		return notFound("%q is not a member of this cluster", id)
 	}
-	if err == nil && id != s.node.Status().ID { // else it can't any more
+	if err == nil && id != s.node.Status().ID { // a node that has removed itself can no longer propose commands
 		s.forget(r.Context(), id)
 	}
 	return s.changed(w, err)
 }
 
-// changed answers a request to change the members. Only the leader can.
+// changed answers a request to change the members with the result err. If the change has failed because this node is not
+// the leader, the error names the leader.
 func (s *service) changed(w http.ResponseWriter, err error) error {
 	if errors.Is(err, raft.ErrNotLeader) {
 		return unavailable("%w: the leader is %q", err, s.node.Status().Leader.ID)

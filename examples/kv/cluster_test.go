@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// freeAddr returns an address that nobody listens on. Its port is below those of outgoing connections, one of
-// which might take it before its node does.
+// freeAddr returns a loopback address whose port is free. The port is below the ephemeral range, so that no outgoing
+// connection takes it before its node does.
 func freeAddr(t *testing.T) string {
 	t.Helper()
 	for {
@@ -39,7 +39,7 @@ func startCluster(t *testing.T, prepare func(*config)) (nodes []*testNode) {
 	return nodes
 }
 
-// leaderOf waits until one of the nodes leads, and returns it before the others.
+// leaderOf waits until one of the nodes is the leader, and returns all nodes with the leader first.
 func leaderOf(t *testing.T, nodes []*testNode) (ordered []*testNode) {
 	t.Helper()
 	waitFor(t, "a leader", func() bool {
@@ -60,8 +60,8 @@ func sameState(nodes ...*testNode) bool {
 	})
 }
 
-// Every node takes every request, and a read sees the write before it wherever either was sent. When the leader
-// stops the others go on.
+// Every node accepts reads and writes, and a read on any node sees the previous write. When the leader stops, the other
+// nodes continue to serve.
 func TestCluster(t *testing.T) {
 	nodes := startCluster(t, func(*config) {})
 	for i := range 30 {
@@ -83,7 +83,7 @@ func TestCluster(t *testing.T) {
 	waitFor(t, "equal states", func() bool { return sameState(nodes[1:]...) })
 }
 
-// Members change on the leader: one moves to another address, one leaves, one comes back.
+// The HTTP API rejects invalid membership changes, moves a member to another address, and removes a member.
 func TestMembers(t *testing.T) {
 	nodes := startCluster(t, func(*config) {})
 	nodes[0].must(204, "PUT", "/kv/a", "1")
@@ -104,7 +104,7 @@ func TestMembers(t *testing.T) {
 			t.Errorf("%s %s: %d %s, want %d %s", tt.request, tt.body, code, got, tt.code, tt.want)
 		}
 	}
-	moving.must(404, "DELETE", "/cluster/n4", "") // any node takes such requests
+	moving.must(404, "DELETE", "/cluster/n4", "") // a follower accepts membership changes too
 	moving.must(204, "POST", "/cluster/join", fmt.Sprintf(`{"id":%q,"raft_addr":%q}`, id, moving.conf.raftAddr))
 
 	moving.stop()
@@ -119,6 +119,6 @@ func TestMembers(t *testing.T) {
 	nodes[2].stop()
 	moved.must(204, "PUT", "/kv/a", "two are enough")
 	if members := leader.statusOf().Members; len(members) != 2 {
-		t.Errorf("members %v", members)
+		t.Errorf("the members are %v, want two", members)
 	}
 }

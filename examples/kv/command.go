@@ -6,24 +6,24 @@ import (
 	"fmt"
 )
 
-// op says what a command does. The numbers are on disk: never reuse one. A new one needs a higher
-// version, which its handler requires of all nodes before it proposes the command: see deletePrefix.
+// op is the operation of a command. The numbers are stored on disk, so never reuse one. A new operation needs a higher
+// version, and its handler must require that version of all nodes before it proposes the command; see deletePrefix.
 type op byte
 
 const (
 	opPut    op = 1 // set key to value
-	opDelete op = 2 // forget key
+	opDelete op = 2 // delete key
 
-	// Those of the first version, see older.go.
-	opSetMember    op = 3 // key is the ID of a node, value its HTTP address
+	// These operations come from the first version of this program; see older.go.
+	opSetMember    op = 3 // key is the ID of a node, and value is its HTTP address
 	opForgetMember op = 4 // key is the ID of a node
 
-	opDeletePrefix op = 5 // forget all keys that begin with key; since prefixVersion
+	opDeletePrefix op = 5 // delete all keys that begin with key; needs prefixVersion
 
 	newestOp = opDeletePrefix
 )
 
-// The versions of the commands. Programs without opDeletePrefix have version 0.
+// These constants are versions for raft.Config.Version. Programs that lack opDeletePrefix have version 0.
 const (
 	prefixVersion = 1
 	ownVersion    = prefixVersion // this program's raft.Config.Version
@@ -43,12 +43,11 @@ type command struct {
 const maxKey = 4096
 
 var (
-	errBadCommand = errors.New("undecodable command") // for every version of this program
+	errBadCommand = errors.New("undecodable command") // no version of this program can decode the command
 	errNewCommand = errors.New("a newer version of this program has written the command: upgrade this node")
 )
 
-// appendCommand appends a command without its value to b. The caller appends
-// the value, straight from where it comes from.
+// appendCommand appends a command without its value to b. The caller appends the value itself, which avoids a copy.
 func appendCommand(b []byte, o op, key string) []byte {
 	b = append(b, byte(o))
 	b = binary.AppendUvarint(b, uint64(len(key)))
@@ -62,14 +61,14 @@ func (c command) encode() []byte {
 // decodeCommand decodes b. The command's value shares memory with b.
 func decodeCommand(b []byte) (command, error) {
 	if len(b) == 0 {
-		return command{}, fmt.Errorf("%w: empty", errBadCommand)
+		return command{}, fmt.Errorf("%w: it is empty", errBadCommand)
 	}
 	o := op(b[0])
 	if o > newestOp {
 		return command{}, fmt.Errorf("unknown operation %d: %w", o, errNewCommand)
 	}
 	if o < opPut {
-		return command{}, fmt.Errorf("%w: operation %d", errBadCommand, o)
+		return command{}, fmt.Errorf("%w: operation %d does not exist", errBadCommand, o)
 	}
 	n, width := binary.Uvarint(b[1:])
 	rest := b[1+max(width, 0):]

@@ -45,7 +45,7 @@ func TestParseConfigReportsAllMistakes(t *testing.T) {
 	parseConfig([]string{"-max-value", "-1"}, &out)
 	for _, want := range []string{"-data", "-max-value"} {
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("%q does not speak of %s", out.String(), want)
+			t.Errorf("the output %q does not mention %s", out.String(), want)
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// The FSM keeps what raft asks of one. A snapshot lists the keys in any order, so
-// states are compared by their hash.
+// The FSM passes the conformance checks of rafttest. States are compared by their hash, because a snapshot lists the
+// keys in any order.
 func TestFSMConforms(t *testing.T) {
 	rafttest.CheckFSM(t, func() raft.FSM { return newFSM() }, randomCommand,
 		rafttest.FSMState(func(f raft.FSM) any {
@@ -20,7 +20,7 @@ func TestFSMConforms(t *testing.T) {
 		}))
 }
 
-// randomCommand is a command of any kind, or one that can't be decoded.
+// randomCommand returns a random put or deletion, or a command that can't be decoded.
 func randomCommand(rng *rand.Rand) []byte {
 	key := fmt.Sprint("dir/", rng.IntN(50))
 	switch rng.IntN(10) {

@@ -7,17 +7,16 @@ import (
 	"fmt"
 )
 
-// A digest is a hash of a set of facts that does not depend on their order: the
-// sum of the SHA-256 of each, in four lanes of 64 bits that wrap around. So it
-// is kept up to date in constant time when one fact is added or taken away, and
-// two nodes that hold the same facts have the same digest.
+// A digest is a hash of a set of key-value pairs that does not depend on their order. It is the sum of the SHA-256 of
+// each pair, in four lanes of 64 bits that wrap around. Adding or removing a pair therefore takes constant time, and two
+// nodes with the same pairs have the same digest.
 //
-// It finds nodes that differ by accident. It is no proof against someone who
-// chooses keys and values in order to deceive it.
+// A digest detects accidental differences between nodes. It does not resist an attacker who chooses keys and values to
+// produce a collision.
 type digest [4]uint64
 
-// digestOf hashes one fact: the value of a key. The key's length goes first, so that moving a byte
-// between key and value makes another fact.
+// digestOf hashes one key and its value. The key's length is hashed first, so that moving a byte from the key to the
+// value changes the hash.
 func digestOf(key string, value []byte) digest {
 	head := make([]byte, 0, binary.MaxVarintLen64+len(key))
 	head = binary.AppendUvarint(head, uint64(len(key)))

@@ -14,13 +14,13 @@ func TestDigestIgnoresOrder(t *testing.T) {
 		backward.add(facts[len(facts)-1-i])
 	}
 	if forward != backward {
-		t.Errorf("%v in one order, %v in the other", forward, backward)
+		t.Errorf("the digest is %v in one order and %v in the reverse order", forward, backward)
 	}
 	for _, f := range facts {
 		forward.remove(f)
 	}
 	if forward != (digest{}) {
-		t.Errorf("%v is left of nothing", forward)
+		t.Errorf("the digest is %v after all pairs were removed, want zero", forward)
 	}
 }
 
@@ -35,7 +35,7 @@ func TestDigestTellsFactsApart(t *testing.T) {
 	for i, f := range facts {
 		d := digestOf(f.key, []byte(f.value))
 		if j, dup := seen[d]; dup {
-			t.Errorf("%v and %v have one digest", facts[j], f)
+			t.Errorf("%v and %v have the same digest", facts[j], f)
 		}
 		seen[d] = i
 	}

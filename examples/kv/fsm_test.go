@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// randomLog is a log of n entries, with entries that are no commands and
-// commands that can't be decoded among them.
+// randomLog returns a log of n random entries. It includes entries that are not commands, and commands that can't be
+// decoded.
 func randomLog(seed uint64, n int) []*raft.Log {
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	var logs []*raft.Log
@@ -32,8 +32,8 @@ func randomLog(seed uint64, n int) []*raft.Log {
 	return logs
 }
 
-// However a log is cut into batches, and whether through snapshots or not, it
-// leads to the same state.
+// The same log leads to the same state, however it is split into batches, and even if the state passes through
+// snapshots.
 func TestFSMIsDeterministic(t *testing.T) {
 	logs := randomLog(1, 2000)
 	want := newFSM()
@@ -59,7 +59,7 @@ func TestFSMIsDeterministic(t *testing.T) {
 	}
 }
 
-// The running hash is what one gets by adding up the state anew.
+// The incrementally updated hash equals the hash computed from the whole state.
 func TestFSMHashIsOfItsContent(t *testing.T) {
 	f := newFSM()
 	f.ApplyBatch(randomLog(2, 1000))
@@ -79,11 +79,11 @@ func TestFSMBadCommandChangesNothing(t *testing.T) {
 	}
 	after := f.summary()
 	if after.hash != before.hash || after.keys != before.keys || after.index != 2 {
-		t.Errorf("%+v became %+v", before, after)
+		t.Errorf("a bad command has changed the state from %+v to %+v", before, after)
 	}
 }
 
-// Raft reuses an entry's memory: the state must not share it.
+// The state does not share memory with a log entry, because Raft may reuse the entry's buffer.
 func TestFSMKeepsNoEntry(t *testing.T) {
 	f := newFSM()
 	l := &raft.Log{Index: 1, Data: command{op: opPut, key: "a", value: []byte("right")}.encode()}
@@ -92,6 +92,6 @@ func TestFSMKeepsNoEntry(t *testing.T) {
 		l.Data[i] = 'x'
 	}
 	if e, found, _ := f.get("a"); !found || string(e.value) != "right" {
-		t.Errorf("%q, %v", e.value, found)
+		t.Errorf("after the entry's buffer was overwritten, the value is %q (found: %v), want \"right\"", e.value, found)
 	}
 }

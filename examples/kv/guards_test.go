@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Only the new request needs all nodes upgraded, and only its success ends the way back.
+// DELETE /keys is refused until all nodes are upgraded, while other requests work. Only its first success raises the
+// required version. The test also checks that a comparison finds a node whose state was changed outside Raft.
 func TestDeletePrefixPassesTheGate(t *testing.T) {
 	nodes := startCluster(t, func(c *config) {
 		if c.id == "n3" {
@@ -25,7 +26,7 @@ func TestDeletePrefixPassesTheGate(t *testing.T) {
 	waitFor(t, "a refusal that names n3", func() bool {
 		code, body, _ := n1.do("DELETE", "/keys?prefix=a/", "")
 		if code != 503 || !strings.Contains(body, `"outcome":"none"`) {
-			t.Fatalf("with an old node: %d %s", code, body)
+			t.Fatalf("with an old node, DELETE /keys returns %d %s, want 503 without effect", code, body)
 		}
 		return strings.Contains(body, "n3 has version 0")
 	})
@@ -60,14 +61,15 @@ func TestNewerCommandHaltsTheNode(t *testing.T) {
 	n.must(204, "PUT", "/kv/a", "1")
 	before := n.fsm.summary()
 	if _, _, err := n.node.Propose(t.Context(), command{op: newestOp + 1, key: "a"}.encode()); err == nil {
-		t.Fatal("the command counts as applied")
+		t.Fatal("Propose succeeds for a command that this version does not know")
 	}
 	if <-n.node.Done(); !errors.Is(n.node.Err(), errNewCommand) || n.fsm.summary() != before {
-		t.Errorf("the node has stopped with %v, and %+v became %+v", n.node.Err(), before, n.fsm.summary())
+		t.Errorf("the node has stopped with %v, want errNewCommand; its state went from %+v to %+v, want no change", n.node.Err(), before, n.fsm.summary())
 	}
 }
 
-// The nodes' addresses are neither compared nor deleted by a prefix.
+// The keys that hold the nodes' HTTP addresses are left out of the digest, and a deletion by prefix does not remove
+// them.
 func TestAddressesAreNoKeysOfClients(t *testing.T) {
 	f := newFSM()
 	f.Apply(&raft.Log{Index: 1, Data: command{opSetMember, "n1", []byte("there")}.encode()})

@@ -17,11 +17,11 @@ func TestKeyRequests(t *testing.T) {
 	n := startNode(t)
 	long := strings.Repeat("k", maxKey)
 	big := strings.Repeat("v", int(n.conf.maxValue))
-	// The rows are one story: each sees what those before it did.
+	// The rows run in order, and each depends on the writes of the earlier rows.
 	for _, tt := range []struct {
 		request, body string
 		code          int
-		want          string // the whole body if code is 200, else a part of it
+		want          string // the whole body if code is 200, and otherwise a part of the body
 	}{
 		{"GET /kv/a", "", 404, "no such key"},
 		{"PUT /kv/a", "1", 204, ""},
@@ -32,7 +32,7 @@ func TestKeyRequests(t *testing.T) {
 		{"GET /kv/b?consistency=stale", "", 404, "no such key"},
 		{"GET /kv/a?consistency=maybe", "", 400, `consistency \"maybe\"`},
 		{"DELETE /kv/a", "", 204, ""},
-		{"DELETE /kv/a", "", 204, ""}, // a retry is no mistake
+		{"DELETE /kv/a", "", 204, ""}, // deleting a missing key succeeds, so that a client can retry
 		{"GET /kv/a", "", 404, "no such key"},
 
 		{"PUT /kv/dir/sub/file.go", "slashes", 204, ""},
@@ -57,7 +57,7 @@ func TestKeyRequests(t *testing.T) {
 		{"PUT /kv/", "1", 400, "between 1 and 4096 bytes"},
 		{"PUT /kv/" + long, "1", 204, ""},
 		{"PUT /kv/" + long + "k", "1", 400, "this one has 4097"},
-		{"POST /kv/a", "1", 405, "no method POST"},
+		{"POST /kv/a", "1", 405, "does not support the method POST"},
 		{"GET /nowhere", "", 404, ""},
 		{"PUT /status", "", 405, ""},
 		{"GET /hash?at_least=x", "", 400, "at_least"},
@@ -80,11 +80,11 @@ func TestHeaders(t *testing.T) {
 	_, _, h := n.do("PUT", "/kv/a", "0123456789")
 	written, err := strconv.ParseUint(h.Get(indexHeader), 10, 64)
 	if err != nil || written == 0 {
-		t.Fatalf("%s of a write: %q", indexHeader, h.Get(indexHeader))
+		t.Fatalf("the header %s of a write is %q, want a log index", indexHeader, h.Get(indexHeader))
 	}
 	code, body, h := n.do("HEAD", "/kv/a", "")
 	if code != 200 || body != "" || h.Get("Content-Length") != "10" {
-		t.Errorf("HEAD: %d %q %v", code, body, h)
+		t.Errorf("HEAD returns %d %q %v, want 200, no body and Content-Length 10", code, body, h)
 	}
 	if got := h.Get(indexHeader); got != fmt.Sprint(written) {
 		t.Errorf("%s of a read: %q, want %d", indexHeader, got, written)
@@ -93,24 +93,24 @@ func TestHeaders(t *testing.T) {
 	req, _ := http.NewRequest("GET", n.url+"/kv/a", nil)
 	req.Header.Set("Range", "bytes=2-4")
 	if code, body, _ := n.send(req); code != 206 || body != "234" {
-		t.Errorf("range: %d %q", code, body)
+		t.Errorf("a range request returns %d %q, want 206 and 234", code, body)
 	}
 	req, _ = http.NewRequest("GET", n.url+"/kv/a", nil)
 	req.Header.Set("If-None-Match", h.Get("ETag"))
 	if code, _, _ := n.send(req); code != http.StatusNotModified {
-		t.Errorf("same ETag: %d", code)
+		t.Errorf("a request with the current ETag returns %d, want 304", code)
 	}
 	n.must(204, "PUT", "/kv/a", "9876543210")
 	if code, _, _ := n.send(req); code != 200 {
-		t.Errorf("old ETag: %d", code)
+		t.Errorf("a request with an outdated ETag returns %d, want 200", code)
 	}
 }
 
-// A value of unknown length is limited, too.
+// The limit on a value's size also applies to a chunked upload, which has no Content-Length.
 func TestChunkedPut(t *testing.T) {
 	n := startNode(t)
 	for _, tt := range []struct{ size, code int }{{1000, 204}, {100_000, 204}, {100_001, 413}} {
-		body := io.MultiReader(strings.NewReader(strings.Repeat("x", tt.size))) // hides its length
+		body := io.MultiReader(strings.NewReader(strings.Repeat("x", tt.size))) // the MultiReader hides the body's length from net/http
 		req, err := http.NewRequest("PUT", n.url+"/kv/chunked", body)
 		if err != nil {
 			t.Fatal(err)
@@ -127,9 +127,9 @@ func TestBudget(t *testing.T) {
 		t.Fatal("no room in an empty budget")
 	}
 	if code, text, _ := n.do("PUT", "/kv/a", "eleven byte"); code != 503 || !strings.Contains(text, `"none"`) {
-		t.Errorf("beyond the budget: %d %s", code, text)
+		t.Errorf("a write beyond the budget returns %d %s, want 503 without effect", code, text)
 	}
-	for range 3 { // it gets back what it takes
+	for range 3 { // each write releases its share of the budget, so all three fit
 		n.must(204, "PUT", "/kv/a", "ten bytes.")
 	}
 }
@@ -139,7 +139,7 @@ func TestStatus(t *testing.T) {
 	n.must(204, "PUT", "/kv/abc", "12345")
 	st := n.statusOf()
 	if st.ID != "n1" || st.State != "Leader" || st.Term == 0 || st.Leader != "n1" {
-		t.Errorf("%+v", st)
+		t.Errorf("the status is %+v, want n1 as the leader", st)
 	}
 	if st.Keys != 1 || st.Bytes != 8 || len(st.Hash) != 64 {
 		t.Errorf("%d keys, %d bytes, hash %q", st.Keys, st.Bytes, st.Hash)
@@ -148,7 +148,7 @@ func TestStatus(t *testing.T) {
 		t.Errorf("indexes are out of order: %+v", st)
 	}
 	if want := []member{{"n1", n.node.Status().Address, "Voter", n.httpAddr}}; !slices.Equal(st.Members, want) {
-		t.Errorf("members %+v", st.Members)
+		t.Errorf("the members are %+v, want %+v", st.Members, want)
 	}
 	var h stateHash
 	if err := json.Unmarshal([]byte(n.must(200, "GET", fmt.Sprint("/hash?at_least=", st.Index), "")), &h); err != nil {
@@ -159,12 +159,12 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// Without a cluster requests fail clearly, and those that need none work.
+// Without a leader, writes and linearizable reads fail with a clear error, while stale reads and /status work.
 func TestNoLeader(t *testing.T) {
 	conf := testConfig(t, "n1")
 	conf.requestTimeout = 100 * time.Millisecond
 	conf.raftAddr = freeAddr(t)
-	conf.join = []string{conf.raftAddr, freeAddr(t)} // nobody is at the other one
+	conf.join = []string{conf.raftAddr, freeAddr(t)} // no node runs at the second address
 	n := startTestNode(t, conf)
 	for _, tt := range []struct {
 		request string
@@ -186,7 +186,8 @@ func TestNoLeader(t *testing.T) {
 	}
 }
 
-// Conditions are for reads. A write that has one is refused: its client would take it for a lock.
+// A write with a conditional header such as If-Match is refused, because its client would wrongly rely on the condition
+// being checked.
 func TestConditionalWrites(t *testing.T) {
 	n := startTestNode(t, testConfig(t, "n1"))
 	n.must(204, "PUT", "/kv/a", "old")
@@ -197,11 +198,11 @@ func TestConditionalWrites(t *testing.T) {
 			w := httptest.NewRecorder()
 			n.service.ServeHTTP(w, r)
 			if w.Code != 400 {
-				t.Errorf("%s with %s: %d", method, header, w.Code)
+				t.Errorf("%s with the header %s returns %d, want 400", method, header, w.Code)
 			}
 		}
 	}
 	if got := n.must(200, "GET", "/kv/a", ""); got != "old" {
-		t.Errorf("the value is %q", got)
+		t.Errorf("a refused write has changed the value to %q", got)
 	}
 }

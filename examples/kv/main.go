@@ -48,7 +48,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stderr io.Writer) 
 	if err == nil {
 		err = errors.Join(s.wait(ctx), s.stop())
 	}
-	if err != nil && !errors.Is(err, context.Canceled) { // which came before there was a cluster to join
+	if err != nil && !errors.Is(err, context.Canceled) { // context.Canceled only means that the node was stopped before it found a cluster
 		log.Error("stopped", "error", err)
 		return exitFailed
 	}
@@ -56,7 +56,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stderr io.Writer) 
 	return 0
 }
 
-// untilEOF returns a context that ends when r does, or with ctx.
+// untilEOF returns a context that is cancelled when r reaches its end, or when ctx ends.
 func untilEOF(ctx context.Context, r io.Reader) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {

@@ -18,58 +18,58 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is for the scripts of people who have used this program since its first version, of November 2026, and for
-// clusters whose nodes still run it while they are upgraded one by one. A new program needs nothing of it.
+// This file keeps scripts for the first version of this program working, and lets a cluster of that version be upgraded
+// one node at a time. A new program needs none of it.
 //
-// That version knew where each node serves clients: followers passed requests on to the leader by HTTP, and a new node was
-// told the HTTP addresses of others. Now package raft does both between the Raft addresses. So these go on working:
+// The first version knew each node's HTTP address: followers forwarded requests to the leader by HTTP, and a new node
+// was given the HTTP addresses of members. Package raft now does both over the Raft addresses. These features remain:
 //
-//	-bootstrap        what a node without -join does anyway
-//	-http-advertise   the address in "http_addr", "leader_http" and "members" of /status
-//	-join             also with HTTP addresses, without that of the node itself
-//	/cluster          also at a follower
-//	/kv               also at a follower of a leader of that version
+//	-bootstrap        has no effect, because a node without -join bootstraps anyway
+//	-http-advertise   sets the address in "http_addr", "leader_http" and "members" of /status
+//	-join             also accepts the HTTP addresses of members, without the node's own
+//	/cluster          also works on a follower
+//	/kv               also works on a follower whose leader runs the first version
 
-// olderConfig is what flags of the first version say.
+// olderConfig holds the flags that only the first version needed.
 type olderConfig struct {
 	bootstrap     bool
 	httpAdvertise string
 }
 
 func (c *olderConfig) register(fs *flag.FlagSet) {
-	fs.BoolVar(&c.bootstrap, "bootstrap", false, "for older scripts: a cluster of this node alone, as without -join")
+	fs.BoolVar(&c.bootstrap, "bootstrap", false, "for older scripts: form a cluster of this node alone, which is also the default without -join")
 	fs.StringVar(&c.httpAdvertise, "http-advertise", "", "for older scripts: the `address` at which /status says that this node serves clients (default: where it listens)")
 }
 
-// olderLevels are those of -log-level that package slog has no names for.
+// olderLevels are the values of -log-level that package slog has no names for.
 var olderLevels = map[string]slog.Level{"trace": slog.LevelDebug - 4, "off": slog.LevelError + 100}
 
-// olderStatus is what GET /status has of the first version.
+// olderStatus holds the fields of GET /status that remain from the first version.
 type olderStatus struct {
 	RaftAddr   raft.ServerAddress `json:"raft_addr"`
 	HTTPAddr   string             `json:"http_addr"`
-	LeaderHTTP string             `json:"leader_http"` // "": it has not said yet
+	LeaderHTTP string             `json:"leader_http"` // empty until the leader has announced its HTTP address
 }
 
-// otherNodes makes connections to the HTTP addresses of other nodes.
+// otherNodes returns the HTTP transport for requests to other nodes.
 func (c *config) otherNodes() *http.Transport {
 	return &http.Transport{
 		DialContext:           c.dialer(peerTimeout).DialContext,
-		IdleConnTimeout:       idleTimeout / 2,                // before the other side gives up
-		ResponseHeaderTimeout: c.requestTimeout + time.Second, // the other side knows better what became of a request
+		IdleConnTimeout:       idleTimeout / 2,                // close idle connections before the other node does
+		ResponseHeaderTimeout: c.requestTimeout + time.Second, // wait for the other node's own timeout, whose error states the outcome
 		DisableCompression:    true,
 	}
 }
 
-// joinPause is the time between two looks for the cluster, announcePause that between two looks whether the nodes know
-// where this one serves clients.
+// joinPause is the time between two attempts to find the cluster. announcePause is the time between two checks of
+// whether the replicated state has this node's HTTP address.
 const (
 	joinPause     = time.Second
 	announcePause = 200 * time.Millisecond
 )
 
-// joinList returns the Raft addresses of the cluster's nodes. If those of -join are without this node's own they are HTTP
-// addresses: a node without data asks there who the members are, until one answers.
+// joinList returns the Raft addresses of the cluster's nodes. If -join lacks this node's own Raft address, its entries
+// are taken to be HTTP addresses: a node without data then asks them for the members, until one answers.
 func joinList(ctx context.Context, conf *config, store store, self raft.ServerAddress, log *slog.Logger) ([]string, error) {
 	if len(conf.join) == 0 || slices.Contains(conf.join, string(self)) {
 		return conf.join, nil
@@ -85,7 +85,7 @@ func joinList(ctx context.Context, conf *config, store store, self raft.ServerAd
 		if err == nil {
 			return append(members, string(self)), nil
 		}
-		if i < len(conf.join) { // once each
+		if i < len(conf.join) { // warn only once for each address
 			log.Warn("no cluster found yet: -join needs the Raft addresses of all nodes, with this one's, or HTTP addresses of members",
 				"raft-address", self, "asked", seed, "error", err)
 		}
@@ -112,10 +112,10 @@ func membersAt(ctx context.Context, others *http.Transport, addr string) (member
 	defer resp.Body.Close()
 	var st status
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&st); err != nil {
-		return nil, fmt.Errorf("this is no node of kv: %w", err)
+		return nil, fmt.Errorf("the response is not the status of a kv node: %w", err)
 	}
 	if len(st.Members) == 0 {
-		return nil, errors.New("this node has no cluster itself")
+		return nil, errors.New("the node at that address is not in a cluster yet")
 	}
 	for _, m := range st.Members {
 		members = append(members, string(m.RaftAddr))
@@ -123,11 +123,11 @@ func membersAt(ctx context.Context, others *http.Transport, addr string) (member
 	return members, nil
 }
 
-// addressKey is where the replicated state has the HTTP address of a node. It is longer than any key of a client, and a
-// key like others to nodes of all versions.
+// addressKey returns the key under which the replicated state stores a node's HTTP address. The key is longer than any
+// client's key, so the two can't collide, and nodes of all versions treat it as an ordinary key.
 func addressKey(id raft.ServerID) string { return strings.Repeat("\x00", maxKey) + string(id) }
 
-// addressOf returns where a node serves clients, "" if it has not said so.
+// addressOf returns the HTTP address of a node, or "" if the node has not announced it.
 func (s *service) addressOf(id raft.ServerID) string {
 	if id == s.node.Status().ID {
 		return s.httpAddr
@@ -135,14 +135,15 @@ func (s *service) addressOf(id raft.ServerID) string {
 	return s.announced(id)
 }
 
-// announced returns what all nodes take for the HTTP address of one.
+// announced returns the HTTP address of a node as recorded in the replicated state.
 func (s *service) announced(id raft.ServerID) string {
 	e, _, _ := s.fsm.get(addressKey(id))
 	return string(e.value)
 }
 
-// announce tells all nodes where this one serves clients, until ctx ends: after the start, and whenever they know
-// another address. A node that is alone keeps quiet: it can join others only as long as little was written to it.
+// announce writes this node's HTTP address to the replicated state after the start, and again whenever the state has
+// another address, until ctx ends. A node without peers writes nothing, because it can join a cluster only while its log
+// is almost empty.
 func (s *service) announce(ctx context.Context) {
 	tick := time.NewTicker(announcePause)
 	defer tick.Stop()
@@ -162,12 +163,12 @@ func (s *service) announce(ctx context.Context) {
 	}
 }
 
-// forget has all nodes forget where one served clients. If it fails that does no harm.
+// forget deletes a node's HTTP address from the replicated state. A failure is harmless, and is ignored.
 func (s *service) forget(ctx context.Context, id raft.ServerID) {
 	s.propose(ctx, command{op: opDelete, key: addressKey(id)}, command{op: opForgetMember, key: string(id)})
 }
 
-// propose has commands applied, one after the other.
+// propose proposes the commands one after the other, and stops at the first error.
 func (s *service) propose(ctx context.Context, commands ...command) error {
 	ctx, cancel := context.WithTimeout(ctx, s.conf.requestTimeout)
 	defer cancel()
@@ -179,19 +180,19 @@ func (s *service) propose(ctx context.Context, commands ...command) error {
 	return nil
 }
 
-// forwardedHeader is in a request that a node passes on. It is passed on once: while nodes disagree on who leads it would
-// go round in circles.
+// forwardedHeader marks a request that a node has forwarded. A request is forwarded only once, because it would loop
+// while nodes disagree on the leader.
 const forwardedHeader = "Kv-Forwarded-By"
 
-// orLeader has the leader answer a request that has failed here with err, if that is because only the leader can. body is
-// what came with the request.
+// orLeader forwards a request to the leader by HTTP if it has failed here with ErrNotLeader. Otherwise it returns err.
+// body is the request's body.
 func (s *service) orLeader(w http.ResponseWriter, r *http.Request, body []byte, err error) error {
 	leader := s.node.Status().Leader.ID
 	if !errors.Is(err, raft.ErrNotLeader) || leader == "" || leader == s.node.Status().ID || r.Header.Get(forwardedHeader) != "" {
 		return err
 	}
 	for end := time.Now().Add(5 * announcePause); s.addressOf(leader) == ""; time.Sleep(announcePause / 10) {
-		if time.Now().After(end) { // it is of a version between the first and this one
+		if time.Now().After(end) { // the leader runs a version that does not announce its HTTP address
 			return err
 		}
 	}
@@ -210,7 +211,7 @@ func (s *service) orLeader(w http.ResponseWriter, r *http.Request, body []byte, 
 	return err
 }
 
-// atLeader has the leader answer what h can't.
+// atLeader wraps h, so that a request for which h returns ErrNotLeader is forwarded to the leader.
 func (s *service) atLeader(h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		var body bytes.Buffer

@@ -7,11 +7,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file reads what the first version of this program has stored: see older.go. Beside the data its state had the HTTP
-// addresses of the nodes.
+// This file reads the commands and snapshots that the first version of this program has stored; see older.go. Besides
+// the clients' data, that version's state had the HTTP addresses of the nodes.
 
-// today returns a command that does what one of the first version does.
-func (c command) today() command {
+// modernize converts a command of the first version into the equivalent current command. It returns other commands
+// unchanged.
+func (c command) modernize() command {
 	switch c.op {
 	case opSetMember:
 		return command{opPut, addressKey(raft.ServerID(c.key)), c.value}
@@ -29,8 +30,9 @@ func (c command) today() command {
 //	seal (32 bytes)
 const olderMagic = "kvsnap1\n"
 
-// olderState reads such a snapshot behind its magic, and returns the seal that it should have: the sum of the hashes of all
-// facts, each with its kind before it.
+// olderState reads the part of a first-version snapshot that follows the magic, and returns the seal that the snapshot
+// should have. The seal is the sum of the hashes of the index, the addresses and the keys, each prefixed with a letter
+// for its kind.
 func (d *decoder) olderState(s *state) [sha256.Size]byte {
 	var sum digest
 	add := func(kind byte, key string, value []byte) {

@@ -17,9 +17,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// unpack makes a data directory of one in testdata. Those are of a node n1 that released versions have run, named after
-// their commits: 20 keys written three times, a snapshot, and after it two deletions and two keys more. The first version
-// had a second node for a while.
+// unpack extracts the data directory of a released version from testdata, where the archives are named after the
+// commits. In each, a node n1 has written 20 keys three times, taken a snapshot, and then deleted two keys and written
+// two more. In the first version's archive, the cluster had a second node for a while.
 func unpack(t *testing.T, version string) (dir string) {
 	t.Helper()
 	file, err := os.Open(filepath.Join("testdata", version+".tar.gz"))
@@ -51,7 +51,7 @@ func unpack(t *testing.T, version string) (dir string) {
 	}
 }
 
-// What released versions have stored is all there, and the next snapshot has it, too.
+// The data that released versions have stored is read completely, and survives a new snapshot and a restart.
 func TestReleasedData(t *testing.T) {
 	for _, version := range []string{"3b0332f", "55ead08"} {
 		conf := testConfig(t, "n1")
@@ -83,8 +83,8 @@ func (n *testNode) checkReleasedData(version string) {
 	}
 }
 
-// The commands of the first README make a cluster: the first node is told to begin it, the others where that one serves
-// clients. A node that has data starts without any other.
+// The flags of the first version still form a cluster: the first node has -bootstrap, and the second has the first
+// node's HTTP address in -join. A node that has data starts even if no other node runs.
 func TestOlderJoin(t *testing.T) {
 	first := testConfig(t, "n1")
 	first.older = olderConfig{bootstrap: true, httpAdvertise: "kv.example:80"}
@@ -100,7 +100,7 @@ func TestOlderJoin(t *testing.T) {
 		return n1.addressOf("n2") == n2.addr.String() && n2.addressOf("n1") == "kv.example:80"
 	})
 	if st := n2.statusOf(); len(st.Members) != 2 || st.LeaderHTTP == "" || st.HTTPAddr != n2.addr.String() || st.Keys != 1 {
-		t.Errorf("%+v", st)
+		t.Errorf("the status is %+v, want two members, both HTTP addresses and one key", st)
 	}
 	n1.must(204, "DELETE", "/cluster/n2", "")
 	waitFor(t, "n2 is forgotten", func() bool { return n1.addressOf("n2") == "" })
@@ -109,8 +109,8 @@ func TestOlderJoin(t *testing.T) {
 	startTestNode(t, second).must(404, "GET", "/kv/b?consistency=stale", "")
 }
 
-// A leader of the first version takes no calls from others by Raft. It has written to the log where it serves clients, and
-// is passed their requests there.
+// A follower forwards requests by HTTP to a leader of the first version, which accepts no forwarded calls on its Raft
+// port. The follower finds the leader's HTTP address in the log.
 func TestOlderLeader(t *testing.T) {
 	leads := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -122,11 +122,11 @@ func TestOlderLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer network.Close()
-	older := struct{ raft.Transport }{network} // without what is new
+	older := struct{ raft.Transport }{network} // the wrapper hides the transport's support for forwarding
 
 	conf := testConfig(t, "n2")
 	conf.raftAddr = freeAddr(t)
-	conf.raft.HeartbeatTimeout, conf.raft.ElectionTimeout = patience, patience // so that n1 leads
+	conf.raft.HeartbeatTimeout, conf.raft.ElectionTimeout = patience, patience // n2 never starts an election, so n1 becomes the leader
 	members := raft.Configuration{Servers: []raft.Server{
 		{ID: "n1", Address: network.LocalAddr()}, {ID: "n2", Address: raft.ServerAddress(conf.raftAddr)},
 	}}

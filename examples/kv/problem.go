@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A problem is an error as a client gets it: a status code, a sentence, and, if
-// the request might have changed something, whether it did.
+// A problem is an error as a client sees it: a status code, a message and, for a write, whether the write may have taken
+// effect.
 //
 //	4xx                     the request is wrong; nothing was changed; don't retry as it is
 //	503, outcome "none"     nothing was changed; retry
@@ -46,8 +46,7 @@ func unavailable(format string, args ...any) error {
 	return newProblem(http.StatusServiceUnavailable, format, args...)
 }
 
-// problemOf says what err means for a client. What isn't known to have had no
-// effect has an unknown outcome.
+// problemOf converts err into a problem. The outcome is unknown unless err proves that the request had no effect.
 func problemOf(err error) *problem {
 	var p *problem
 	var tooLarge *http.MaxBytesError
@@ -64,9 +63,9 @@ func problemOf(err error) *problem {
 	return &problem{status: http.StatusServiceUnavailable, outcome: outcomeUnknown, err: err}
 }
 
-// writeProblem answers a request that failed, even if it was cancelled: without an answer
-// net/http says 200, and a client that has only ended its own side still listens. A
-// request that changes nothing has no outcome to be unsure of.
+// writeProblem answers a request that has failed. It answers even a cancelled request, because net/http would otherwise
+// send 200, and a client that has only half-closed its connection is still reading. Only requests that may change the
+// state get an outcome.
 func writeProblem(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Context().Err() != nil {
 		w.Header().Set("Connection", "close") // net/http has cancelled later requests of this connection, too

@@ -12,8 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What an error says of a write's outcome is a promise: "none" only where Raft
-// promises it.
+// problemOf reports the outcome "none" only for errors with which Raft guarantees that the write had no effect.
 func TestProblems(t *testing.T) {
 	for _, tt := range []struct {
 		err  error
@@ -41,14 +40,14 @@ func TestProblems(t *testing.T) {
 	}
 }
 
-// A failed write is never answered by the 200 that net/http sends if nobody else does.
+// A cancelled write is answered with 503, and not with the 200 that net/http sends by default.
 func TestCancelledRequestIsAnswered(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	w := httptest.NewRecorder()
 	writeProblem(w, httptest.NewRequest("PUT", "/", nil).WithContext(ctx), ctx.Err())
 	if w.Code != 503 || !strings.Contains(w.Body.String(), outcomeUnknown) {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf("the response is %d %s, want 503 with an unknown outcome", w.Code, w.Body)
 	}
 }
 
@@ -63,7 +62,7 @@ func TestProblemNamesUnknownOutcome(t *testing.T) {
 		{"DELETE", raft.ErrLeadershipLost, true},
 		{"POST", raft.ErrLeadershipLost, true},
 		{"PUT", raft.ErrNotLeader, false},
-		{"GET", raft.ErrLeadershipLost, false}, // it changes nothing
+		{"GET", raft.ErrLeadershipLost, false}, // a read has no outcome, because it changes nothing
 	} {
 		w := httptest.NewRecorder()
 		writeProblem(w, httptest.NewRequest(tt.method, "/", nil), tt.err)
@@ -71,7 +70,7 @@ func TestProblemNamesUnknownOutcome(t *testing.T) {
 			t.Errorf("%s, %v: %s", tt.method, tt.err, w.Body)
 		}
 		if w.Header().Get("Retry-After") == "" {
-			t.Errorf("%s, %v: does not say when to retry", tt.method, tt.err)
+			t.Errorf("%s, %v: the response has no Retry-After header", tt.method, tt.err)
 		}
 	}
 }

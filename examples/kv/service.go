@@ -20,14 +20,13 @@ import (
 
 const (
 	headerTimeout   = 5 * time.Second
-	readTimeout     = time.Minute     // for a whole request, the body included
-	writeTimeout    = 2 * time.Minute // from the end of the header to the end of the answer
+	readTimeout     = time.Minute     // limits reading a whole request, including its body
+	writeTimeout    = 2 * time.Minute // limits the time from the end of a request's header to the end of the response
 	idleTimeout     = 2 * time.Minute
-	shutdownTimeout = 10 * time.Second // for requests under way when the node stops
+	shutdownTimeout = 10 * time.Second // limits the wait for requests in progress when the node stops
 )
 
-// A service is a node of the cluster, the state that is replicated, and the HTTP server
-// that turns requests into calls of both.
+// A service combines a Raft node, the replicated state, and the HTTP server that turns requests into calls of both.
 type service struct {
 	conf   config
 	node   *raftnode.Node
@@ -38,19 +37,19 @@ type service struct {
 
 	mux      *http.ServeMux
 	http     *http.Server
-	addr     net.Addr   // where it serves
-	httpAddr string     // where others reach that
-	failed   chan error // why it no longer serves
+	addr     net.Addr   // the address on which the HTTP server listens
+	httpAddr string     // the HTTP address that other nodes are told
+	failed   chan error // receives the error with which the HTTP server has stopped
 
-	others *http.Transport    // to the HTTP servers of other nodes
-	cancel context.CancelFunc // ends tasks
+	others *http.Transport    // the transport for HTTP requests to other nodes
+	cancel context.CancelFunc // stops the goroutines in tasks
 	tasks  sync.WaitGroup
 }
 
-// handler is an http.HandlerFunc that leaves the answer to the caller if it fails.
+// handler is like an http.HandlerFunc, but returns an error, for which the caller writes the response.
 type handler func(http.ResponseWriter, *http.Request) error
 
-// startService starts a node and serves it. It returns before the node has found a cluster.
+// startService starts a node and its HTTP server. It returns before the node has found a cluster.
 func startService(ctx context.Context, conf config, log *slog.Logger) (*service, error) {
 	s := &service{
 		conf: conf, fsm: newFSM(), values: budget{limit: conf.maxInflight},
@@ -60,7 +59,7 @@ func startService(ctx context.Context, conf config, log *slog.Logger) (*service,
 	if s.node, err = openNode(ctx, &conf, s.fsm, log); err != nil {
 		return nil, err
 	}
-	// Only now: until the state is restored clients are better off at another node.
+	// The HTTP port opens only after the state is restored, so that clients go to another node until then.
 	listener, err := net.Listen("tcp", conf.httpAddr)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("listening for clients: %w", err), s.node.Shutdown(context.Background()))
@@ -97,11 +96,11 @@ func openNode(ctx context.Context, conf *config, fsm *fsm, log *slog.Logger) (*r
 	if err := os.MkdirAll(conf.dataDir, 0o755); err != nil {
 		return nil, err
 	}
-	// No raft.LogCache around the store: it counts entries, and a few hundred
-	// of the largest would not fit into memory.
+	// The store is not wrapped in a raft.LogCache, because that cache counts entries, and a few hundred of the largest
+	// entries would not fit into memory.
 	store, err := openStore(conf.dataDir, conf.store)
 	if err != nil {
-		return nil, fmt.Errorf("log store: %w", err)
+		return nil, fmt.Errorf("opening the log store: %w", err)
 	}
 	network, err := listen(conf, log)
 	if err != nil {
@@ -117,8 +116,7 @@ func openNode(ctx context.Context, conf *config, fsm *fsm, log *slog.Logger) (*r
 	}, fsm)
 }
 
-// ServeHTTP takes keys out of the path itself: a ServeMux would redirect those
-// that contain "//" or "..".
+// ServeHTTP routes paths below /kv/ itself, because a ServeMux would redirect keys that contain "//" or "..".
 func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key, ok := strings.CutPrefix(r.URL.Path, "/kv/")
 	if !ok {
@@ -139,13 +137,13 @@ func (s *service) handle(pattern string, h handler) {
 	})
 }
 
-// patience is how long the cluster may take for what a request wants.
-func (s *service) patience(r *http.Request) (context.Context, context.CancelFunc) {
+// requestContext returns the request's context, limited by -request-timeout.
+func (s *service) requestContext(r *http.Request) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(r.Context(), s.conf.requestTimeout)
 }
 
-// wait returns when ctx ends, or why the service can't go on: a disk has failed, for
-// instance, or the node was removed from the cluster.
+// wait returns nil when ctx ends, or an error when the service can't continue, for example because a disk has failed or
+// the node was removed from the cluster.
 func (s *service) wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -166,7 +164,7 @@ func (s *service) stop() error {
 	defer cancel()
 	err := s.http.Shutdown(ctx)
 	if err != nil {
-		err = s.http.Close() // cuts off the rest
+		err = s.http.Close() // Close aborts the requests that are still running
 	}
-	return errors.Join(err, s.node.Shutdown(context.Background())) // a new leader is found, or not, within an election timeout
+	return errors.Join(err, s.node.Shutdown(context.Background())) // no deadline is needed: the leadership transfer ends within an election timeout
 }

@@ -16,7 +16,7 @@ import (
 
 const patience = 20 * time.Second
 
-// testConfig is that of a node on free ports with timeouts for tests.
+// testConfig returns the configuration of a node on free ports, with short timeouts.
 func testConfig(t *testing.T, id string) config {
 	t.Helper()
 	c, err := parseConfig([]string{
@@ -30,7 +30,7 @@ func testConfig(t *testing.T, id string) config {
 	return c
 }
 
-// testNode is a service and what a test wants from it.
+// testNode is a running service with helper methods that send HTTP requests to it.
 type testNode struct {
 	*service
 	t    *testing.T
@@ -53,7 +53,7 @@ func startTestNode(t *testing.T, conf config) *testNode {
 	return &testNode{service: s, t: t, url: "http://" + s.addr.String(), stop: stop}
 }
 
-// startNode starts a cluster of one.
+// startNode starts a single-node cluster.
 func startNode(t *testing.T) *testNode {
 	t.Helper()
 	return startTestNode(t, testConfig(t, "n1"))
@@ -93,8 +93,8 @@ func (n *testNode) send(req *http.Request) (int, string, http.Header) {
 	return resp.StatusCode, string(b), resp.Header
 }
 
-// must fails the test unless the answer has the status code. It repeats a request
-// that is answered by 503, as clients do: on a busy machine leaders change.
+// must fails the test unless the response has the given status code. It retries after a 503, as clients do, because the
+// leader may change on a busy machine.
 func (n *testNode) must(code int, method, path, body string) (text string) {
 	n.t.Helper()
 	var got int
@@ -140,7 +140,7 @@ func TestRunExitCodes(t *testing.T) {
 	}
 }
 
-// A node that stopped in good order starts again where it was.
+// A node that was stopped cleanly restarts with all its keys, and does not count its own snapshot as installed.
 func TestRestart(t *testing.T) {
 	conf := testConfig(t, "n1")
 	conf.raft.SnapshotThreshold, conf.raft.TrailingLogs = 10, 1
@@ -153,14 +153,14 @@ func TestRestart(t *testing.T) {
 
 	n = startTestNode(t, conf)
 	if got := n.must(http.StatusOK, "GET", "/kv/29", ""); got != "value 29" {
-		t.Errorf("got %q", got)
+		t.Errorf("after the restart the value is %q, want \"value 29\"", got)
 	}
 	if st := n.statusOf(); st.Keys != 30 || st.SnapshotsInstalled != 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("the status is %+v, want 30 keys and no installed snapshot", st)
 	}
 }
 
-// A service whose Raft has stopped by itself says so.
+// wait returns an error if the Raft node stops while the service is running.
 func TestServiceFailsWithRaft(t *testing.T) {
 	n := startNode(t)
 	if err := n.node.Raft.Shutdown().Error(); err != nil {

@@ -5,7 +5,7 @@ import "bytes"
 // state is everything that is replicated. Equal sequences of commands lead to
 // equal states and equal hashes on all nodes.
 type state struct {
-	index uint64 // of the last command applied
+	index uint64 // the log index of the last applied command
 	data  *table
 }
 
@@ -15,23 +15,23 @@ type frozenState struct {
 	data  *frozenTable
 }
 
-// A change is a command made ready: what can be computed without the state is.
+// A change is a decoded command together with its hash, both of which are computed before the state is locked.
 type change struct {
 	command
-	sum digest // of the new key and value, for opPut
+	sum digest // the hash of the new key and value, for opPut
 }
 
 func newState() *state {
 	return &state{data: newTable()}
 }
 
-// prepare makes a change of an encoded command, which it does not keep.
+// prepare decodes a command into a change. The change shares no memory with b.
 func prepare(b []byte) (change, error) {
 	c, err := decodeCommand(b)
 	if err != nil {
 		return change{}, err
 	}
-	c = c.today()
+	c = c.modernize()
 	ch := change{command: c}
 	if c.op == opPut {
 		ch.value = bytes.Clone(c.value)
@@ -40,7 +40,7 @@ func prepare(b []byte) (change, error) {
 	return ch, nil
 }
 
-// put sets a key to a value, which it keeps.
+// put sets a key to a value. The state takes ownership of the value.
 func (s *state) put(key string, value []byte) {
 	s.data.put(key, entry{value: value, sum: digestOf(key, value)})
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A node that is started with another kind of store must not begin with an empty log.
+// openStore refuses a directory that has another kind of store, so that the node does not start with an empty log.
 func TestOtherStoreIsRefused(t *testing.T) {
 	for _, first := range storeNames() {
 		dir := t.TempDir()
@@ -20,7 +20,7 @@ func TestOtherStoreIsRefused(t *testing.T) {
 			s, err := openStore(dir, second)
 			switch {
 			case second != first && (err == nil || !strings.Contains(err.Error(), "start the node with -store "+first)):
-				t.Errorf("%s, then %s: %v", first, second, err)
+				t.Errorf("opening a %s directory with -store %s returns %v, want a refusal", first, second, err)
 			case second == first && err != nil:
 				t.Error(err)
 			case err == nil:

@@ -23,8 +23,8 @@ func listenForPeers(conf *config) (*peerStream, error) {
 	return &peerStream{l, conf}, err
 }
 
-// advertised is an address as the user wrote it. A name in it stays one, so that a node
-// is found when the name leads somewhere else.
+// advertised is a net.Addr that keeps an address as the user wrote it. A host name is not resolved, so that the node is
+// still found after its IP address changes.
 type advertised string
 
 func (advertised) Network() string  { return "tcp" }
@@ -43,7 +43,7 @@ func (s *peerStream) Dial(addr raft.ServerAddress, timeout time.Duration) (net.C
 	return s.conf.dialer(timeout).Dial("tcp", string(addr))
 }
 
-// dialer makes connections to other nodes.
+// dialer returns the dialer for connections to other nodes, which honours -dial-from.
 func (c *config) dialer(timeout time.Duration) *net.Dialer {
 	d := &net.Dialer{Timeout: timeout}
 	if c.dialFrom != nil {

@@ -9,8 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestDialFrom holds that all connections to other nodes come from the address
-// that the user chose.
+// Connections to other nodes come from the IP address given by -dial-from.
 func TestDialFrom(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux has 127.0.0.2 without setting it up")
@@ -37,10 +36,10 @@ func TestDialFrom(t *testing.T) {
 	}
 }
 
-// TestAdvertise holds that other nodes are told -raft-advertise.
+// The stream reports the address given by -raft-advertise as its own.
 func TestAdvertise(t *testing.T) {
 	conf := testConfig(t, "n1")
-	conf.raftAdvertise = "localhost:7777" // a name stays one
+	conf.raftAdvertise = "localhost:7777" // the host name must not be resolved to an IP address
 	s, err := listenForPeers(&conf)
 	if err != nil {
 		t.Fatal(err)

@@ -6,25 +6,24 @@ import (
 	"strings"
 )
 
-// shardCount bounds what a write costs after a snapshot: the first write to
-// each shard copies that shard, a thousandth of the keys (not of the values).
+// shardCount limits the cost of a write after a snapshot. The first write to a shard copies that shard's map, which has
+// about a thousandth of the keys; the values are not copied.
 const shardCount = 1024
 
 // A table maps keys to values and owns both. Values are immutable: a write
 // replaces the slice and never changes its bytes. So freeze is a copy of 1024
 // pointers, whatever the table's size.
 //
-// A table is not safe for concurrent use. What freeze returned is, beside any
-// use of the table.
+// A table is not safe for concurrent use. The result of freeze may be read concurrently with any use of the table.
 type table struct {
 	seed   maphash.Seed
 	shards [shardCount]shard
-	keys   int   // that clients have written: those of addressKey do not count
-	bytes  int64 // of keys and values
+	keys   int   // the number of clients' keys; the keys of addressKey are not counted
+	bytes  int64 // the total size of the clients' keys and values
 	sum    digest
 
-	// clientSum leaves the keys of addressKey out. Versions of this program have kept
-	// different ones, so correct nodes may differ in them.
+	// clientSum is like sum, but without the keys of addressKey. Versions of this program store different addresses, so
+	// those keys may differ between correct nodes.
 	clientSum digest
 }
 
@@ -35,7 +34,7 @@ type shard struct {
 
 type entry struct {
 	value []byte
-	sum   digest // of key and value; the table's sum contains it
+	sum   digest // the hash of the key and the value, which is part of the table's sum
 }
 
 // frozenTable is the content of a table at one moment. It never changes.
@@ -94,7 +93,7 @@ func (t *table) count(key string, e entry, sign int) {
 	}
 }
 
-// freeze returns the present content.
+// freeze returns an immutable view of the table's current content.
 func (t *table) freeze() *frozenTable {
 	f := &frozenTable{sum: t.sum}
 	for i := range t.shards {
@@ -116,7 +115,7 @@ func (t *table) shard(key string) *shard {
 	return &t.shards[maphash.String(t.seed, key)%shardCount]
 }
 
-// writable returns the map of key's shard, which no snapshot can see.
+// writable returns the map of key's shard. It first copies the map if a snapshot shares it.
 func (t *table) writable(key string) map[string]entry {
 	s := t.shard(key)
 	switch {

@@ -18,8 +18,7 @@ func (f *frozenTable) content() map[string]string {
 	return m
 }
 
-// A random walk beside a plain map: a table does what a map does, and what was
-// frozen on the way stays as it was.
+// Under random puts and deletions a table behaves like a plain map, and its frozen views never change.
 func TestTableWalk(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	tab, model := newTable(), map[string]string{}

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// checkTLS reports what is wrong with the flags for TLS, and with the files that they name.
+// checkTLS returns an error if the TLS flags are incomplete, or if the files that they name can't be loaded.
 func (c *config) checkTLS() error {
 	switch {
 	case c.tlsCert != "" && c.tlsCA != "":

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/certs"
 )
 
-// Nodes talk by TLS. New files count for the next connection.
+// Nodes replicate over TLS, and use replaced certificate files for new connections without a restart.
 func TestTLS(t *testing.T) {
 	dir := t.TempDir()
 	certifyAll := func(authority string) {
@@ -32,11 +32,11 @@ func TestTLS(t *testing.T) {
 	nodes[1].stop()
 	again := startTestNode(t, nodes[1].conf)
 	if got := again.must(200, "GET", "/kv/a", ""); got != "1" {
-		t.Errorf("got %q", got)
+		t.Errorf("the restarted node returns %q, want \"1\"", got)
 	}
 }
 
-// certify writes the files of a node.
+// certify writes the authority's file and the certificate file of the node id.
 func certify(t *testing.T, a *certs.Authority, authorityFile, certFile, id string) {
 	t.Helper()
 	issued, err := a.Issue(id)

@@ -15,24 +15,24 @@ import (
 	"github.com/hashicorp/raft/raftgrpc"
 )
 
-// grpcTransport is a transport with the server that it is called by.
+// grpcTransport is a gRPC transport together with the gRPC server that receives its calls.
 type grpcTransport struct {
 	*raftgrpc.Transport
 	server *grpc.Server
 }
 
-// Close ends both, the transport first: its streams never end by themselves.
+// Close closes the transport first and then the server, because the transport's streams never end by themselves.
 func (t grpcTransport) Close() error {
 	err := t.Transport.Close()
 	t.server.Stop()
 	return err
 }
 
-// listen makes the transport between nodes. With the tag grpc it is [raftgrpc.Transport]: testing/suites/process does to it what it
-// does to the other.
+// listen creates the transport between nodes, which is a [raftgrpc.Transport] with the build tag grpc. That lets
+// testing/suites/process run the same fault tests on gRPC as on TCP.
 func listen(conf *config, log *slog.Logger) (raft.Transport, error) {
 	if conf.tlsCert != "" {
-		return nil, errors.New("-tls-cert: there is no TLS between nodes that were built with the tag grpc")
+		return nil, errors.New("-tls-cert: a program built with the tag grpc does not support TLS between nodes")
 	}
 	stream, err := listenForPeers(conf)
 	if err != nil {

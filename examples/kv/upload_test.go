@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// upload begins a PUT of size bytes over a connection of its own, and sends the head.
+// upload opens a new connection, and sends only the header of a PUT that announces size bytes.
 func (n *testNode) upload(size int64, header string) net.Conn {
 	n.t.Helper()
 	c, err := net.Dial("tcp", n.addr.String())
@@ -26,7 +26,7 @@ func (n *testNode) upload(size int64, header string) net.Conn {
 	return c
 }
 
-// answer reads the status code of an answer.
+// answer reads an HTTP response from c, and returns its status code.
 func (n *testNode) answer(c net.Conn) int {
 	n.t.Helper()
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -37,7 +37,7 @@ func (n *testNode) answer(c net.Conn) int {
 	return resp.StatusCode
 }
 
-// What is announced and does not come takes nothing from others.
+// Uploads that announce a large value but don't send it don't use up the memory budget of other clients.
 func TestAnnouncedUploads(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -48,11 +48,12 @@ func TestAnnouncedUploads(t *testing.T) {
 	}
 	waitFor(t, "the uploads have begun", func() bool { return n.values.used.Load() == uploads })
 	if code, text, _ := n.do("PUT", "/kv/a", strings.Repeat("x", int(conf.maxValue))); code != 204 {
-		t.Errorf("%d %s", code, text)
+		t.Errorf("a write beside the stalled uploads returns %d %s, want 204", code, text)
 	}
 }
 
-// A client that looks for the answer when it has sent everything finds it.
+// A client that sends its whole value before it reads the response still receives the refusal, instead of a connection
+// reset.
 func TestRefusedUploads(t *testing.T) {
 	t.Parallel()
 	conf := testConfig(t, "n1")
@@ -66,11 +67,11 @@ func TestRefusedUploads(t *testing.T) {
 		t.Error(err)
 	}
 	if code := n.answer(c); code != 503 {
-		t.Error(code)
+		t.Errorf("an upload beyond the budget returns %d, want 503", code)
 	}
-	// Who asks before it sends is told at once.
+	// A client that sends Expect: 100-continue is refused before it sends the value.
 	if code := n.answer(n.upload(conf.maxValue, "Expect: 100-continue\r\n")); code != 503 {
-		t.Errorf("asked before: %d", code)
+		t.Errorf("an upload with Expect: 100-continue returns %d, want 503", code)
 	}
 }
 
@@ -78,7 +79,7 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// A value that breaks off is none.
+// readPut returns an error and no command if the upload of the value is interrupted.
 func TestReadPut(t *testing.T) {
 	for _, broken := range []error{nil, io.ErrUnexpectedEOF, errBusy, &http.MaxBytesError{Limit: 1}} {
 		body := io.Reader(strings.NewReader("value"))

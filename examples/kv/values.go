@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// indexHeader is, in answers, a position in the log: of a write, or of the last
-// write that the state a value was read from contains.
+// indexHeader is the response header with a log index. For a write it is the write's index, and for a read it is the
+// index of the last write in the state that was read.
 const indexHeader = "Kv-Index"
 
 // serveKey serves /kv/{key...}.
 func (s *service) serveKey(w http.ResponseWriter, r *http.Request, key string) error {
 	if key == "" || len(key) > maxKey {
-		return badRequest("a key has between 1 and %d bytes, this one has %d", maxKey, len(key))
+		return badRequest("a key must have between 1 and %d bytes, but this one has %d", maxKey, len(key))
 	}
 	if r.Method == http.MethodPut || r.Method == http.MethodDelete {
 		for _, condition := range []string{"If-Match", "If-None-Match", "If-Unmodified-Since", "Content-Range"} {
@@ -35,15 +35,14 @@ func (s *service) serveKey(w http.ResponseWriter, r *http.Request, key string) e
 		return s.orLeader(w, r, nil, s.write(w, r, appendCommand(nil, opDelete, key)))
 	}
 	w.Header().Set("Allow", "GET, HEAD, PUT, DELETE")
-	return newProblem(http.StatusMethodNotAllowed, "no method %s on a key", r.Method)
+	return newProblem(http.StatusMethodNotAllowed, "a key does not support the method %s", r.Method)
 }
 
-// get answers linearizably, or with ?consistency=stale from what this node has, which
-// may lag behind.
+// get serves a linearizable read. With ?consistency=stale it reads this node's state instead, which may be out of date.
 func (s *service) get(w http.ResponseWriter, r *http.Request, key string) error {
 	switch c := r.URL.Query().Get("consistency"); c {
 	case "", "linearizable":
-		ctx, cancel := s.patience(r)
+		ctx, cancel := s.requestContext(r)
 		defer cancel()
 		if _, err := s.node.ReadIndex(ctx); err != nil {
 			return s.orLeader(w, r, nil, err)
@@ -52,7 +51,7 @@ func (s *service) get(w http.ResponseWriter, r *http.Request, key string) error 
 	case "stale":
 		return s.local(w, r, key)
 	default:
-		return badRequest("consistency %q: it is linearizable or stale", c)
+		return badRequest("consistency %q is unknown: use linearizable or stale", c)
 	}
 }
 
@@ -69,15 +68,15 @@ func (s *service) local(w http.ResponseWriter, r *http.Request, key string) erro
 	return nil
 }
 
-// put writes the body of r.
+// put stores the body of r as the value of key.
 func (s *service) put(w http.ResponseWriter, r *http.Request, key string) error {
 	if r.ContentLength > s.conf.maxValue {
 		return &http.MaxBytesError{Limit: s.conf.maxValue}
 	}
 	if !s.values.fits(r.ContentLength) {
-		return errBusy // before it is sent
+		return errBusy // refuse the value before the client sends it
 	}
-	r.Header.Del("Expect") // from here on the client sends all of it, see discardBody
+	r.Header.Del("Expect") // once reading starts, the client sends the whole body, which discardBody must then drain
 	body := &countedReader{from: http.MaxBytesReader(w, r.Body, s.conf.maxValue), budget: &s.values}
 	defer body.giveBack()
 	cmd, err := readPut(body, key)
@@ -87,15 +86,14 @@ func (s *service) put(w http.ResponseWriter, r *http.Request, key string) error 
 	return s.orLeader(w, r, cmd[len(appendCommand(nil, opPut, key)):], s.write(w, r, cmd))
 }
 
-// deletePrefix serves DELETE /keys?prefix=P. Older nodes can't apply its command, so
-// it passes the version gate first. Until the first such request nodes may go back to
-// an older program.
+// deletePrefix serves DELETE /keys?prefix=P. Older nodes can't apply its command, so it calls RequireVersion first.
+// Nodes can be downgraded to an older program only until the first such request succeeds.
 func (s *service) deletePrefix(w http.ResponseWriter, r *http.Request) error {
 	prefix := r.URL.Query().Get("prefix")
 	if prefix == "" || len(prefix) > maxKey {
 		return badRequest("?prefix= needs between 1 and %d bytes, and has %d", maxKey, len(prefix))
 	}
-	ctx, cancel := s.patience(r)
+	ctx, cancel := s.requestContext(r)
 	defer cancel()
 	if err := s.node.RequireVersion(ctx, prefixVersion); err != nil {
 		return unavailable("no key was deleted: %w", err)
@@ -103,8 +101,8 @@ func (s *service) deletePrefix(w http.ResponseWriter, r *http.Request) error {
 	return s.write(w, r, appendCommand(nil, opDeletePrefix, prefix))
 }
 
-// readPut reads a value into a command, which grows as the value comes: who announces a
-// lot may send nothing.
+// readPut reads a value into a command. The buffer grows as the value arrives, because a client may announce a large
+// value and send nothing.
 func readPut(body io.Reader, key string) ([]byte, error) {
 	cmd := bytes.NewBuffer(appendCommand(nil, opPut, key))
 	_, err := cmd.ReadFrom(body)
@@ -118,12 +116,11 @@ func readPut(body io.Reader, key string) ([]byte, error) {
 	return nil, badRequest("reading the value: %w", err)
 }
 
-// discardTimeout is how long a client may go on to send what is refused.
+// discardTimeout is how long the node keeps reading the body of a request that it has refused.
 const discardTimeout = 5 * time.Second
 
-// discardBody reads what is left of a value that is refused. Most clients send all of it
-// before they look for an answer, and would find the connection reset instead. One that
-// waits for leave to send (Expect: 100-continue) has sent nothing and need not.
+// discardBody reads the rest of a refused value. Most clients send the whole body before they read the response, and
+// would otherwise see a connection reset. A client that waits for 100 Continue has sent no body, so nothing is read.
 func (s *service) discardBody(w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength == 0 || r.ContentLength > s.conf.maxValue || r.Header.Get("Expect") != "" {
 		return
@@ -134,7 +131,7 @@ func (s *service) discardBody(w http.ResponseWriter, r *http.Request) {
 
 // write proposes a command and answers when this node has applied it.
 func (s *service) write(w http.ResponseWriter, r *http.Request, cmd []byte) error {
-	ctx, cancel := s.patience(r)
+	ctx, cancel := s.requestContext(r)
 	defer cancel()
 	response, index, err := s.node.Propose(ctx, cmd)
 	if err != nil {

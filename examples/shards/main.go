@@ -41,12 +41,12 @@ func shardOf(key string) string { return strconv.Itoa(int(crc32.ChecksumIEEE([]b
 
 type service struct {
 	host   *raftgroups.Host
-	hosts  []string // the hosts that found the shards
+	hosts  []string // the addresses of the hosts that create the shards at their first start
 	tables sync.Map // from the name of a shard to its *table
 }
 
-// start opens the stored shards, joins those that count on this host, and returns the routes. At the first start of a
-// founding host there are neither, and it founds them all.
+// start opens the stored shards, joins the shards that list this host as a member, and returns the HTTP routes. At the
+// first start of a founding host there are no such shards, so it creates all of them.
 func (s *service) start() (http.Handler, error) {
 	stored := map[string][]string{}
 	for _, name := range s.host.Groups() {
@@ -72,10 +72,10 @@ func (s *service) start() (http.Handler, error) {
 	return mux, err
 }
 
-// refill joins the shards that have this host as a member and that it lacks, as after a lost disk.
+// refill joins the shards that list this host as a member but are not stored here, as after the loss of a disk.
 func (s *service) refill() error {
 	if !slices.ContainsFunc(s.hosts, func(address string) bool { return address != s.host.Address() }) {
-		return nil // there is nobody to ask
+		return nil // there is no other host to ask
 	}
 	missing, err := s.host.Memberships(context.Background(), s.hosts...)
 	for _, name := range s.host.Groups() {
@@ -98,7 +98,7 @@ func (s *service) keepRefilling(err error) {
 	}
 }
 
-// starter is the host's Open or Join.
+// starter is the type of Host.Open and Host.Join.
 type starter func(shard string, fsm raft.FSM, hosts ...string) (*raftnode.Node, error)
 
 // openAll starts many shards at once, each with its list of hosts.
@@ -127,7 +127,7 @@ func (s *service) find(shard string) (*raftnode.Node, *table, error) {
 	if node := s.host.Node(shard); ok && node != nil {
 		return node, t.(*table), nil
 	}
-	return nil, nil, fmt.Errorf("shard %s is not on this host: ask another", shard)
+	return nil, nil, fmt.Errorf("shard %s is not on this host: ask another host", shard)
 }
 
 func (s *service) put(r *http.Request) ([]byte, error) {
@@ -144,7 +144,7 @@ func (s *service) get(r *http.Request) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = node.ReadIndex(r.Context()) // the table is up to date then
+	_, err = node.ReadIndex(r.Context()) // after ReadIndex, the table contains all acknowledged writes
 	return t.get(r.PathValue("key")), err
 }
 
@@ -154,7 +154,7 @@ func (s *service) join(r *http.Request) ([]byte, error) {
 	if i, _ := strconv.Atoi(shard); strconv.Itoa(max(i, 0)%shards) != shard {
 		return nil, fmt.Errorf("the shards are 0 to %d", shards-1)
 	}
-	if old := s.host.Node(shard); old != nil { // it may have been taken out while this host was down
+	if old := s.host.Node(shard); old != nil { // this host may have been removed from the shard while it was down
 		if err := old.Shutdown(r.Context()); err != nil {
 			return nil, err
 		}
@@ -165,14 +165,14 @@ func (s *service) join(r *http.Request) ([]byte, error) {
 	return nil, s.host.WaitJoined(r.Context(), shard)
 }
 
-// leave takes this host out of a shard, and deletes its copy.
+// leave removes this host from a shard, and deletes the local copy.
 func (s *service) leave(r *http.Request) ([]byte, error) {
 	shard := r.PathValue("shard")
 	node, _, err := s.find(shard)
 	if err != nil {
 		return nil, err
 	}
-	_ = node.LeadershipTransfer().Error() // a follower has nothing to transfer
+	_ = node.LeadershipTransfer().Error() // the transfer fails on a follower, which is harmless
 	if err := node.HaveServerRemoved(r.Context(), node.Status().ID); err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func main() {
 	dir := flag.String("dir", "data", "the host's `directory`")
 	web := flag.String("http", "127.0.0.1:8001", "the `address` of the service")
-	addr := flag.String("raft", "127.0.0.1:7001", "the `address` for the other hosts; those of the founding hosts are the arguments")
+	addr := flag.String("raft", "127.0.0.1:7001", "the Raft `address` of this host; the arguments are the Raft addresses of the founding hosts")
 	flag.Parse()
 	host, err := raftgroups.Open(raftgroups.Config{ID: "host-" + *addr, Dir: *dir, Advertise: *addr})
 	if err != nil {
@@ -205,6 +205,6 @@ func main() {
 		log.Fatal(err)
 	}
 	go func() { log.Fatal(http.ListenAndServe(*web, routes)) }()
-	<-host.Done() // only a failed disk stops it
+	<-host.Done() // only a failed disk stops the host
 	log.Fatal(host.Err())
 }

@@ -83,25 +83,26 @@ func TestMoveUnderLoad(t *testing.T) {
 			t.Errorf("only %d writes during the moves", len(keys))
 		}
 
-		// A host that was taken out and still has its copy is a voter, to the leader, when the call returns.
+		// A host that was removed from a shard, and still has its copy, can join again. The leader lists it as a voter
+		// when the call returns.
 		call("d", "PUT", "/shards/"+shard, "", http.StatusOK)
 		if err := errors.Join(hosts["d"].Node(shard).Shutdown(t.Context()), hosts[stays].Node(shard).HaveServerRemoved(t.Context(), "d")); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Minute) // the leader gives up telling d
+		time.Sleep(time.Minute) // wait until the leader stops trying to notify d of its removal
 		if _, err := (&service{host: hosts["d"], hosts: founders}).start(); err != nil {
 			t.Fatal(err)
 		}
 		call("d", "PUT", "/shards/"+shard, "", http.StatusOK)
 		leader := hosts[string(hosts[stays].Node(shard).Status().Leader.ID)].Node(shard).Status()
 		if !slices.ContainsFunc(leader.Members, func(m raft.Member) bool { return m.ID == "d" && m.Voter }) {
-			t.Errorf("the leader has the members %+v", leader.Members)
+			t.Errorf("d is not a voter: the leader has the members %+v", leader.Members)
 		}
 		call("d", "PUT", "/shards/100", "", http.StatusServiceUnavailable)
 	})
 }
 
-// A host that has lost its disk gets back the shards that it had, and not the one that it had left.
+// A host that has lost its disk rejoins the shards of which it is a member, but not the shard from which it was removed.
 func TestRefill(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		network, founders := &pipenet.Network[raft.ServerAddress]{Buffered: true}, []string{"a", "b", "c"}
@@ -122,13 +123,13 @@ func TestRefill(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		a, _, c := start("a"), start("b"), start("c")
-		time.Sleep(10 * time.Second) // all three vote in all shards
+		time.Sleep(10 * time.Second) // wait until all three hosts are voters in all shards
 		kept, left := shardOf("colour"), shardOf("shape")
 		_, _, err := a.host.Node(kept).Propose(ctx, setCommand("colour", []byte("blue")))
 		if err := errors.Join(err, a.host.Node(left).HaveServerRemoved(ctx, "c"), c.host.Close(ctx)); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Second) // the others know of the removal
+		time.Sleep(10 * time.Second) // wait until the other hosts have learned of the removal
 
 		c = start("c")
 		if groups := c.host.Groups(); len(groups) != shards-1 || slices.Contains(groups, left) {
@@ -140,7 +141,7 @@ func TestRefill(t *testing.T) {
 		r := httptest.NewRequestWithContext(ctx, "GET", "/keys/colour", nil)
 		r.SetPathValue("key", "colour")
 		if value, err := c.get(r); string(value) != "blue" || err != nil {
-			t.Errorf("the value is %q, %v", value, err)
+			t.Errorf("the refilled host returns %q with the error %v, want \"blue\"", value, err)
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 // table is the state machine of one shard.
 type table struct {
 	mu     sync.Mutex
-	values map[string][]byte // by the escaped key
+	values map[string][]byte // the values by their query-escaped keys
 }
 
 func setCommand(key string, value []byte) []byte {
@@ -37,7 +37,7 @@ func (t *table) Apply(entry *raft.Log) any {
 }
 
 func (t *table) Snapshot() (raft.FSMSnapshot, error) {
-	values := maps.Clone(t.values) // never called during Apply or Restore
+	values := maps.Clone(t.values) // no lock is needed, because Snapshot never runs during Apply or Restore
 	return raft.SnapshotFunc(func(w io.Writer) error { return json.NewEncoder(w).Encode(values) }), nil
 }
 

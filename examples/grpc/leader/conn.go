@@ -1,5 +1,5 @@
-// Package leader is for gRPC services of which one server, the leader, answers: it has the clients' side, [Conn],
-// and the servers', [Redirect].
+// Package leader supports gRPC services in which only one server, the leader, answers calls. Clients use [Conn], and
+// servers use [Redirect].
 package leader
 
 import (
@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	attemptTimeout = 2 * time.Second       // a server that hangs must not cost the caller all its time
-	shortestPause  = 20 * time.Millisecond // between the first two attempts; it doubles each time
+	attemptTimeout = 2 * time.Second       // limits one attempt, so that a hung server does not use up the caller's deadline
+	shortestPause  = 20 * time.Millisecond // the backoff after the first attempt; it doubles with each attempt
 	longestPause   = time.Second
 )
 
-// ErrOutcomeUnknown says of a call that it may have had its effect, or may have it yet. To find out make the same
+// ErrOutcomeUnknown means that a call may have taken effect, or may still take effect later. To find out, make the same
 // call again, with the same ID in the request.
 var ErrOutcomeUnknown = errors.New("outcome unknown")
 
@@ -36,19 +36,19 @@ type Conn struct {
 	servers []string
 
 	mu     sync.Mutex
-	leader string // or the server to ask next, if none is known
+	leader string // the leader's address or, if no leader is known, the server to try next
 	conns  map[string]*grpc.ClientConn
 }
 
 var _ grpc.ClientConnInterface = (*Conn)(nil)
 
-// NewConn returns a Conn to the cluster of these servers; some of them are enough. It does not connect yet. options are
-// those of [grpc.NewClient].
+// NewConn returns a Conn to the cluster that the servers belong to; the list need not be complete. It does not connect
+// yet. The options are passed to [grpc.NewClient].
 func NewConn(servers []string, options ...grpc.DialOption) *Conn {
-	// After a failure gRPC connects again with pauses of up to two minutes, unless it is told otherwise.
+	// Shorten the backoff for reconnecting, which by default grows to two minutes.
 	retry := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: attemptTimeout}
 	retry.Backoff.BaseDelay, retry.Backoff.MaxDelay = shortestPause, longestPause
-	// A connection that has died in silence is given up after this long, not after a quarter of an hour.
+	// Keepalive pings detect a silently broken connection within seconds; TCP alone would take a quarter of an hour.
 	alive := keepalive.ClientParameters{Time: 10 * time.Second, Timeout: attemptTimeout}
 	own := []grpc.DialOption{grpc.WithConnectParams(retry), grpc.WithKeepaliveParams(alive)}
 	return &Conn{
@@ -59,11 +59,11 @@ func NewConn(servers []string, options ...grpc.DialOption) *Conn {
 	}
 }
 
-// Invoke makes a call and repeats it until a leader has answered or ctx ends. So the service must know a request that
-// comes again by an ID in it, and ctx should have a deadline.
+// Invoke makes a call, and retries it until a leader has answered or ctx ends. The service must therefore recognize a
+// repeated request by an ID in the request, and ctx should have a deadline.
 //
-// What the leader answers is returned, errors too. If ctx ends first the error wraps [ErrOutcomeUnknown], unless it is
-// certain that the call has had no effect and will have none.
+// Invoke returns the leader's answer, even if it is an error. If ctx ends first, the error wraps [ErrOutcomeUnknown],
+// unless it is certain that the call has had no effect and will have none.
 func (c *Conn) Invoke(ctx context.Context, method string, request, answer any, options ...grpc.CallOption) error {
 	unknown := false
 	for pause := shortestPause; ; pause = min(2*pause, longestPause) {
@@ -83,17 +83,17 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, answer any, o
 		c.leave(server, leader)
 
 		select {
-		case <-time.After(rand.N(pause)): // drawn by lot, so that clients which failed together don't return together
+		case <-time.After(rand.N(pause)): // random jitter keeps clients that failed together from retrying together
 		case <-ctx.Done():
 			if unknown {
 				return fmt.Errorf("%w: %w, last error: %w", ErrOutcomeUnknown, ctx.Err(), err)
 			}
-			return fmt.Errorf("not done: %w, last error: %w", ctx.Err(), err)
+			return fmt.Errorf("the call had no effect: %w, last error: %w", ctx.Err(), err)
 		}
 	}
 }
 
-// isTemporary reports whether another attempt, or another server, may do better.
+// isTemporary reports whether a retry, perhaps at another server, may succeed.
 func isTemporary(err error) bool {
 	code := status.Code(err)
 	return code == codes.Unavailable || code == codes.DeadlineExceeded
@@ -112,12 +112,13 @@ func (c *Conn) connect() (server string, conn *grpc.ClientConn, err error) {
 	return c.leader, c.conns[c.leader], nil
 }
 
-// leave turns from a server that has failed to the leader that it has named, or else to the next server.
+// leave switches away from a server that has failed: to the leader that the server has named, or else to the next server
+// in the list.
 func (c *Conn) leave(server, leader string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.leader != server: // another call has done it
+	case c.leader != server: // a concurrent call has already switched
 	case leader != "":
 		c.leader = leader
 	default:
@@ -125,12 +126,12 @@ func (c *Conn) leave(server, leader string) {
 	}
 }
 
-// NewStream always fails: what has been sent and received on a stream can't be repeated.
+// NewStream always fails, because a stream can't be retried on another server.
 func (c *Conn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
-	return nil, status.Error(codes.Unimplemented, "a leader.Conn has no streams")
+	return nil, status.Error(codes.Unimplemented, "a leader.Conn does not support streams")
 }
 
-// Close ends all connections. Calls under way fail.
+// Close closes all connections. Calls in progress fail.
 func (c *Conn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

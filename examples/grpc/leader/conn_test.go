@@ -16,7 +16,7 @@ import (
 	pb "github.com/hashicorp/raft/examples/grpc/ticketspb"
 )
 
-// A server answers calls of Take with an error, or with success if it is nil.
+// server is the behaviour of a fake server: the function returns the error for each call of Take, or nil for success.
 type server func(context.Context) error
 
 type service struct {
@@ -28,10 +28,10 @@ func (s service) Take(ctx context.Context, _ *pb.TakeRequest) (*pb.Ticket, error
 	return &pb.Ticket{}, s.answer(ctx)
 }
 
-// nowhere is an address that nobody listens on.
+// nowhere is an address that refuses connections.
 const nowhere = "127.0.0.1:1"
 
-// serve runs a server, if that is not nil, and returns its address.
+// serve starts a fake server and returns its address. If s is nil, it returns an address that refuses connections.
 func serve(t *testing.T, s server) string {
 	t.Helper()
 	if s == nil {

@@ -7,12 +7,12 @@ import (
 )
 
 const (
-	notLeader     = "NOT_LEADER" // reason of the ErrorInfo in a refusal
-	leaderAddress = "leader"     // key of its metadata
+	notLeader     = "NOT_LEADER" // the Reason of the ErrorInfo in a refusal
+	leaderAddress = "leader"     // the metadata key under which that ErrorInfo has the leader's address
 )
 
-// Redirect is the answer of a server to a call that it has refused, for instance because it does not lead. The call
-// has had no effect and will have none. leader is the leader's address, "" if it isn't known.
+// Redirect returns the error with which a server refuses a call, for example because it is not the leader. The error
+// promises that the call has had no effect and will have none. leader is the leader's address, or "" if it isn't known.
 func Redirect(leader string, reason error) error {
 	refusal := status.New(codes.Unavailable, reason.Error())
 	detailed, err := refusal.WithDetails(&errdetails.ErrorInfo{
@@ -26,7 +26,7 @@ func Redirect(leader string, reason error) error {
 	return detailed.Err()
 }
 
-// redirected reports whether err is the answer of [Redirect], and which leader it names.
+// redirected reports whether err was made by [Redirect], and returns the leader's address from it.
 func redirected(err error) (leader string, refused bool) {
 	for _, detail := range status.Convert(err).Details() {
 		if info, ok := detail.(*errdetails.ErrorInfo); ok && info.GetReason() == notLeader {

@@ -23,7 +23,7 @@ const (
 
 type TakeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 100 bytes that no other request has. The client draws them by lot.
+	// The ID has 1 to 100 bytes and must be unique. The client chooses it at random.
 	RequestId     string `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

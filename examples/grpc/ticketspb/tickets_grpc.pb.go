@@ -29,11 +29,11 @@ const (
 //
 // Tickets gives out numbers: 1, 2, 3, …, each to one request.
 type TicketsClient interface {
-	// Take gives a request the next number. A request that comes again gets the number that it has:
-	// whoever has heard no answer asks again, with the same ID.
+	// Take gives a request the next number. A repeated request gets the same number as before,
+	// so a client that gets no answer can retry with the same ID.
 	Take(ctx context.Context, in *TakeRequest, opts ...grpc.CallOption) (*Ticket, error)
-	// Last returns the newest ticket, or number 0 before the first. It knows of every ticket that
-	// anybody had been told of when the call was made.
+	// Last returns the newest ticket, or number 0 if there is none. The read is linearizable: it sees
+	// every ticket that was given out before the call.
 	Last(ctx context.Context, in *LastRequest, opts ...grpc.CallOption) (*Ticket, error)
 }
 
@@ -71,11 +71,11 @@ func (c *ticketsClient) Last(ctx context.Context, in *LastRequest, opts ...grpc.
 //
 // Tickets gives out numbers: 1, 2, 3, …, each to one request.
 type TicketsServer interface {
-	// Take gives a request the next number. A request that comes again gets the number that it has:
-	// whoever has heard no answer asks again, with the same ID.
+	// Take gives a request the next number. A repeated request gets the same number as before,
+	// so a client that gets no answer can retry with the same ID.
 	Take(context.Context, *TakeRequest) (*Ticket, error)
-	// Last returns the newest ticket, or number 0 before the first. It knows of every ticket that
-	// anybody had been told of when the call was made.
+	// Last returns the newest ticket, or number 0 if there is none. The read is linearizable: it sees
+	// every ticket that was given out before the call.
 	Last(context.Context, *LastRequest) (*Ticket, error)
 	mustEmbedUnimplementedTicketsServer()
 }

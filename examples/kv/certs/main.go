@@ -1,10 +1,10 @@
-// Command certs makes certificates to try TLS between nodes with:
+// Command certs makes test certificates for TLS between nodes:
 //
 //	certs -dir DIR n1 n2 n3
 //
-// writes DIR/ca.crt for -tls-ca and DIR/n1.pem and so on for -tls-cert. Called again it keeps the
-// authority, so nodes can be added and certificates replaced while a cluster runs. Whoever reads
-// DIR/ca.key can be any node: for a real cluster use an authority that guards its key.
+// This writes DIR/ca.crt for -tls-ca, and DIR/n1.pem and so on for -tls-cert. A second run keeps the authority, so nodes
+// can be added and certificates replaced while a cluster runs. Anyone who can read DIR/ca.key can impersonate any node:
+// for a real cluster, use an authority that protects its key.
 package main
 
 import (
@@ -51,7 +51,7 @@ func run(dir string, ids []string) error {
 	return nil
 }
 
-// openAuthority reads the authority from its files, or makes one.
+// openAuthority reads the certificate authority from its files, or creates a new one if they don't exist.
 func openAuthority(certFile, keyFile string) (*certs.Authority, error) {
 	cert, err := os.ReadFile(certFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -79,7 +79,7 @@ func newAuthority(certFile, keyFile string) (*certs.Authority, error) {
 	return a, errors.Join(replace(keyFile, key), replace(certFile, cert))
 }
 
-// replace gives a file new content in one step: nodes may read it at any time.
+// replace replaces a file's content atomically, because nodes may read the file at any time.
 func replace(file string, content []byte) error {
 	next := file + ".new"
 	if err := os.WriteFile(next, content, 0o600); err != nil {

@@ -19,14 +19,13 @@ const (
 	longestPause   = 500 * time.Millisecond
 )
 
-// A client talks to the cluster through any of its nodes. Requests that fail for
-// want of a leader are repeated at the next node; a PUT may be, because doing it
-// twice is doing it once. It may be used by several goroutines.
+// A client sends requests to the cluster through any of its nodes. It retries a request at the next node if there is no
+// leader, which is safe for a PUT because PUT is idempotent. A client is safe for concurrent use.
 type client struct {
 	http    http.Client
 	addrs   []string
-	retries atomic.Int64 // requests repeated
-	unknown atomic.Int64 // writes among them whose first outcome was unknown
+	retries atomic.Int64 // the number of retried requests
+	unknown atomic.Int64 // the number of retried writes whose earlier outcome was unknown
 }
 
 func newClient(addrs []string, connections int) *client {
@@ -36,7 +35,7 @@ func newClient(addrs []string, connections int) *client {
 	}
 }
 
-// errWrong is an answer that repeating the request won't change.
+// errWrong marks a response that a retry would not change.
 var errWrong = errors.New("unexpected answer")
 
 // put writes a value; when it returns nil the write was acknowledged. first says
@@ -82,7 +81,7 @@ func (c *client) retry(ctx context.Context, first int, try func(context.Context,
 	}
 }
 
-// do sends one request and returns the body of the answer.
+// do sends one request and returns the body of the response.
 func (c *client) do(ctx context.Context, method, url string, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -135,7 +134,7 @@ type nodeStatus struct {
 	nodeHash
 }
 
-// voters is how many nodes have a vote.
+// voters returns the number of members that are voters.
 func (s nodeStatus) voters() (n int) {
 	for _, m := range s.Members {
 		if m.Suffrage == "Voter" {

@@ -14,7 +14,7 @@ import (
 	"strings"
 )
 
-// maxFile is the largest file to load: a kv node takes 64 MiB by default.
+// maxFile is the size of the largest file that the demo loads. A kv node accepts values of up to 64 MiB by default.
 const maxFile = 64 << 20
 
 // An item is a file to load. The key is its path below the root.
@@ -32,9 +32,8 @@ func goRoot(ctx context.Context) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// collect lists all files of root's src and, while there are fewer than minKeys
-// or less than minBytes, those of its other directories, one after the other.
-// The order of the result is random but always the same.
+// collect lists all files in root/src. While it has fewer than minKeys files or minBytes bytes, it adds the other
+// directories of root, one at a time. The result is shuffled with a fixed seed.
 func collect(root string, minKeys int, minBytes int64) ([]item, error) {
 	dirs, err := directories(root)
 	if err != nil {
@@ -68,7 +67,7 @@ func directories(root string) ([]string, error) {
 	}
 	var dirs []string
 	for _, e := range entries {
-		// A distribution may have symbolic links here.
+		// os.Stat follows symbolic links, which some Linux distributions put into GOROOT.
 		if info, err := os.Stat(filepath.Join(root, e.Name())); err == nil && info.IsDir() {
 			dirs = append(dirs, e.Name())
 		}

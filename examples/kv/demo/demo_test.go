@@ -40,7 +40,7 @@ func writeFile(t *testing.T, path, content string) {
 	}
 }
 
-// watcher is a demo's output. It calls see with each line.
+// watcher collects the demo's output, and calls see with each line.
 type watcher struct {
 	bytes.Buffer
 	mu  sync.Mutex
@@ -56,10 +56,10 @@ func (w *watcher) Write(b []byte) (int, error) {
 	return w.Buffer.Write(b)
 }
 
-// The whole story with a small tree.
+// The whole demo passes on a small directory tree, and cleans up afterwards.
 func TestDemo(t *testing.T) {
 	if testing.Short() {
-		t.Skip("starts three processes and stops them: not with -short")
+		t.Skip("this test starts three processes, so -short skips it")
 	}
 	t.Setenv("TMPDIR", t.TempDir())
 	var out watcher
@@ -75,11 +75,11 @@ func TestDemo(t *testing.T) {
 	checkCleanedUp(t, out.String(), 3, 0)
 }
 
-// Ended in the middle of things, it fails and leaves no process and no data; the
-// logs stay unless it was the user who ended it.
+// A demo that ends early fails, and leaves no process and no data behind. It keeps the nodes' logs unless the user has
+// interrupted it.
 func TestDemoEndsEarly(t *testing.T) {
 	if testing.Short() {
-		t.Skip("starts three processes and stops them: not with -short")
+		t.Skip("this test starts three processes, so -short skips it")
 	}
 	for _, tt := range []struct {
 		name, why   string
@@ -108,7 +108,7 @@ func TestDemoEndsEarly(t *testing.T) {
 			}
 			args := []string{"-root", tree(t, 500), "-min-keys", "1", "-min-bytes", "1", "-timeout", tt.timeout}
 			if code := run(ctx, args, &out, &out); code != 1 {
-				t.Errorf("exit code %d", code)
+				t.Errorf("the exit code is %d, want 1", code)
 			}
 			if !strings.Contains(out.String(), "FAILED: "+tt.why) {
 				t.Errorf("the output does not say %q\n%s", tt.why, &out)
@@ -120,7 +120,7 @@ func TestDemoEndsEarly(t *testing.T) {
 
 var servesAt = regexp.MustCompile(`serves http://(\S+)`)
 
-// removeLeader removes the leader from the cluster: then it ends.
+// removeLeader removes the leader from the cluster, which makes the leader's process exit.
 func removeLeader(t *testing.T, out string) {
 	var addrs []string
 	for _, match := range servesAt.FindAllStringSubmatch(out, -1) {
@@ -139,13 +139,13 @@ func removeLeader(t *testing.T, out string) {
 	}
 }
 
-// checkCleanedUp checks that so many nodes were started, that none answers and that nothing but so many log
-// files is left.
+// checkCleanedUp checks that the demo has started the given number of nodes, that none of them still answers, and that
+// only the given number of log files is left.
 func checkCleanedUp(t *testing.T, out string, started, logs int) {
 	t.Helper()
 	nodes := servesAt.FindAllStringSubmatch(out, -1)
 	if len(nodes) != started {
-		t.Errorf("%d nodes in\n%s", len(nodes), out)
+		t.Errorf("the output names %d nodes, want %d:\n%s", len(nodes), started, out)
 	}
 	for _, n := range nodes {
 		if conn, err := net.Dial("tcp", n[1]); err == nil {
@@ -176,10 +176,10 @@ func TestCollect(t *testing.T) {
 	for _, tt := range []struct {
 		minKeys  int
 		minBytes int64
-		want     int // 0: an error
+		want     int // the number of files, or 0 if collect must fail
 	}{
-		{1, 1, 50},  // src is taken whole
-		{51, 1, 51}, // and what it lacks from the rest
+		{1, 1, 50},  // all files of src are taken
+		{51, 1, 51}, // the missing file comes from another directory
 		{1, 1_000_000, 51},
 		{52, 1, 0},
 		{1, 10_000_000, 0},
@@ -191,7 +191,7 @@ func TestCollect(t *testing.T) {
 	}
 }
 
-// fakeNode answers every request by answer, and counts them.
+// fakeNode starts an HTTP server that serves every request with answer, and counts the requests.
 func fakeNode(t *testing.T, answer http.HandlerFunc) (addr string, requests *atomic.Int64) {
 	t.Helper()
 	requests = new(atomic.Int64)
@@ -220,16 +220,16 @@ func TestClientRetries(t *testing.T) {
 		t.Errorf("tried %d, retries %d, unknown %d; want 1, 2, 1", tried.Load(), c.retries.Load(), c.unknown.Load())
 	}
 	if err := newClient([]string{wrong, good}, 1).put(t.Context(), 0, "k", nil); !errors.Is(err, errWrong) {
-		t.Errorf("after an answer of 400: %v", err)
+		t.Errorf("after a response with status 400, put returns %v, want errWrong", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if err := newClient([]string{dead}, 1).put(ctx, 0, "k", nil); err == nil {
-		t.Error("acknowledged by nobody")
+		t.Error("put succeeds although no node is running")
 	}
 }
 
-// readBack is there to find these.
+// readBack detects an acknowledged value that is lost, changed or truncated.
 func TestReadBackFindsLoss(t *testing.T) {
 	for name, answer := range map[string]http.HandlerFunc{
 		"lost":    func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(404) },

@@ -12,17 +12,17 @@ import (
 
 const progressInterval = 2 * time.Second
 
-// load is what the clients have written so far.
+// load records the writes that the cluster has acknowledged so far.
 type load struct {
-	sums  [][sha256.Size]byte // of the content of each acknowledged item
-	acked []atomic.Bool       // set after its sum
-	keys  atomic.Int64        // acknowledged
+	sums  [][sha256.Size]byte // the hash of each acknowledged item's content
+	acked []atomic.Bool       // whether each item is acknowledged; set after the item's entry in sums
+	keys  atomic.Int64        // the number of acknowledged keys
 	bytes atomic.Int64
 
 	half     int64
 	halfway  chan struct{} // closed when half of the keys are acknowledged
-	killed   atomic.Int64  // when the leader was killed, in nanoseconds; 0 before
-	recovery atomic.Int64  // from there to the first acknowledged write begun after it
+	killed   atomic.Int64  // the Unix time in nanoseconds at which the leader was killed; 0 until then
+	recovery atomic.Int64  // the nanoseconds from the kill until the first write that began after it was acknowledged
 }
 
 func newLoad(items int) *load {
@@ -34,7 +34,7 @@ func newLoad(items int) *load {
 	}
 }
 
-// ack records that item i was acknowledged. It is called once for each.
+// ack records that item i was acknowledged. It is called once for each item.
 func (l *load) ack(i int, content []byte, begun time.Time) {
 	l.sums[i] = sha256.Sum256(content)
 	l.acked[i].Store(true)
@@ -55,7 +55,7 @@ func (d *demo) loadAndKill(ctx context.Context) error {
 	reporting, done := context.WithCancel(ctx)
 	defer done()
 
-	// Whatever fails first makes the others give up.
+	// The first goroutine that fails cancels the others.
 	var work, reports sync.WaitGroup
 	start := func(do func(context.Context) error) {
 		work.Go(func() {
@@ -77,8 +77,8 @@ func (d *demo) loadAndKill(ctx context.Context) error {
 	return d.reportLoad(took)
 }
 
-// putItem writes one file and tries until it is acknowledged. The clients start
-// at different nodes, so followers forward a good part of the requests.
+// putItem writes one file, and retries until the write is acknowledged. The clients start at different nodes, so
+// followers forward many of the requests.
 func (d *demo) putItem(ctx context.Context, i int) error {
 	content, err := os.ReadFile(d.items[i].path)
 	if err != nil {
@@ -122,8 +122,8 @@ func (d *demo) progress(ctx context.Context, begin time.Time) {
 	}
 }
 
-// killHalfway kills the leader when half of the keys are written, and reports
-// how the others go on.
+// killHalfway kills the leader when half of the keys are written, and reports how long the other nodes take to elect a
+// leader and to acknowledge a write.
 func (d *demo) killHalfway(ctx context.Context) error {
 	select {
 	case <-d.load.halfway:
@@ -145,9 +145,9 @@ func (d *demo) killHalfway(ctx context.Context) error {
 		return err
 	}
 	if nst.Term <= st.Term {
-		return fmt.Errorf("%s leads in term %d after %s did in term %d", next.id, nst.Term, leader.id, st.Term)
+		return fmt.Errorf("the new leader %s has term %d, which is not above that of the killed leader %s, %d", next.id, nst.Term, leader.id, st.Term)
 	}
-	d.out.line("%s leads in term %d, %s after the kill", next.id, nst.Term, seconds(time.Since(killed)))
+	d.out.line("%s is the leader in term %d, %s after the kill", next.id, nst.Term, seconds(time.Since(killed)))
 	if err := poll(ctx, "the first write after the kill", func() bool { return d.load.recovery.Load() != 0 }); err != nil {
 		return err
 	}
@@ -155,8 +155,8 @@ func (d *demo) killHalfway(ctx context.Context) error {
 	return nil
 }
 
-// each calls do for 0 to n-1 from some workers at once. After the first error it
-// cancels what is under way, starts no more, and returns that error.
+// each calls do for every i from 0 to n-1, using the given number of goroutines. After the first error it cancels the
+// running calls, starts no more, and returns that error.
 func each(ctx context.Context, workers, n int, do func(ctx context.Context, i int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

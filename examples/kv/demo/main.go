@@ -4,8 +4,8 @@
 //
 //	go run ./demo
 //
-// It needs the go command and nothing else, cleans up after itself, and exits
-// with 1 if anything did not hold; the nodes' logs are kept then.
+// The demo needs only the go command, and cleans up after itself. If a check fails, it exits with 1 and keeps the nodes'
+// logs.
 package main
 
 import (
@@ -20,7 +20,7 @@ import (
 	"time"
 )
 
-// options are what the command line says.
+// options holds the settings from the command line.
 type options struct {
 	root     string
 	minKeys  int
@@ -58,8 +58,8 @@ func parseOptions(args []string, stderr io.Writer) (options, error) {
 	fs := flag.NewFlagSet("demo", flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	fs.StringVar(&o.root, "root", "", "load the files of this `directory` (default: what \"go env GOROOT\" says)")
-	fs.IntVar(&o.minKeys, "min-keys", 10_000, "load its src and further directories until there are this `many` files")
-	fs.Int64Var(&o.minBytes, "min-bytes", 100_000_000, "and this many `bytes`")
+	fs.IntVar(&o.minKeys, "min-keys", 10_000, "load src and further directories of -root until there are this `many` files")
+	fs.Int64Var(&o.minBytes, "min-bytes", 100_000_000, "load further directories of -root until there are this many `bytes`")
 	fs.IntVar(&o.clients, "clients", 16, "concurrent clients")
 	fs.DurationVar(&o.timeout, "timeout", 3*time.Minute, "give up after this time")
 	fs.BoolVar(&o.keep, "keep", false, "keep the nodes' data and logs")
@@ -67,15 +67,15 @@ func parseOptions(args []string, stderr io.Writer) (options, error) {
 		return o, err
 	}
 	if fs.NArg() > 0 || o.minKeys < 1 || o.clients < 1 || o.timeout <= 0 {
-		err := errors.New("there are no arguments, and numbers are positive")
+		err := errors.New("the demo takes no arguments, and -min-keys, -clients and -timeout must be positive")
 		fmt.Fprintln(stderr, err)
 		return o, err
 	}
 	return o, nil
 }
 
-// perform runs the demo in a directory of its own, says how it went, and cleans
-// up, whatever happens. ctx ends when the user has had enough.
+// perform runs the demo in a temporary directory, prints the result, and cleans up in every case. ctx ends when the user
+// interrupts the demo.
 func perform(ctx context.Context, opts options, out *printer) error {
 	dir, err := os.MkdirTemp("", "kv-demo-")
 	if err != nil {
@@ -93,18 +93,18 @@ func perform(ctx context.Context, opts options, out *printer) error {
 	case ctx.Err() != nil:
 		err = fmt.Errorf("interrupted: %w", context.Cause(ctx))
 	case running.Err() != nil:
-		err = context.Cause(running) // the error at hand is what came of it
+		err = context.Cause(running) // the error from d.run is only a consequence of this cause
 	}
 	if err != nil {
 		out.line("FAILED: %v", err)
 	} else {
-		out.line("PASSED: everything held")
+		out.line("PASSED: all checks succeeded")
 	}
 	keepLogs := err != nil && ctx.Err() == nil
 	return errors.Join(err, d.cleanUp(keepLogs))
 }
 
-// cleanUp removes what the demo has written.
+// cleanUp removes the demo's files, except the nodes' logs if keepLogs is set. With -keep it removes nothing.
 func (d *demo) cleanUp(keepLogs bool) error {
 	if d.opts.keep {
 		d.out.line("data and logs are in %s", d.dir)

@@ -7,14 +7,14 @@ import (
 	"net"
 )
 
-// Ports are taken from below those that systems give to outgoing connections:
-// while a node is dead, somebody's connection must not get its port.
+// The nodes' ports are below the ephemeral range, so that no outgoing connection takes the port of a node while it is
+// dead.
 const (
 	firstPort = 20_000
 	lastPort  = 29_999
 )
 
-// freeAddresses returns n addresses of this machine that nobody listens on.
+// freeAddresses returns n loopback addresses whose ports are free.
 func freeAddresses(n int) ([]string, error) {
 	var free []string
 	for range 100 * n {
@@ -23,10 +23,10 @@ func freeAddresses(n int) ([]string, error) {
 		if err != nil {
 			continue
 		}
-		defer l.Close() // at the end, so that no address comes twice
+		defer l.Close() // the listeners stay open until the function returns, so that no address is chosen twice
 		if free = append(free, addr); len(free) == n {
 			return free, nil
 		}
 	}
-	return nil, errors.New("no free ports")
+	return nil, errors.New("found too few free ports for the nodes")
 }

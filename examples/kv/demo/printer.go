@@ -27,7 +27,7 @@ func (p *printer) step(title string) {
 	p.print(fmt.Sprintf("%d. %s", p.steps, title))
 }
 
-// line says something about the present step.
+// line prints an indented line that belongs to the current step.
 func (p *printer) line(format string, args ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -38,7 +38,7 @@ func (p *printer) print(s string) {
 	fmt.Fprintf(p.w, "[%5.1fs] %s\n", time.Since(p.start).Seconds(), s)
 }
 
-// count writes n as 12,345.
+// count formats n with commas, as in 12,345.
 func count[T int | int64 | uint64](n T) string {
 	s := strconv.FormatUint(uint64(n), 10)
 	for i := len(s) - 3; i > 0; i -= 3 {

@@ -16,9 +16,8 @@ import (
 
 const stopTimeout = 15 * time.Second
 
-// A process is one node: how to start it, and the running process if there is
-// one. It ends with the demo, even if that is killed: its standard input is a
-// pipe from the demo, and it stops at the end of it.
+// A process holds the command line of one node, and the child process while the node runs. The node exits even if the
+// demo is killed, because it stops when its standard input, a pipe from the demo, is closed.
 type process struct {
 	id       string
 	binary   string
@@ -26,13 +25,13 @@ type process struct {
 	httpAddr string
 	logPath  string
 
-	mu      sync.Mutex
-	cmd     *exec.Cmd // nil if not running
-	stdin   io.WriteCloser
-	exited  chan struct{} // closed after the process has ended and err is set
-	err     error
-	meant   bool        // it is to end: kill or stop was called
-	crashed func(error) // called if it ends although it is not meant to
+	mu         sync.Mutex
+	cmd        *exec.Cmd // nil if not running
+	stdin      io.WriteCloser
+	exited     chan struct{} // closed after the process has ended and err is set
+	err        error
+	isStopping bool        // kill or stop was called, so the exit is expected
+	crashed    func(error) // called if the process exits unexpectedly
 }
 
 func (p *process) start() error {
@@ -42,7 +41,7 @@ func (p *process) start() error {
 	if err != nil {
 		return err
 	}
-	defer log.Close() // the child has its own
+	defer log.Close() // the child process has its own file descriptor
 	cmd := exec.Command(p.binary, p.args...)
 	cmd.Stdout, cmd.Stderr = log, log
 	stdin, err := cmd.StdinPipe()
@@ -52,7 +51,7 @@ func (p *process) start() error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("starting %s: %w", p.id, err)
 	}
-	p.cmd, p.stdin, p.exited, p.meant = cmd, stdin, make(chan struct{}), false
+	p.cmd, p.stdin, p.exited, p.isStopping = cmd, stdin, make(chan struct{}), false
 	go p.wait(cmd, p.exited)
 	return nil
 }
@@ -61,11 +60,11 @@ func (p *process) wait(cmd *exec.Cmd, exited chan struct{}) {
 	err := cmd.Wait()
 	p.mu.Lock()
 	p.err, p.cmd = err, nil
-	meant := p.meant
+	isStopping := p.isStopping
 	p.mu.Unlock()
 	close(exited)
-	if !meant {
-		p.crashed(fmt.Errorf("node %s has ended: %v", p.id, err))
+	if !isStopping {
+		p.crashed(fmt.Errorf("node %s has exited unexpectedly: %v", p.id, err))
 	}
 }
 
@@ -73,20 +72,20 @@ func (p *process) wait(cmd *exec.Cmd, exited chan struct{}) {
 func (p *process) kill() {
 	p.mu.Lock()
 	cmd, exited := p.cmd, p.exited
-	p.meant = true
+	p.isStopping = true
 	p.mu.Unlock()
 	if cmd == nil {
 		return
 	}
-	cmd.Process.Kill() // fails only if it has just ended
+	cmd.Process.Kill() // Kill fails only if the process has just exited
 	<-exited
 }
 
-// stop asks the process to end in good order and reports if it did not.
+// stop asks the process to shut down cleanly, and returns an error if it does not.
 func (p *process) stop(ctx context.Context) error {
 	p.mu.Lock()
 	cmd, stdin, exited := p.cmd, p.stdin, p.exited
-	p.meant = true
+	p.isStopping = true
 	p.mu.Unlock()
 	if cmd == nil {
 		return nil
@@ -107,7 +106,7 @@ func (p *process) stop(ctx context.Context) error {
 	return nil
 }
 
-// newProcesses prepares three nodes, which make a cluster by themselves.
+// newProcesses prepares three nodes that form a cluster when they are started.
 func (d *demo) newProcesses() ([]*process, error) {
 	addrs, err := freeAddresses(6)
 	if err != nil {
@@ -133,8 +132,8 @@ func (d *demo) newProcesses() ([]*process, error) {
 	return all, nil
 }
 
-// nodeFlags are the flags that all nodes share. Snapshots are so frequent that
-// the log which a node misses while it is dead is gone when it returns.
+// nodeFlags returns the flags that all nodes share. They make snapshots so frequent that the entries which the dead node
+// misses are compacted before it returns.
 func (d *demo) nodeFlags() []string {
 	return []string{
 		"-stop-on-eof",
@@ -166,7 +165,7 @@ func (d *demo) build(ctx context.Context) error {
 	return nil
 }
 
-// killAll leaves no process behind.
+// killAll kills all nodes that still run.
 func (d *demo) killAll() {
 	for _, p := range d.nodes {
 		p.kill()

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// demo is the state of one run. The steps of the story use it one after another.
+// demo is the state of one run, which the steps use one after another.
 type demo struct {
 	opts options
 	out  *printer
 	dir  string
-	fail context.CancelCauseFunc // ends the run from anywhere
+	fail context.CancelCauseFunc // aborts the run from any goroutine
 
 	items  []item
 	nodes  []*process
@@ -20,10 +20,10 @@ type demo struct {
 	load   *load
 
 	dead      *process // the killed leader
-	deadIndex uint64   // last index of the log when it was killed, or a little less
+	deadIndex uint64   // the killed leader's last log index, as read shortly before the kill
 }
 
-// run tells the story. Each step ends with an error if what it shows doesn't hold.
+// run runs the steps of the demo in order. A step returns an error if its check fails.
 func (d *demo) run(ctx context.Context) error {
 	for _, step := range []struct {
 		title string
@@ -35,7 +35,7 @@ func (d *demo) run(ctx context.Context) error {
 		{"Read back every acknowledged key, linearizably", d.readBack},
 		{"Restart the dead node", d.restart},
 		{"Compare the state hashes of the three nodes", d.compare},
-		{"Stop all nodes in good order", d.stop},
+		{"Stop all nodes cleanly", d.stop},
 	} {
 		d.out.step(step.title)
 		if err := step.do(ctx); err != nil {
@@ -89,7 +89,7 @@ func (d *demo) start(ctx context.Context) error {
 	return d.waitForCluster(ctx)
 }
 
-// waitForCluster returns when all nodes have a vote and follow one leader.
+// waitForCluster returns when all nodes are voters and there is a leader.
 func (d *demo) waitForCluster(ctx context.Context) error {
 	begin := time.Now()
 	err := poll(ctx, "all nodes in the cluster", func() bool {
@@ -108,12 +108,12 @@ func (d *demo) waitForCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.out.line("%s leads in term %d, all three have a vote after %s", p.id, st.Term, seconds(time.Since(begin)))
+	d.out.line("%s is the leader in term %d, and all three nodes are voters after %s", p.id, st.Term, seconds(time.Since(begin)))
 	return nil
 }
 
-// findLeader waits for a leader among the nodes that are alive. Of two that say
-// they lead it is the one of the higher term.
+// findLeader waits until one of the running nodes is the leader. If two nodes claim to be, it returns the one with the
+// higher term.
 func (d *demo) findLeader(ctx context.Context) (leader *process, status nodeStatus, err error) {
 	err = poll(ctx, "a leader", func() bool {
 		for _, p := range d.living() {
@@ -127,7 +127,7 @@ func (d *demo) findLeader(ctx context.Context) (leader *process, status nodeStat
 	return leader, status, err
 }
 
-// living returns the nodes that run.
+// living returns the nodes that have not been killed.
 func (d *demo) living() []*process {
 	var all []*process
 	for _, p := range d.nodes {
@@ -140,8 +140,8 @@ func (d *demo) living() []*process {
 
 func (d *demo) stop(ctx context.Context) error {
 	begin := time.Now()
-	// A connection that was never used would keep a node waiting for its first
-	// request.
+	// Close idle connections first, because a node's HTTP server waits at shutdown for a connection that has not sent
+	// its first request.
 	d.client.http.CloseIdleConnections()
 	var errs []error
 	for _, p := range d.nodes {

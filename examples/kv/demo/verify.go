@@ -35,7 +35,7 @@ func (d *demo) checkItem(ctx context.Context, i int) error {
 
 func (d *demo) checkContent(i int, content []byte) error {
 	if sha256.Sum256(content) != d.load.sums[i] {
-		return fmt.Errorf("acknowledged key %s has another content, %d bytes", d.items[i].key, len(content))
+		return fmt.Errorf("acknowledged key %s has the wrong content, of %d bytes", d.items[i].key, len(content))
 	}
 	return nil
 }
@@ -70,8 +70,7 @@ func (d *demo) restart(ctx context.Context) error {
 	return d.readStale(ctx, back)
 }
 
-// waitForCompaction waits until the leader has deleted entries that the dead node
-// misses, as it does by itself after a snapshot.
+// waitForCompaction waits until the leader has taken a snapshot and deleted log entries that the dead node lacks.
 func (d *demo) waitForCompaction(ctx context.Context) (leader *process, st nodeStatus, err error) {
 	behind := d.deadIndex + uint64(d.trailingLogs()) + 2*uint64(d.opts.clients)
 	if leader, _, err = d.findLeader(ctx); err != nil {
@@ -98,7 +97,7 @@ func (d *demo) readStale(ctx context.Context, p *process) error {
 	if err != nil {
 		return err
 	}
-	d.out.line("%s keys read from its own state are right", count(n))
+	d.out.line("%s keys read from the restarted node's own state are correct", count(n))
 	return nil
 }
 
@@ -124,7 +123,7 @@ func (d *demo) compare(ctx context.Context) error {
 		d.out.line("%s  index %s  %s", p.id, count(hashes[i].Index), hashes[i].Hash)
 	}
 	if hashes[0] != hashes[1] || hashes[0] != hashes[2] {
-		return errors.New("the hashes differ")
+		return errors.New("the nodes' state hashes differ")
 	}
 	if st.Keys != len(d.items) {
 		return fmt.Errorf("there are %d keys instead of %d", st.Keys, len(d.items))

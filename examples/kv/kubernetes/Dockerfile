@@ -1,4 +1,4 @@
-# The image of kv.yaml. Build it in the root of the repository:
+# This file builds the image that kv.yaml uses. Run this in the root of the repository:
 #
 #   docker build -f examples/kv/kubernetes/Dockerfile -t registry.example/kv:1 .
 FROM golang:1.25 AS build
@@ -7,7 +7,7 @@ WORKDIR /src
 COPY . .
 RUN go build -C examples/kv -o /out/kv . && go build -o /out/raftctl ./cmd/raftctl
 
-# The backup needs a shell.
+# The base image is Alpine, because the backup job needs a shell.
 FROM alpine:3
 COPY --from=build /out/ /usr/local/bin/
 USER 1000

@@ -1,6 +1,6 @@
-# Three nodes of kv, and a nightly backup. "How do I run it on Kubernetes?" in docs/operations.md has the commands.
+# This manifest runs three nodes of kv and a nightly backup. "How do I run it on Kubernetes?" in docs/operations.md has the commands.
 
-# Gives each pod a name that outlives its address, such as kv-0.kv-peers.
+# This headless service gives each pod a DNS name that survives a change of its IP address, such as kv-0.kv-peers.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,7 +13,7 @@ spec:
     - {name: raft, port: 7000}
     - {name: http, port: 8000}
 ---
-# Leads clients to the pods that are ready.
+# This service routes clients to the pods that are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -29,7 +29,7 @@ metadata:
   name: kv
 spec:
   serviceName: kv-peers
-  replicas: 3 # as many as -join lists
+  replicas: 3 # must match the number of addresses in -join
   podManagementPolicy: Parallel # by default kv-1 would wait for kv-0 to be ready, which needs kv-1
   selector:
     matchLabels: {app: kv}
@@ -37,7 +37,7 @@ spec:
     metadata:
       labels: {app: kv}
     spec:
-      terminationGracePeriodSeconds: 45 # preStop, 10 s for requests, a transfer of leadership, 12 s for a hung disk
+      terminationGracePeriodSeconds: 45 # covers preStop, 10 s for open requests, a leadership transfer, and 12 s for a hung disk
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -72,21 +72,21 @@ spec:
           ports:
             - {name: raft, containerPort: 7000}
             - {name: http, containerPort: 8000}
-          startupProbe: # the port opens when the snapshot is restored, which may take an hour
+          startupProbe: # the HTTP port opens only after the snapshot is restored, which may take an hour
             httpGet: {path: /raft/metrics, port: http}
             periodSeconds: 2
             failureThreshold: 1800
-          livenessProbe: # not /raft/ready: that fails everywhere without a majority, and restarts don't help
+          livenessProbe: # /raft/ready is not used here: it fails on all pods without a majority, and restarts don't help
             httpGet: {path: /raft/metrics, port: http}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe: # three failures outlast an election
+          readinessProbe: # three failed probes take longer than an election
             httpGet: {path: /raft/ready, port: http}
             periodSeconds: 2
             failureThreshold: 3
           lifecycle:
-            preStop: # clients still arrive until every machine has taken the pod out of the service
+            preStop: # requests keep arriving until every machine has removed the pod from the service
               sleep: {seconds: 5}
           resources:
             requests: {cpu: 250m, memory: 1Gi} # the whole state is in memory
@@ -107,7 +107,7 @@ spec:
         resources:
           requests: {storage: 10Gi}
 ---
-# Makes the drain of a machine wait until the other pods are ready.
+# This budget makes the drain of a machine wait until the other pods are ready.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -136,10 +136,10 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 6
-      activeDeadlineSeconds: 14400 # a job that hangs must not hold up the next
+      activeDeadlineSeconds: 14400 # a hung job must not block the next backup
       template:
         metadata:
-          labels: {app: kv-backup} # with the label of the nodes, this pod would get their requests
+          labels: {app: kv-backup} # the label differs from the nodes', or this pod would receive their requests
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
