@@ -11,7 +11,6 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/archive"
-	"github.com/hashicorp/raft/internal/printable"
 )
 
 // This file verifies backup archives for raftctl inspect, backup and restore.
@@ -33,22 +32,22 @@ func isArchive(path string) bool {
 func (c *command) inspectArchive(path string) (isWhole bool) {
 	meta, err := readArchive(path)
 	if err != nil {
-		fmt.Fprintf(c.out, "%s IS DAMAGED: %v\n", path, err)
+		printLine(c.out, "%s IS DAMAGED: %v", path, err)
 		return false
 	}
-	fmt.Fprintf(c.out, "%s is a whole backup, up to entry %d, of term %d: %d bytes.\n", path, meta.Index, meta.Term, meta.Size)
+	printLine(c.out, "%s is a whole backup, up to entry %d, of term %d: %d bytes.", path, meta.Index, meta.Term, meta.Size)
 	if !meta.Time.IsZero() {
-		fmt.Fprintf(c.out, "made    %s UTC\n", meta.Time.UTC().Format(time.DateTime))
+		printLine(c.out, "made    %s UTC", meta.Time.UTC().Format(time.DateTime))
 	}
-	fmt.Fprintf(c.out, "cluster %s\n", cmp.Or(printable.Line(meta.Cluster), "the backup does not record the cluster's ID"))
+	printLine(c.out, "cluster %s", cmp.Or(meta.Cluster, "the backup does not record the cluster's ID"))
 	if meta.Group != "" {
-		fmt.Fprintf(c.out, "group   %s\n", quote(meta.Group))
+		printLine(c.out, "group   %s", quote(meta.Group))
 	}
 	if meta.RequiredVersion > 0 {
-		fmt.Fprintf(c.out, "version %d or later is required of every server\n", meta.RequiredVersion)
+		printLine(c.out, "version %d or later is required of every server", meta.RequiredVersion)
 	}
 	for _, s := range meta.Configuration.Servers {
-		fmt.Fprintf(c.out, "member  %s  %s  %v\n", printable.Line(s.ID), printable.Line(s.Address), s.Suffrage)
+		printLine(c.out, "member  %s  %s  %v", s.ID, s.Address, s.Suffrage)
 	}
 	return true
 }

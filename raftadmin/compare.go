@@ -5,16 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/printable"
 )
 
 // This file implements raftctl compare, and the HTTP route that the command calls.
@@ -62,7 +59,7 @@ func (c *command) compare(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	for _, line := range explainComparison(&result) {
-		fmt.Fprintln(c.out, printable.Line(line))
+		printLine(c.out, "%s", line)
 	}
 	if len(result.Equal) > 1 {
 		fmt.Fprintln(c.out, "Do not delete any server's data yet: raftctl status says what to do.")
@@ -97,10 +94,10 @@ func (c *command) compareGroups(client client, r *hostsReport, timeout time.Dura
 		}
 		return err
 	})
-	for _, name := range slices.Sorted(maps.Keys(findings)) {
-		fmt.Fprintf(c.out, "%s: %s\n", quote(name), printable.Line(strings.Join(findings[name], " ")))
+	for _, name := range sortedKeys(findings) {
+		printLine(c.out, "%s: %s", quote(name), strings.Join(findings[name], " "))
 	}
-	fmt.Fprintf(c.out, "All members have the same state in %d of %s.\n", len(names)-len(findings)-len(failures), countGroups(len(names)))
+	printLine(c.out, "All members have the same state in %d of %s.", len(names)-len(findings)-len(failures), countGroups(len(names)))
 	return min(1, len(findings)), errors.Join(c.reportFailures(failures), r.checkComplete())
 }
 
@@ -120,7 +117,7 @@ func explainComparison(c *raft.Comparison) (lines []string) {
 	default:
 		lines = append(lines, fmt.Sprintf("%s have the same state at entry %d.", and(texts(c.Equal[0])), c.Index))
 	}
-	for _, id := range slices.Sorted(maps.Keys(c.Missing)) {
+	for _, id := range sortedKeys(c.Missing) {
 		lines = append(lines, fmt.Sprintf("%s was not compared: %s.", id, c.Missing[id]))
 	}
 	return lines

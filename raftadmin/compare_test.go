@@ -101,6 +101,10 @@ func TestGuardsOnHosts(t *testing.T) {
 
 	s.stop(all...)
 	s.expect("inspect -group a DIR/n3", 0, "state differed from the majority's at entry")
+	s.expect("inspect -group a DIR/n1", 0, "2 or later is required")
+	if out := s.expect("inspect DIR/n1", 0, "REQUIRED VERSION"); fmt.Sprint(captures(`(?m)^[ab] .* (\d)$`, out)) != "[2 0]" {
+		t.Errorf("inspect must list the required version 2 for the group a, and 0 for b:\n%s", out)
+	}
 	s.expect("recover DIR/n3", 0, "a: The state in", "a recovery copies that state to all servers")
 	if out := s.expect("recover -group a DIR/n1", 0); strings.Contains(out, "differed") {
 		t.Errorf("recover warns of a divergence, although n1 has not diverged:\n%s", out)

@@ -9,10 +9,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// history is the part of the status page that covers the last hour, so that the reader sees when a problem began.
+// history is the part of the status page that covers the time since the server's start, but at most an hour,
+// so that the reader sees when a problem began.
 type history struct {
-	Curves  []curve
-	Changes []leaderChange // the latest changes of leader, newest first; empty if there were none
+	Curves     []curve
+	Since, Age string         // the start of the curves' time axis, as a time of day and as the duration until now
+	Changes    []leaderChange // the latest changes of leader, newest first; empty if there were none
 }
 
 // curve is one time series plotted on the status page.
@@ -27,6 +29,7 @@ type leaderChange struct{ When, What string }
 const (
 	curveWidth  = 360
 	curveHeight = 60
+	timeOfDay   = "15:04:05 UTC"
 	maxChanges  = 5
 
 	// maxWriteRate is the highest plausible rate of writes per second. The chart omits higher rates, which come from the
@@ -37,7 +40,12 @@ const (
 // newHistory builds the status page's charts and list of leader changes from a server's samples and its current
 // status.
 func newHistory(samples []raft.Sample, own *raft.Status, now time.Time) (h history) {
-	if len(samples) > 2 {
+	h.Changes = lastChanges(samples, own, now)
+	for len(samples) > 0 && now.Sub(samples[0].At) > time.Hour {
+		samples = samples[1:]
+	}
+	if len(samples) > 2 && now.After(samples[0].At) {
+		h.Since, h.Age = samples[0].At.UTC().Format(timeOfDay), span(now.Sub(samples[0].At))
 		writes, times := make([]float64, len(samples)), make([]float64, len(samples))
 		for i, s := range samples {
 			writes[i], times[i] = -1, float64(s.WriteTime)
@@ -54,22 +62,22 @@ func newHistory(samples []raft.Sample, own *raft.Status, now time.Time) (h histo
 			newCurve(fmt.Sprintf("Duration of a disk write on %s", own.ID), samples, times, now, func(n float64) string { return span(time.Duration(n)) }),
 		}
 	}
-	h.Changes = lastChanges(samples, own, now)
 	return h
 }
 
-// newCurve plots one value for each sample. A negative value means unknown and leaves a gap.
+// newCurve plots one value for each sample, on a time axis from the first sample to now. A negative value
+// means unknown and leaves a gap.
 func newCurve(about string, samples []raft.Sample, values []float64, now time.Time, text func(float64) string) curve {
 	most := slices.Max(values)
 	var path strings.Builder
 	command := 'M'
 	for i, v := range values {
-		age := now.Sub(samples[i].At)
-		if v < 0 || age > time.Hour {
+		if v < 0 {
 			command = 'M'
 			continue
 		}
-		fmt.Fprintf(&path, "%c%.1f %.1f", command, curveWidth*(1-age.Hours()), curveHeight-1-(curveHeight-2)*v/max(most, 1))
+		elapsed := samples[i].At.Sub(samples[0].At).Seconds() / now.Sub(samples[0].At).Seconds()
+		fmt.Fprintf(&path, "%c%.1f %.1f", command, curveWidth*min(elapsed, 1), curveHeight-1-(curveHeight-2)*v/max(most, 1))
 		command = 'L'
 	}
 	return curve{about, text(max(0, values[len(values)-1])), text(max(0, most)), path.String()}
@@ -92,7 +100,7 @@ func lastChanges(samples []raft.Sample, own *raft.Status, now time.Time) (change
 		if l.Reason != "" {
 			what += ": " + l.Reason
 		}
-		changes = append(changes, leaderChange{l.Since.UTC().Format("15:04:05 UTC") + ", " + span(max(0, now.Sub(l.Since))) + " ago", what})
+		changes = append(changes, leaderChange{l.Since.UTC().Format(timeOfDay) + ", " + span(max(0, now.Sub(l.Since))) + " ago", what})
 	}
 	return changes
 }

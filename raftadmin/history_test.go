@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -22,8 +23,8 @@ func TestHistory(t *testing.T) {
 	}
 	h := newHistory(samples, &raft.Status{ID: "n3", Leader: third}, now)
 	want := []curve{
-		{"writes a second", "25", "50", "M180.0 1.0L210.0 59.0M300.0 30.0"},
-		{"time of a write to the disk of n3", "2 ms", "4 ms", "M120.0 44.5L180.0 1.0L210.0 1.0L240.0 30.0L300.0 30.0"},
+		{"Writes per second", "25", "50", "M90.0 1.0L135.0 59.0M270.0 30.0"},
+		{"Duration of a disk write on n3", "2 ms", "4 ms", "M0.0 44.5L90.0 1.0L135.0 1.0L180.0 30.0L270.0 30.0"},
 	}
 	for i, c := range h.Curves {
 		if c != want[i] {
@@ -41,5 +42,25 @@ func TestHistory(t *testing.T) {
 	}
 	if h := newHistory(samples[:2], &raft.Status{Leader: first}, now); h.Curves != nil || h.Changes != nil {
 		t.Errorf("a server that has just started shows %+v", h)
+	}
+}
+
+// The charts' time axis begins at the server's first sample, or at the first sample of the last hour.
+func TestTimeAxisFitsUptime(t *testing.T) {
+	for uptime, labels := range map[time.Duration][]string{
+		30 * time.Second: {"since 03:03:35 UTC", ">30 s ago<"},
+		5 * time.Minute:  {"since 02:59:05 UTC", ">5 min ago<"},
+		3 * time.Hour:    {"since 02:04:05 UTC", ">1 h ago<"},
+	} {
+		var samples []raft.Sample
+		for age := uptime; age >= 0; age -= 10 * time.Second {
+			samples = append(samples, raft.Sample{At: now.Add(-age), WriteTime: time.Millisecond})
+		}
+		p, w := newPage(judge(healthy(3), now)), httptest.NewRecorder()
+		p.Past = newHistory(samples, new(raft.Status), now)
+		servePage(w, clusterTemplate, p)
+		if want := append(labels, `d="M0.0 1.0L`, `L360.0 1.0"`); !hasAll(w.Body.String(), want) {
+			t.Errorf("after %v the page lacks one of %q:\n%s", uptime, want, w.Body)
+		}
 	}
 }

@@ -73,7 +73,14 @@ func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 		return false, err
 	}
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "GROUP\tTERM\tLAST ENTRY\tSNAPSHOTS\tMEMBERS\tCLUSTER")
+	usesVersions := slices.ContainsFunc(groups, func(g *inspection) bool { return g.requiredVersion > 0 })
+	row := func(version string, others ...string) {
+		if usesVersions {
+			others = append(others, version)
+		}
+		fmt.Fprintln(t, cells(others...))
+	}
+	row("REQUIRED VERSION", "GROUP", "TERM", "LAST ENTRY", "SNAPSHOTS", "MEMBERS", "CLUSTER")
 	for _, g := range groups {
 		var members []string
 		for _, s := range g.plan.Configuration.Servers {
@@ -83,7 +90,8 @@ func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 		if g.plan.Cluster != 0 {
 			cluster = g.plan.Cluster.String()
 		}
-		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%s\t%s\n", quote(g.group), g.term, max(g.last, g.plan.LastIndex), len(g.whole), strings.Join(members, " "), cluster)
+		row(fmt.Sprint(g.requiredVersion), quote(g.group), fmt.Sprint(g.term), fmt.Sprint(max(g.last, g.plan.LastIndex)),
+			fmt.Sprint(len(g.whole)), strings.Join(members, " "), cluster)
 	}
 	return len(host.problems) == 0, t.Flush()
 }
@@ -110,7 +118,7 @@ func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 		return host, nil, nil
 	}
 	defer log.Close()
-	for _, name := range log.Groups() {
+	for _, name := range sortedNames(log.Groups()) {
 		g := new(inspection)
 		if g.stored, err = findGroup(dir, name); err != nil {
 			return nil, nil, err

@@ -112,11 +112,11 @@ func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 	call := hostcall.CallerOf(h.Host)
 	target, err := h.findHost(r.Context(), call, id)
 	if err := h.authorizeAll(r, body, target.Replicas); err != nil {
-		http.Error(w, err.Error(), http.StatusForbidden)
+		serveError(w, err, http.StatusForbidden)
 		return
 	}
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
+		serveError(w, err, http.StatusConflict)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), statusTimeout)

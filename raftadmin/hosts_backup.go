@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/url"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/hashicorp/raft/internal/layout"
@@ -56,7 +54,7 @@ func (j *archiveJob) backUpHosts(ctx context.Context) error {
 		return err
 	})
 	endProgress()
-	fmt.Fprintf(j.out, "%s has the backups of %d of %s.\n", j.path, len(groups)-len(failures), countGroups(len(groups)))
+	printLine(j.out, "%s has the backups of %d of %s.", j.path, len(groups)-len(failures), countGroups(len(groups)))
 	return errors.Join(j.reportFailures(failures), j.hosts.checkComplete())
 }
 
@@ -66,12 +64,12 @@ func (j *archiveJob) restoreHosts(isConfirmed bool) (exit int, err error) {
 		return 2, err
 	}
 	endProgress := j.showProgress("sent")
-	failures := j.forEach(slices.Sorted(maps.Keys(archives)), parallelArchives, func(group string) error {
+	failures := j.forEach(sortedKeys(archives), parallelArchives, func(group string) error {
 		meta, err := j.checkGroup(group, archives[group])
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(j.out, "replace the group %s with %s: %s\n", quote(group), archives[group], meta.describe())
+		printLine(j.out, "replace the group %s with %s: %s", quote(group), archives[group], meta.describe())
 		if !isConfirmed {
 			return nil
 		}
@@ -80,7 +78,7 @@ func (j *archiveJob) restoreHosts(isConfirmed bool) (exit int, err error) {
 	endProgress()
 	for _, g := range j.hosts.Groups {
 		if archives[g.Name] == "" {
-			fmt.Fprintf(j.errors, "group %s: the backup does not contain this group, so the group keeps its state\n", quote(g.Name))
+			printLine(j.errors, "group %s: the backup does not contain this group, so the group keeps its state", quote(g.Name))
 			exit = 1
 		}
 	}
@@ -88,7 +86,7 @@ func (j *archiveJob) restoreHosts(isConfirmed bool) (exit int, err error) {
 	if !isConfirmed {
 		return 2, errors.Join(err, fmt.Errorf("nothing was changed yet: %s would replace the state of %s. %s", j.path, countGroups(done), confirmRestore))
 	}
-	fmt.Fprintf(j.out, "Restored %d of %s.\n", done, countGroups(len(archives)))
+	printLine(j.out, "Restored %d of %s.", done, countGroups(len(archives)))
 	return exit, err
 }
 

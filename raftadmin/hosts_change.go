@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -39,7 +38,7 @@ func (c *command) forEach(groups []string, atOnce int, do func(group string) err
 			}
 			if done++; done == len(groups) || time.Since(printed) >= progressInterval {
 				printed = time.Now()
-				fmt.Fprintf(c.errors, "%d of %s done, %d failed\n", done, countGroups(len(groups)), len(failures))
+				printLine(c.errors, "%d of %s done, %d failed", done, countGroups(len(groups)), len(failures))
 			}
 		})
 	}
@@ -50,7 +49,7 @@ func (c *command) forEach(groups []string, atOnce int, do func(group string) err
 // reportFailures prints the error of each group in which a command has failed, and returns an error if any group has
 // failed.
 func (c *command) reportFailures(failures map[string]error) error {
-	for _, group := range slices.Sorted(maps.Keys(failures)) {
+	for _, group := range sortedKeys(failures) {
 		fmt.Fprintf(c.errors, "group %s: %s\n", quote(group), indented(failures[group]))
 	}
 	if len(failures) > 0 {
@@ -62,10 +61,10 @@ func (c *command) reportFailures(failures map[string]error) error {
 // checkChangeable returns an error if the group has no leader, or if the hosts disagree on its members or its leader.
 func (g *groupVerdict) checkChangeable() error {
 	if g.Conflict != "" {
-		return fmt.Errorf("nothing was changed: %s", g.Conflict)
+		return lineErrorf("nothing was changed: %s", g.Conflict)
 	}
 	if g.Leader == "" {
-		return fmt.Errorf("no leader can be reached. %s", g.Summary)
+		return lineErrorf("no leader can be reached. %s", g.Summary)
 	}
 	return nil
 }
@@ -95,7 +94,7 @@ func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) 
 		return err
 	}
 	if !isConfirmed {
-		return fmt.Errorf("nothing was changed yet: %s is a member of %s, and leads %d of them. Drain the host first if it leads any. "+
+		return lineErrorf("nothing was changed yet: %s is a member of %s, and leads %d of them. Drain the host first if it leads any. "+
 			"Add -yes to remove it from all groups, or -group NAME to remove it from one", id, countGroups(h.Groups), h.Leading)
 	}
 	failures := c.removeFrom(client, r, id)
@@ -107,7 +106,7 @@ func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) 
 	if err := errors.Join(c.reportFailures(failures), r.checkComplete()); err != nil {
 		return err
 	}
-	fmt.Fprintf(c.out, "No group has a member with the ID %s now. If that host is still running, stop it.\n", id)
+	printLine(c.out, "No group has a member with the ID %s now. If that host is still running, stop it.", id)
 	return nil
 }
 
@@ -155,7 +154,7 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if h.Disk == nil {
-		return 2, fmt.Errorf("%s does not answer: %s", h.ID, h.Error)
+		return 2, lineErrorf("%s does not answer: %s", h.ID, h.Error)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), drainPatience)
 	defer cancel()
@@ -163,7 +162,7 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if *undo {
-		fmt.Fprintf(c.out, "%s may lead again.\n", h.ID)
+		printLine(c.out, "%s may lead again.", h.ID)
 		return 0, nil
 	}
 	return 0, c.awaitDrained(client, h.ID)
@@ -173,7 +172,7 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 // has named a single cluster or group, the error ends with instead, which names the command to use.
 func connectToHosts(opts *options, servers []string, instead string) (client, *hostsReport, error) {
 	if opts.hasGroup {
-		return nil, nil, fmt.Errorf("this command is for whole hosts, and does not accept -group: %s", instead)
+		return nil, nil, lineErrorf("this command is for whole hosts, and does not accept -group: %s", instead)
 	}
 	client, err := newClient(opts, servers)
 	if err != nil {
@@ -188,7 +187,7 @@ func connectToHosts(opts *options, servers []string, instead string) (client, *h
 	case len(single.Servers) == 0:
 		err = errors.New("no host answers: raftctl status says why")
 	default:
-		err = fmt.Errorf("this command is for hosts of many groups, but the servers form a single cluster: %s", instead)
+		err = lineErrorf("this command is for hosts of many groups, but the servers form a single cluster: %s", instead)
 	}
 	if err != nil {
 		client.close()
@@ -209,19 +208,19 @@ func (c *command) awaitDrained(client client, id raft.ServerID) error {
 			return err
 		}
 		if h := r.host(id); h == nil || !h.Draining {
-			return fmt.Errorf("%s has stopped or restarted, or its drain was undone: see raftctl status", id)
+			return lineErrorf("%s has stopped or restarted, or its drain was undone: see raftctl status", id)
 		}
 		led, canMove := r.ledBy(id)
 		if len(led) == 0 {
-			fmt.Fprintf(c.out, "%s leads no group, and avoids leadership until it restarts or you run raftctl drain -undo.\n", id)
+			printLine(c.out, "%s leads no group, and avoids leadership until it restarts or you run raftctl drain -undo.", id)
 			return nil
 		}
 		if fewest < 0 || len(led) < fewest {
 			fewest, moved = len(led), time.Now()
-			fmt.Fprintf(c.errors, "%s still leads %s\n", id, countGroups(len(led)))
+			printLine(c.errors, "%s still leads %s", id, countGroups(len(led)))
 		}
 		if !canMove || time.Since(moved) > drainPatience {
-			return fmt.Errorf("%s stays drained, but no other voter has taken over the leadership of %s: %s", id, countGroups(len(led)), listFirstFew(led))
+			return lineErrorf("%s stays drained, but no other voter has taken over the leadership of %s: %s", id, countGroups(len(led)), listFirstFew(led))
 		}
 		time.Sleep(refreshInterval)
 	}

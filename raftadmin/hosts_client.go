@@ -136,13 +136,14 @@ func (c *httpClient) fetchHosts(handler *url.URL) (*hostsReport, error) {
 	defer cancel()
 	r := new(hostsReport)
 	if err := c.fetch(ctx, handler.JoinPath("hosts"), r); hasStatusCode(err, http.StatusNotFound) {
-		return nil, fmt.Errorf("the host at %s is too old for commands on whole hosts: upgrade it, or use -group NAME", handler.Redacted())
+		return nil, lineErrorf("the host at %s is too old for commands on whole hosts: upgrade it, or use -group NAME", handler.Redacted())
 	} else if err != nil {
 		return nil, err
 	}
 	for i := range r.Groups {
 		r.Groups[i].Name, _ = groupIn(r.Groups[i].Path)
 	}
+	slices.SortFunc(r.Groups, func(a, b groupVerdict) int { return compareNatural(a.Name, b.Name) }) // the host may use another order
 	c.adviseByURL(r.Advice)
 	return r, nil
 }
@@ -155,7 +156,7 @@ func (c *httpClient) hostOf(g *groupVerdict) (hostURL, error) {
 		i = slices.IndexFunc(c.hostURLs, func(h hostURL) bool { m := g.member(h.id); return m != nil && m.Runs && m.Voter })
 	}
 	if i < 0 {
-		return hostURL{}, fmt.Errorf("no host that you have named runs this group as a voter: add the URL of %s", g.Leader)
+		return hostURL{}, lineErrorf("no host that you have named runs this group as a voter: add the URL of %s", g.Leader)
 	}
 	return c.hostURLs[i], nil
 }

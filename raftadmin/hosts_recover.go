@@ -34,7 +34,7 @@ func (c *command) recoverHosts(opts *options, dirs []string, isConfirmed bool) e
 		return err
 	}
 	p := &hostsRecovery{chosen: map[string]*recovery{}, failures: map[string]error{}, outdated: map[string][]string{}}
-	for _, group := range slices.Sorted(maps.Keys(copies)) {
+	for _, group := range sortedKeys(copies) {
 		if err := p.plan(group, copies[group]); err != nil {
 			p.failures[group] = err
 		}
@@ -44,7 +44,7 @@ func (c *command) recoverHosts(opts *options, dirs []string, isConfirmed bool) e
 	case len(p.chosen) == 0:
 		fmt.Fprintln(c.out, "No group was recovered.")
 	case !isConfirmed:
-		fmt.Fprintf(c.out, "Nothing was changed yet. If the other hosts are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags(), operands(dirs...))
+		printLine(c.out, "Nothing was changed yet. If the other hosts are gone for good: raftctl recover -yes%s %s", opts.raftFlags(), operands(dirs...))
 		return c.reportFailures(p.failures)
 	default:
 		if err := c.carryOut(p, opts); err != nil {
@@ -60,14 +60,14 @@ func readCopies(dirs []string) (map[string][]recovery, error) {
 	copies := map[string][]recovery{}
 	for _, dir := range dirs {
 		if !isHostDir(dir) {
-			return nil, fmt.Errorf("%s is not the directory of a host: name only directories of hosts", dir)
+			return nil, lineErrorf("%s is not the directory of a host: name only directories of hosts", dir)
 		}
 		host, groups, err := confirmHost(dir)
 		if err != nil {
 			return nil, err
 		}
 		if host.isDamaged() && len(groups) == 0 {
-			return nil, fmt.Errorf("the log in %s can't be read: %s. Keep that directory, and name only the others", dir, host.problems[0])
+			return nil, lineErrorf("the log in %s can't be read: %s. Keep that directory, and name only the others", dir, host.problems[0])
 		}
 		for _, g := range groups {
 			copies[g.group] = append(copies[g.group], recovery{inspection: g, path: dir})
@@ -124,20 +124,19 @@ func (p *hostsRecovery) groupsIn(dir string) (groups []string) {
 			groups = append(groups, group)
 		}
 	}
-	slices.Sort(groups)
-	return groups
+	return sortedNames(groups)
 }
 
 func (c *command) describePlan(p *hostsRecovery, dirs []string) {
 	for _, note := range p.notes {
-		fmt.Fprintln(c.out, note)
+		printLine(c.out, "%s", note)
 	}
 	if p.skipped > 0 {
-		fmt.Fprintf(c.out, "Skipping %s in which most voters have their data: such groups need no recovery.\n", countGroups(p.skipped))
+		printLine(c.out, "Skipping %s in which most voters have their data: such groups need no recovery.", countGroups(p.skipped))
 	}
 	for _, dir := range dirs {
 		if groups := p.groupsIn(dir); len(groups) > 0 {
-			fmt.Fprintf(c.out, "%s has the most complete log in %s: %s. Writes that only the lost hosts had are lost, even if they were acknowledged.\n", dir, countGroups(len(groups)), listFirstFew(groups))
+			printLine(c.out, "%s has the most complete log in %s: %s. Writes that only the lost hosts had are lost, even if they were acknowledged.", dir, countGroups(len(groups)), listFirstFew(groups))
 		}
 	}
 }
@@ -147,13 +146,13 @@ func (c *command) describePlan(p *hostsRecovery, dirs []string) {
 func (c *command) describeOutdated(p *hostsRecovery, dirs []string) {
 	for _, dir := range dirs {
 		var groups []string
-		for group, paths := range p.outdated {
-			if p.failures[group] == nil && slices.Contains(paths, dir) {
+		for _, group := range sortedKeys(p.outdated) {
+			if p.failures[group] == nil && slices.Contains(p.outdated[group], dir) {
 				groups = append(groups, quote(group))
 			}
 		}
-		if slices.Sort(groups); len(groups) > 0 {
-			fmt.Fprintf(c.out, "Keep %s, and start its host on it. On that host, call Host.Remove and then Host.Join for the groups that continue from another directory: %s\n",
+		if len(groups) > 0 {
+			printLine(c.out, "Keep %s, and start its host on it. On that host, call Host.Remove and then Host.Join for the groups that continue from another directory: %s",
 				dir, strings.Join(groups, " "))
 		}
 	}
@@ -184,7 +183,7 @@ func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 		}
 		logs[r.path] = log
 	}
-	failures := c.forEach(slices.Sorted(maps.Keys(p.chosen)), parallelRecoveries, func(group string) error {
+	failures := c.forEach(sortedKeys(p.chosen), parallelRecoveries, func(group string) error {
 		r := p.chosen[group]
 		if alive := probes.aliveIn(r); len(alive) > 0 {
 			return refuseForAlive(alive)
@@ -197,8 +196,8 @@ func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 	})
 	maps.Copy(p.failures, failures)
 	if n := len(p.chosen) - len(failures); n > 0 {
-		fmt.Fprintf(c.out, "Recovered %s: in each, the host with the most complete log becomes the only member at its next start. "+
-			"Start the survivors on their own directories. A lost host may return only on a new directory; keep its old directory.\n", countGroups(n))
+		printLine(c.out, "Recovered %s: in each, the host with the most complete log becomes the only member at its next start. "+
+			"Start the survivors on their own directories. A lost host may return only on a new directory; keep its old directory.", countGroups(n))
 	}
 	return nil
 }

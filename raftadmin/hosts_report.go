@@ -22,7 +22,7 @@ type hostsReport struct {
 	Health  Health         `json:"health"`
 	Summary string         `json:"summary"`
 	Hosts   []hostVerdict  `json:"hosts"`
-	Groups  []groupVerdict `json:"groups"`
+	Groups  []groupVerdict `json:"groups"` // sorted by compareNatural, on which the method group relies
 	Advice  []string       `json:"advice"`
 	At      time.Time      `json:"at"`
 }
@@ -98,7 +98,7 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 	first, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	hosts := hostcall.Survey(first, call, named)
-	names, groups := hostcall.Groups(hosts), map[string][]answer{}
+	names, groups := sortedNames(hostcall.Groups(hosts)), map[string][]answer{}
 	for _, name := range names {
 		groups[name] = answersOn(name, hosts, named)
 	}
@@ -201,7 +201,7 @@ func (r *hostsReport) addHosts(answers []hostcall.Answer) {
 			h.Level, h.State = Warning, "needs attention in "+countGroups(h.troubled)
 		}
 	}
-	slices.SortFunc(r.Hosts, func(a, b hostVerdict) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(r.Hosts, func(a, b hostVerdict) int { return compareNatural(a.ID, b.ID) })
 }
 
 // count adds the host's membership in one group to the host's totals.
@@ -225,7 +225,7 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 		h.Level, h.State, h.Error = Unknown, "unknown: its status can't be read", err.Error()
 		return h
 	}
-	h.Disk, h.Certificate, h.damaged = &status.Disk, status.Certificate, status.Damaged
+	h.Disk, h.Certificate, h.damaged = &status.Disk, status.Certificate, sortedNames(status.Damaged)
 	status.Silent = slices.DeleteFunc(status.Silent, func(id raft.ServerID) bool { // ignore the silent peers that are down, because they have their own rows
 		return !slices.ContainsFunc(all, func(other hostcall.Answer) bool { return other.Err == nil && other.ID == id })
 	})
@@ -233,6 +233,7 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 		h.State = "is drained"
 	}
 	h.Failed = status.Failed
+	slices.SortFunc(h.Failed, func(a, b raftgroups.Fault) int { return compareNatural(a.Group, b.Group) })
 	return h
 }
 

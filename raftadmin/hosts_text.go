@@ -104,7 +104,7 @@ func (r *hostsReport) addressOf(group, fallback string) string {
 
 // group returns the group with the given name, or nil.
 func (r *hostsReport) group(name string) *groupVerdict {
-	i, isFound := slices.BinarySearchFunc(r.Groups, name, func(g groupVerdict, name string) int { return cmp.Compare(g.Name, name) })
+	i, isFound := slices.BinarySearchFunc(r.Groups, name, func(g groupVerdict, name string) int { return compareNatural(g.Name, name) })
 	if !isFound {
 		return nil
 	}
@@ -176,16 +176,16 @@ func (r *hostsReport) find(id raft.ServerID) (*hostVerdict, error) {
 		return h, nil
 	}
 	if len(r.Hosts) == 0 {
-		return nil, fmt.Errorf("no host reports its status: %s", strings.Join(r.Advice, "; "))
+		return nil, lineErrorf("no host reports its status: %s", strings.Join(r.Advice, "; "))
 	}
 	var ids []string
 	for _, h := range r.Hosts {
 		if string(h.Address) == string(id) {
-			return nil, fmt.Errorf("%s is the address of %s: name the host by its ID", id, h.ID)
+			return nil, lineErrorf("%s is the address of %s: name the host by its ID", id, h.ID)
 		}
 		ids = append(ids, string(h.ID))
 	}
-	return nil, fmt.Errorf("no host has the ID %s: the hosts are %s", id, and(ids))
+	return nil, lineErrorf("no host has the ID %s: the hosts are %s", id, and(ids))
 }
 
 // mayRestart returns nil if every group is known to keep a majority while host id is down. Otherwise the error says why
@@ -196,7 +196,7 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 		return err
 	}
 	if h.Disk == nil {
-		return fmt.Errorf("it is not known which groups need %s: %s", id, h.Error)
+		return lineErrorf("it is not known which groups need %s: %s", id, h.Error)
 	}
 	if c := orNone(h.Certificate); c.Error != "" {
 		return cannotReconnect(id, c)
@@ -211,7 +211,7 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 		if i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return orNone(h.Certificate).Refused }); i >= 0 {
 			return cannotReach(id, r.Hosts[i].ID, *r.Hosts[i].Certificate)
 		}
-		return fmt.Errorf("without %s, writes would not work in %s: %s", id, countGroups(len(dependent)), listFirstFew(dependent))
+		return lineErrorf("without %s, writes would not work in %s: %s", id, countGroups(len(dependent)), listFirstFew(dependent))
 	}
 	return nil
 }
@@ -226,7 +226,7 @@ func (r *hostsReport) checkComplete() error {
 		}
 	}
 	if slices.ContainsFunc(r.Groups, func(g groupVerdict) bool { return len(g.Members) > 0 && len(g.Members) <= len(silent) }) {
-		return fmt.Errorf("%s not answer, so any group that exists on no other host was left out", subject(silent, "does", "do"))
+		return lineErrorf("%s not answer, so any group that exists on no other host was left out", subject(silent, "does", "do"))
 	}
 	return nil
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/printable"
 )
 
 // inspect runs raftctl inspect, which verifies and describes servers' directories and backups. The exit status
@@ -34,7 +33,7 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 		if err == errNotChecked {
 			exit = 2
 		} else if err != nil {
-			fmt.Fprintf(c.errors, "raftctl %s: %v\n", name, err)
+			fmt.Fprintf(c.errors, "raftctl %s: %s\n", name, indented(err))
 			exit = 2
 		} else if !isWhole {
 			exit = max(exit, 1)
@@ -91,14 +90,17 @@ func (l *inspection) write(w io.Writer, path string) error {
 		fmt.Fprintf(&b, "- not checked: %s\n", part)
 	}
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	line := func(name, format string, args ...any) { fmt.Fprintf(t, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
+	line := func(name, format string, args ...any) { fmt.Fprintln(t, cells(name, fmt.Sprintf(format, args...))) }
 	if (l.isOpen || l.checked > 0) && !l.keepsValuesElsewhere() {
-		line("server", "%s", cmp.Or(printable.Line(l.id), "the files do not record the server's ID"))
+		line("server", "%s", cmp.Or(string(l.id), "the files do not record the server's ID"))
 		line("cluster", "%s", l.describeCluster())
 		line("term", "%d, %s", l.term, l.describeVote())
 	}
+	if l.requiredVersion > 0 {
+		line("version", "%d or later is required to start on these files", l.requiredVersion)
+	}
 	for i, s := range l.plan.Configuration.Servers {
-		line([]string{"members", ""}[min(i, 1)], "%s  %s  %v", printable.Line(s.ID), printable.Line(s.Address), s.Suffrage)
+		line([]string{"members", ""}[min(i, 1)], "%s  %s  %v", s.ID, s.Address, s.Suffrage)
 	}
 	switch {
 	case !l.isOpen && l.checked == 0:
@@ -151,10 +153,10 @@ func (l *inspection) describeVote() string {
 	}
 	for _, s := range l.plan.Configuration.Servers {
 		if string(s.Address) == l.vote {
-			return "vote for " + printable.Line(s.ID)
+			return "vote for " + string(s.ID)
 		}
 	}
-	return "vote for " + printable.Line(l.vote)
+	return "vote for " + l.vote
 }
 
 // maxPrinted is the number of bytes printed of each entry's data.

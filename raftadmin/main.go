@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/printable"
 )
 
 // statusTimeout is how long servers have to report their status. It lets raftctl status finish within 2 s.
@@ -175,7 +174,7 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 	switch {
 	case restart != nil:
 		if err := r.mayRestart(raft.ServerID(*restart)); err != nil {
-			fmt.Fprintln(c.out, printable.Line(err.Error()))
+			printLine(c.out, "%v", err)
 			return 1, nil
 		}
 		return 0, nil

@@ -15,9 +15,32 @@ var templateFiles embed.FS
 // clusterTemplate and hostTemplate render the status pages of a cluster and of a host. page.html is the frame of both,
 // with the style and the script.
 var (
-	clusterTemplate = template.Must(template.ParseFS(templateFiles, "page.html", "page_cluster.html"))
-	hostTemplate    = template.Must(template.ParseFS(templateFiles, "page.html", "page_host.html"))
+	clusterTemplate = parsePage("page_cluster.html")
+	hostTemplate    = parsePage("page_host.html")
 )
+
+func parsePage(file string) *template.Template {
+	frame := template.New("page.html").Funcs(template.FuncMap{"splitAtAddresses": splitAtAddresses})
+	return template.Must(frame.ParseFS(templateFiles, "page.html", file))
+}
+
+// fragment is a part of a text on the page. The browser may break a line within any fragment that is not an address.
+type fragment struct {
+	Text      string
+	IsAddress bool
+}
+
+// wordWithPort matches a word that contains HOST:PORT, such as an address, a URL, or an ID that raftnode has generated.
+var wordWithPort = regexp.MustCompile(`\S+:\d\S*`)
+
+// splitAtAddresses splits a text into its addresses and the parts between them.
+func splitAtAddresses(text string) (fragments []fragment) {
+	done := 0
+	for _, at := range wordWithPort.FindAllStringIndex(text, -1) {
+		fragments, done = append(fragments, fragment{text[done:at[0]], false}, fragment{text[at[0]:at[1]], true}), at[1]
+	}
+	return append(fragments, fragment{text[done:], false})
+}
 
 // page is the data of the status page. The server renders all text; the script in the browser only fetches the
 // page again and replaces the parts that have changed.

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/lmdbhook"
@@ -36,7 +35,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, errors.New("DIR is missing: name the directories of all surviving servers")
 	}
 	if i := slices.IndexFunc(f.Args(), isArchive); i >= 0 {
-		return 2, fmt.Errorf("%s is a backup, but this command takes the directories of servers: start a new cluster, and run raftctl restore", f.Arg(i))
+		return 2, lineErrorf("%s is a backup, but this command takes the directories of servers: start a new cluster, and run raftctl restore", f.Arg(i))
 	}
 	if opts.group == "" && slices.ContainsFunc(f.Args(), isHostDir) {
 		if id != "" {
@@ -52,11 +51,11 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if r.kind == layout.HashiWAL {
-		return 2, fmt.Errorf("nothing was changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
+		return 2, lineErrorf("nothing was changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
 			"such as a file peers.json, or convert the log with raftwal.Move first", r.log, r.self.ID)
 	}
 	if !*yes {
-		fmt.Fprintf(c.out, "Nothing was changed yet. If the other servers are gone for good: raftctl recover -yes%s %s\n", opts.raftFlags()+r.idFlag(), operands(r.path))
+		printLine(c.out, "Nothing was changed yet. If the other servers are gone for good: raftctl recover -yes%s %s", opts.raftFlags()+r.idFlag(), operands(r.path))
 		return 0, nil
 	}
 	client, err := newRaftClient(&opts, nil)
@@ -72,29 +71,29 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		if err != nil {
 			return 2, err
 		}
-		fmt.Fprintf(c.out, "The damaged files are in %s.\n", originals)
+		printLine(c.out, "The damaged files are in %s.", originals)
 	} else if err := r.run(); err != nil {
 		return 2, err
 	}
 	if opts.group != "" {
-		fmt.Fprintf(c.out, "%s will be the group's only member at its next start. The other hosts must not open their old copy. "+
-			"Copy their files, which may be the only copy of the lost writes, then call Host.Remove and Host.Join on them.\n", r.self.ID)
+		printLine(c.out, "%s will be the group's only member at its next start. The other hosts must not open their old copy. "+
+			"Copy their files, which may be the only copy of the lost writes, then call Host.Remove and Host.Join on them.", r.self.ID)
 		return 0, nil
 	}
-	fmt.Fprintf(c.out, "%s will be the only member at its next start. Start the other servers on empty directories only, never on their old data. "+
-		"Keep their old directories, which may be the only copy of the lost writes.\n", r.self.ID)
+	printLine(c.out, "%s will be the only member at its next start. Start the other servers on empty directories only, never on their old data. "+
+		"Keep their old directories, which may be the only copy of the lost writes.", r.self.ID)
 	return 0, nil
 }
 
 // refuseUnchecked returns the error for a directory that raftctl could not check in full. Such a directory may have the
 // most complete log, or may be damaged.
 func refuseUnchecked(path, parts string) error {
-	return fmt.Errorf("nothing was changed: %s was not checked in full (%s), so raftctl can't tell which server has the most complete log. "+
+	return lineErrorf("nothing was changed: %s was not checked in full (%s), so raftctl can't tell which server has the most complete log. "+
 		"Recover with the service's own means, which call raft.RecoverCluster on its stores", path, parts)
 }
 
 func refuseForAlive(alive []string) error {
-	return fmt.Errorf("nothing was changed: %s. A recovery now would create two clusters from the same data. "+
+	return lineErrorf("nothing was changed: %s. A recovery now would create two clusters from the same data. "+
 		"If a majority of the servers can run again, start them; otherwise stop the servers that still run", strings.Join(alive, "; "))
 }
 
@@ -119,6 +118,10 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 	var all []recovery
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "DIRECTORY\tSERVER\tTERM\tLAST ENTRY")
+	row := func(path string, l *inspection, term, lastEntry string) {
+		fmt.Fprintln(t, cells(path, cmp.Or(string(l.id), "?"), term, lastEntry))
+	}
+	const damagedText = "damaged (see raftctl inspect); the directory "
 	for _, path := range paths {
 		l, err := verify(path, group)
 		switch {
@@ -129,14 +132,14 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 		case l.isPart && l.plan.LastIndex == 0 && l.term > 0 && !l.isDamaged():
 			return nil, refuseUnchecked(path, "the snapshots are not beside the log")
 		case l.unsalvageable != nil:
-			fmt.Fprintf(t, "%s\t%s\t\tdamaged (see raftctl inspect); the directory %s\n", path, cmp.Or(l.id, "?"), l.describeSalvage())
+			row(path, l, "", damagedText+l.describeSalvage())
 		case l.isDamaged():
-			fmt.Fprintf(t, "%s\t%s\t%d\tdamaged (see raftctl inspect); the directory %s\n", path, cmp.Or(l.id, "?"), l.plan.LastTerm, l.describeSalvage())
+			row(path, l, fmt.Sprint(l.plan.LastTerm), damagedText+l.describeSalvage())
 			all = append(all, recovery{inspection: l, path: path})
 		case l.plan.LastIndex == 0:
-			fmt.Fprintf(t, "%s\t%s\t\thas no entries\n", path, cmp.Or(l.id, "?"))
+			row(path, l, "", "has no entries")
 		default:
-			fmt.Fprintf(t, "%s\t%s\t%d\t%d%s\n", path, cmp.Or(l.id, "?"), l.plan.LastTerm, l.plan.LastIndex, writtenAt(l.written))
+			row(path, l, fmt.Sprint(l.plan.LastTerm), fmt.Sprint(l.plan.LastIndex)+writtenAt(l.written))
 			all = append(all, recovery{inspection: l, path: path})
 		}
 	}
@@ -153,7 +156,7 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 	}
 	warning, err := best.checkState(all)
 	if warning != "" {
-		fmt.Fprintln(c.out, warning)
+		printLine(c.out, "%s", warning)
 	}
 	return best, err
 }
@@ -176,7 +179,7 @@ func chooseAmong(all []recovery, id raft.ServerID) (*recovery, error) {
 // identify sets r.self to the member that owns the directory. id is the value of the -id flag.
 func (r *recovery) identify(id raft.ServerID) error {
 	if r.id != "" && id != "" && r.id != id {
-		return fmt.Errorf("%s is the directory of %s, not of %s", r.path, r.id, id)
+		return lineErrorf("%s is the directory of %s, not of %s", r.path, r.id, id)
 	}
 	var members []string
 	for _, s := range r.plan.Configuration.Servers {
@@ -187,9 +190,9 @@ func (r *recovery) identify(id raft.ServerID) error {
 		members = append(members, string(s.ID))
 	}
 	if cmp.Or(r.id, id) == "" {
-		return fmt.Errorf("%s has the most complete log, but does not record its server's ID. Pass -id with one of %s", r.path, strings.Join(members, ", "))
+		return lineErrorf("%s has the most complete log, but does not record its server's ID. Pass -id with one of %s", r.path, strings.Join(members, ", "))
 	}
-	return fmt.Errorf("%s is not a member of the cluster in %s, whose members are %s", cmp.Or(r.id, id), r.path, strings.Join(members, ", "))
+	return lineErrorf("%s is not a member of the cluster in %s, whose members are %s", cmp.Or(r.id, id), r.path, strings.Join(members, ", "))
 }
 
 // countSurvivors returns the sorted IDs of the members whose data is lost, the number of voters that still have their
@@ -213,8 +216,7 @@ func countSurvivors(best *recovery, all []recovery) (lost []string, left, voters
 			}
 		}
 	}
-	slices.Sort(lost)
-	return lost, left, voters
+	return sortedNames(lost), left, voters
 }
 
 // describeLoss prints which entries a recovery loses. It returns an error if a majority of the voters still have
@@ -222,18 +224,18 @@ func countSurvivors(best *recovery, all []recovery) (lost []string, left, voters
 func (c *command) describeLoss(best *recovery, all []recovery) error {
 	lost, left, voters := countSurvivors(best, all)
 	if left > voters/2 {
-		return fmt.Errorf("%d of %d voters have their data: start them as they are, and nothing is lost", left, voters)
+		return lineErrorf("%d of %d voters have their data: start them as they are, and nothing is lost", left, voters)
 	}
 	since := ""
 	if !best.written.IsZero() && !best.isDamaged() {
 		since = " (written at " + best.written.UTC().Format(time.DateTime) + " UTC)"
 	}
-	fmt.Fprintf(c.out, "%s has the most complete log. Any entries that %s had after entry %d%s are lost, even if they were acknowledged.\n", best.self.ID, and(lost), best.plan.LastIndex, since)
+	printLine(c.out, "%s has the most complete log. Any entries that %s had after entry %d%s are lost, even if they were acknowledged.", best.self.ID, and(lost), best.plan.LastIndex, since)
 	if last := slices.MaxFunc(all, func(a, b recovery) int { return cmp.Compare(a.last, b.last) }); last.isDamaged() && last.last > best.plan.LastIndex {
-		fmt.Fprintf(c.out, "The recovery loses %s, which %s had before it was damaged.\n", entryRange(best.plan.LastIndex+1, last.last), last.path)
+		printLine(c.out, "The recovery loses %s, which %s had before it was damaged.", entryRange(best.plan.LastIndex+1, last.last), last.path)
 	}
 	if best.isDamaged() {
-		fmt.Fprintf(c.out, "The recovery replaces the log in %s by its intact part, and keeps the damaged files.\n", best.path)
+		printLine(c.out, "The recovery replaces the log in %s by its intact part, and keeps the damaged files.", best.path)
 	}
 	return nil
 }
@@ -253,8 +255,7 @@ func findAlive(trans raft.Transport, plan *raft.RecoveryPlan) (alive []string) {
 			alive = append(alive, a)
 		}
 	}
-	slices.Sort(alive)
-	return alive
+	return sortedNames(alive)
 }
 
 // probeMember probes a member's address and returns a phrase saying that a process still runs there. It

@@ -1,7 +1,6 @@
 package raftadmin
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -26,19 +25,19 @@ func checkOneHistory(all []recovery, best *recovery) error {
 		}
 	}
 	if len(before) > 0 {
-		return fmt.Errorf("nothing was changed: %s from before a recovery, and %s from after it. Name only the directories from after the recovery. "+
+		return lineErrorf("nothing was changed: %s from before a recovery, and %s from after it. Name only the directories from after the recovery. "+
 			"Start no server on the older directories, but keep them: they may have the only copy of writes that the recovery has lost",
 			subject(before, "is", "are"), and(after))
 	}
 	for i, a := range all {
 		for _, b := range all[:i] {
 			if areApart(&a.plan, &b.plan) {
-				return fmt.Errorf("nothing was changed: %s%s and %s%s belong to different clusters, or were recovered separately. "+
+				return lineErrorf("nothing was changed: %s%s and %s%s belong to different clusters, or were recovered separately. "+
 					"Name the directories of one cluster, and keep the others", b.path, inParentheses(b.plan.Cluster), a.path, inParentheses(a.plan.Cluster))
 			}
 		}
 		if hasForcedMembers(&a.plan, &best.plan) || hasForcedMembers(&best.plan, &a.plan) {
-			return fmt.Errorf("nothing was changed: %s and %s disagree on the members, so one is from before a recovery and one from after it. "+
+			return lineErrorf("nothing was changed: %s and %s disagree on the members, so one is from before a recovery and one from after it. "+
 				"Name only the directories from before it or only those from after it, and keep the others; raftctl inspect shows the members", a.path, best.path)
 		}
 	}

@@ -122,8 +122,7 @@ func locate(answers []answer) (names []string) {
 	for _, a := range answers {
 		names = append(names, fmt.Sprintf("%s at %s", a.status.ID, a.address))
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return slices.Compact(sortedNames(names))
 }
 
 // stopAt returns the advice to stop a server. place says where the server runs, such as "there" or "at 10.0.0.1:7000".

@@ -1,6 +1,8 @@
 package raftadmin
 
 import (
+	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"sync"
@@ -35,4 +37,16 @@ func cells(texts ...string) string {
 		texts[i] = printable.Line(text)
 	}
 	return strings.Join(texts, "\t")
+}
+
+// printLine formats one line of output and ends it with a newline. It escapes newlines and tabs in the arguments, so that
+// an ID can't pass for another line.
+func printLine(w io.Writer, format string, args ...any) {
+	fmt.Fprintln(w, printable.Line(fmt.Sprintf(format, args...)))
+}
+
+// lineErrorf returns an error whose text is escaped like a line of printLine. It is for errors that quote IDs and wrap
+// no other error.
+func lineErrorf(format string, args ...any) error {
+	return errors.New(printable.Line(fmt.Sprintf(format, args...)))
 }

@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -40,6 +41,9 @@ type inspection struct {
 
 	// skipped is a gap in the log that is not damage, because a snapshot may cover it; see skipGap.
 	skipped gaps
+
+	// requiredVersion is the least Config.Version with which a server can start on these files, or 0.
+	requiredVersion uint64
 
 	// divergedAt is the entry at which a comparison has marked the server as diverged, or 0.
 	divergedAt uint64
@@ -176,7 +180,7 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 	return nil
 }
 
-// checkValues reads the term, the vote, the ID and the mark of divergence from the stable store.
+// checkValues reads the term, the vote, the ID, the required version and the mark of divergence from the stable store.
 func (l *inspection) checkValues(store raft.StableStore) {
 	number := func(key string) uint64 {
 		n, err := store.GetUint64([]byte(key))
@@ -194,11 +198,24 @@ func (l *inspection) checkValues(store raft.StableStore) {
 	}
 	l.term, l.id = number("CurrentTerm"), raft.ServerID(text("ServerID"))
 	l.checkMark(text("Diverged"))
+	l.checkVersion(text("RequiredVersion"))
 	switch voted := number("LastVoteTerm"); {
 	case voted > l.term:
 		l.problem("the stored term is %d, but the server has voted in the later term %d", l.term, voted)
 	case voted == l.term:
 		l.vote = text("LastVoteCand")
+	}
+}
+
+// checkVersion decodes the stable value RequiredVersion. The value has two big-endian numbers, of which the first is the
+// version that a server needs to start on these files.
+func (l *inspection) checkVersion(value string) {
+	switch len(value) {
+	case 0:
+	case 16:
+		l.requiredVersion = binary.BigEndian.Uint64([]byte(value))
+	default:
+		l.problem("the stable value RequiredVersion has %d bytes instead of 16", len(value))
 	}
 }
 

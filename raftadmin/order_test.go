@@ -1,0 +1,46 @@
+package raftadmin
+
+import (
+	"cmp"
+	"strings"
+	"testing"
+)
+
+// compareNatural is a total order in which numbers of any length sort by their value.
+func TestCompareNatural(t *testing.T) {
+	sorted := []string{"", "-", "0", "00", "2", "10", "99999999999999999999", "100000000000000000000",
+		"g", "g/1", "g02", "g2", "g02a", "g2a1", "g2a10", "g2b", "g10", "ga", "\xff"}
+	for i, a := range sorted {
+		for j, b := range sorted {
+			if got, want := compareNatural(a, b), cmp.Compare(i, j); got != want {
+				t.Errorf("compareNatural(%q, %q) = %d, want %d", a, b, got, want)
+			}
+		}
+	}
+}
+
+// The host's page and every raftctl command that lists groups put g2 before g10.
+func TestGroupsAreInNaturalOrder(t *testing.T) {
+	t.Parallel()
+	pair := []string{"n1", "n2"}
+	s := newHostSite(t, map[string][]string{"g10": pair, "g2": pair, "g1": pair})
+	check := func(source, pattern, text string) {
+		t.Helper()
+		if got := strings.Join(captures(pattern, text), " "); got != "g1 g2 g10" {
+			t.Errorf("%s lists the groups as %q, want g1 g2 g10:\n%s", source, got, text)
+		}
+	}
+	checkCommand := func(line, pattern string) {
+		t.Helper()
+		_, output := s.raftctl(line)
+		check("raftctl "+line, pattern, strings.ReplaceAll(output, s.dir, "DIR"))
+	}
+	_, allGroups, _ := strings.Cut(s.get("n1", ""), "All groups of this host")
+	check("the page", `>(g\d+)</a>`, allGroups)
+	checkCommand("status -json @n1", `"name": "(g\d+)"`)
+	checkCommand("status -json URL/n1", `"name": "(g\d+)"`)
+	checkCommand("backup ./refused URL/n1", `(?m)^group (g\d+): `)
+	s.stop(pair...)
+	checkCommand("inspect DIR/n1", `(?m)^(g\d+) `)
+	checkCommand("recover DIR/n1", `\b(g\d+)\b`)
+}
