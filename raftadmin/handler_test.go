@@ -11,9 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftnode"
-	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // request sends a request to a handler, as curl would.
@@ -184,54 +182,4 @@ func TestHandlerOfFollower(t *testing.T) {
 	stop(t, nodes[others[1]])
 	get("/raft/ready", "no leader")
 	get("/raft/", "Nothing can be written: ")
-}
-
-// The status page escapes HTML in IDs and errors, because these texts come from other servers.
-func TestPageEscapes(t *testing.T) {
-	c := healthy(3)
-	const evil = `<script>alert("1")</script>`
-	for i := range c {
-		c.change(i+1, func(s *raft.Status) {
-			s.Members[0].ID, s.Leader.Reason = evil, evil
-		})
-	}
-	c.change(1, func(s *raft.Status) { s.ID, s.StoreError, s.Role = evil, evil, evil })
-	w := httptest.NewRecorder()
-	servePage(w, clusterTemplate, newPage(judge(c, now)))
-	b := w.Body
-	if strings.Contains(b.String(), "<script>") || !strings.Contains(b.String(), "&lt;script&gt;") {
-		t.Errorf("the page does not escape a script in a server's status:\n%s", b)
-	}
-}
-
-// slowFSM closes got when Apply is called, and blocks until the test closes let.
-type slowFSM struct {
-	rafttest.MockFSM
-	got, let chan struct{}
-}
-
-func (f *slowFSM) Apply(l *raft.Log) any {
-	close(f.got)
-	<-f.let
-	return f.MockFSM.Apply(l)
-}
-
-// A server is not ready until its state machine has applied the entries that the leader has committed.
-func TestReadyWhenUpToDate(t *testing.T) {
-	fsm := &slowFSM{got: make(chan struct{}), let: make(chan struct{})}
-	node := openNodeWith(t, raftnode.Config{ID: "n1", Advertise: freeAddresses(t, 1)[0]}, fsm)
-	leaderOf(t, map[string]*raftnode.Node{"n1": node})
-	h := &Handler{Raft: node.Raft}
-	write := node.Apply([]byte("x"), 0)
-	<-fsm.got
-	if w := request(h, "GET", "/raft/ready", nil); w.Code != 503 || !strings.Contains(w.Body.String(), "has applied entry") {
-		t.Errorf("a server that has not applied a write answers GET ready with %d %s, want 503", w.Code, w.Body)
-	}
-	close(fsm.let)
-	if err := write.Error(); err != nil {
-		t.Fatal(err)
-	}
-	if w := request(h, "GET", "/raft/ready", nil); w.Code != 200 {
-		t.Errorf("a server that is up to date answers GET ready with %d %s, want 200", w.Code, w.Body)
-	}
 }

@@ -1,16 +1,12 @@
 package raftadmin
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
-	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/sharedlog"
 )
@@ -200,62 +196,4 @@ func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 			"Start the survivors on their own directories. A lost host may return only on a new directory; keep its old directory.", countGroups(n))
 	}
 	return nil
-}
-
-// addressProbe is the result of probing the address of a member.
-type addressProbe struct {
-	hostcall.Answer
-	isListening bool // something accepts connections there without answering
-}
-
-type addressProbes map[raft.ServerAddress]*addressProbe
-
-// askMembers probes the addresses of all members of the chosen groups, once for each address.
-func askMembers(p *hostsRecovery, opts *options) (addressProbes, error) {
-	client, err := newRaftClient(opts, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer client.close()
-	all := addressProbes{}
-	for _, r := range p.chosen {
-		for _, s := range r.plan.Configuration.Servers {
-			all[s.Address] = new(addressProbe)
-		}
-	}
-	return all, client.asHostCaller(func(call hostcall.Caller) error {
-		ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
-		defer cancel()
-		var requests sync.WaitGroup
-		for address, w := range all {
-			requests.Go(func() {
-				w.Answer = hostcall.Ask(ctx, call, address)
-				w.isListening = w.Err != nil && isListening(address)
-			})
-		}
-		requests.Wait()
-		return nil
-	})
-}
-
-// aliveIn returns a description of each member of a group that still runs and has, or may have, its data.
-func (all addressProbes) aliveIn(r *recovery) (alive []string) {
-	for _, s := range r.plan.Configuration.Servers {
-		w, life := all[s.Address], ""
-		switch replica := w.Find(r.group); {
-		case errors.Is(w.Err, hostcall.ErrTooOld):
-			life = fmt.Sprintf("%s runs at %s", s.ID, s.Address)
-		case w.isListening:
-			life = describeListener(s)
-		case replica == nil:
-		case replica.Status == nil:
-			life = fmt.Sprintf("%s runs at %s, and stores the group", w.ID, s.Address)
-		default:
-			life = describeRunning(replica.Status, s, &r.plan)
-		}
-		if life != "" {
-			alive = append(alive, life)
-		}
-	}
-	return alive
 }

@@ -313,3 +313,12 @@ func (r *hostsReport) summarize(answers []hostcall.Answer) {
 		r.Summary += " " + subject(unwell, "needs", "need") + " attention."
 	}
 }
+
+// group returns the group with the given name, or nil.
+func (r *hostsReport) group(name string) *groupVerdict {
+	i, isFound := slices.BinarySearchFunc(r.Groups, name, func(g groupVerdict, name string) int { return compareNatural(g.Name, name) })
+	if !isFound {
+		return nil
+	}
+	return &r.Groups[i]
+}

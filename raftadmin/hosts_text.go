@@ -10,7 +10,6 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/printable"
 )
@@ -102,15 +101,6 @@ func (r *hostsReport) addressOf(group, fallback string) string {
 	return fallback
 }
 
-// group returns the group with the given name, or nil.
-func (r *hostsReport) group(name string) *groupVerdict {
-	i, isFound := slices.BinarySearchFunc(r.Groups, name, func(g groupVerdict, name string) int { return compareNatural(g.Name, name) })
-	if !isFound {
-		return nil
-	}
-	return &r.Groups[i]
-}
-
 // adviseWithoutHosts explains why no host has reported its status.
 func adviseWithoutHosts(answers []hostcall.Answer) (advice []string) {
 	for _, a := range answers {
@@ -167,66 +157,4 @@ func (r *hostsReport) Write(w io.Writer) error {
 	writeAdvice(&b, r.Advice)
 	_, err := io.WriteString(w, b.String())
 	return err
-}
-
-// find returns the host with the given ID, or an error that lists the hosts. It recognizes an address typed in place of
-// an ID.
-func (r *hostsReport) find(id raft.ServerID) (*hostVerdict, error) {
-	if h := r.host(id); h != nil {
-		return h, nil
-	}
-	if len(r.Hosts) == 0 {
-		return nil, lineErrorf("no host reports its status: %s", strings.Join(r.Advice, "; "))
-	}
-	var ids []string
-	for _, h := range r.Hosts {
-		if string(h.Address) == string(id) {
-			return nil, lineErrorf("%s is the address of %s: name the host by its ID", id, h.ID)
-		}
-		ids = append(ids, string(h.ID))
-	}
-	return nil, lineErrorf("no host has the ID %s: the hosts are %s", id, and(ids))
-}
-
-// mayRestart returns nil if every group is known to keep a majority while host id is down. Otherwise the error says why
-// the host must not be restarted.
-func (r *hostsReport) mayRestart(id raft.ServerID) error {
-	h, err := r.find(id)
-	if err != nil {
-		return err
-	}
-	if h.Disk == nil {
-		return lineErrorf("it is not known which groups need %s: %s", id, h.Error)
-	}
-	if c := orNone(h.Certificate); c.Error != "" {
-		return cannotReconnect(id, c)
-	}
-	var dependent []string
-	for _, g := range r.Groups {
-		if m := g.member(id); m != nil && !m.Restart || g.Health == Stopped {
-			dependent = append(dependent, g.Name)
-		}
-	}
-	if len(dependent) > 0 {
-		if i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return orNone(h.Certificate).Refused }); i >= 0 {
-			return cannotReach(id, r.Hosts[i].ID, *r.Hosts[i].Certificate)
-		}
-		return lineErrorf("without %s, writes would not work in %s: %s", id, countGroups(len(dependent)), listFirstFew(dependent))
-	}
-	return nil
-}
-
-// checkComplete returns an error if groups may be missing from the report. That is the case if so many hosts are silent
-// that they could be all the members of a group.
-func (r *hostsReport) checkComplete() error {
-	var silent []string
-	for _, h := range r.Hosts {
-		if h.Disk == nil {
-			silent = append(silent, string(h.ID))
-		}
-	}
-	if slices.ContainsFunc(r.Groups, func(g groupVerdict) bool { return len(g.Members) > 0 && len(g.Members) <= len(silent) }) {
-		return lineErrorf("%s not answer, so any group that exists on no other host was left out", subject(silent, "does", "do"))
-	}
-	return nil
 }

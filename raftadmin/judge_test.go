@@ -207,3 +207,12 @@ Restart no other server now: writes would stop.
 		t.Error("docs/operations.md shows a different report")
 	}
 }
+
+// The advice for a disk that is out of inodes mentions inodes, whether or not the disk has free space.
+func TestAdviceNamesInodes(t *testing.T) {
+	for _, free := range []int64{0, 1 << 30} {
+		if advice := spaceAdvice("n1", &raft.Space{Free: free, Needed: 1 << 20, Low: true, OutOfInodes: true}); !strings.Contains(advice, "inodes") {
+			t.Errorf("the advice does not mention inodes: %s", advice)
+		}
+	}
+}

@@ -1,7 +1,6 @@
 package raftadmin
 
 import (
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -10,16 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
-
-	"github.com/hashicorp/raft"
 )
-
-// statusTimeout is how long servers have to report their status. It lets raftctl status finish within 2 s.
-const statusTimeout = 1500 * time.Millisecond
-
-// statusPatience is how long raftctl status waits for the remaining URLs once one URL has answered.
-const statusPatience = statusTimeout + 300*time.Millisecond
 
 // Main runs raftctl with the arguments that follow the program's name and returns the exit status, which is 2 if
 // the command fails or writes don't work. A service calls Main(os.Args[2:]) to offer raftctl as a subcommand.
@@ -145,62 +135,4 @@ func parse(f *flag.FlagSet, args []string) error {
 		return fmt.Errorf("flags come first: put %s before %s. %s", quote(f.Arg(i)), quote(f.Arg(0)), dashed)
 	}
 	return nil
-}
-
-func (c *command) status(name string, args []string) (exit int, err error) {
-	var restart *string
-	f := c.flagsOf(name)
-	opts := clientFlags(f)
-	asJSON := f.Bool("json", false, "print the report as JSON")
-	f.Func("restart", "print nothing but whether the server `ID` may be restarted now; exit with 0 if so, else with 1", func(id string) error {
-		restart = &id
-		return nil
-	})
-	if err := parse(f, args); err != nil {
-		return 2, err
-	}
-	if restart != nil && *restart == "" {
-		return 2, errors.New("-restart is empty: name the ID of the server that you want to restart")
-	}
-	client, err := newClient(opts, f.Args())
-	if err != nil {
-		return 2, err
-	}
-	defer client.close()
-	r, err := statusOf(client, opts, statusPatience)
-	if err != nil {
-		return 2, err
-	}
-	switch {
-	case restart != nil:
-		if err := r.mayRestart(raft.ServerID(*restart)); err != nil {
-			printLine(c.out, "%v", err)
-			return 1, nil
-		}
-		return 0, nil
-	case *asJSON:
-		e := json.NewEncoder(c.out)
-		e.SetIndent("", "  ")
-		return r.ExitStatus(), e.Encode(r)
-	default:
-		return r.ExitStatus(), r.Write(c.out)
-	}
-}
-
-// verdict is the result of raftctl status: a Report for a cluster, or a hostsReport for hosts.
-type verdict interface {
-	ExitStatus() int
-	Write(io.Writer) error
-	mayRestart(raft.ServerID) error
-}
-
-func statusOf(client client, opts *options, patience time.Duration) (verdict, error) {
-	r, err := client.report(patience)
-	if !errors.Is(err, errHosts) {
-		return &r, err
-	}
-	if err := opts.checkAllGroups(); err != nil {
-		return nil, err
-	}
-	return client.hosts()
 }

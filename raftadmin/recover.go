@@ -2,7 +2,6 @@ package raftadmin
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -90,11 +89,6 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 func refuseUnchecked(path, parts string) error {
 	return lineErrorf("nothing was changed: %s was not checked in full (%s), so raftctl can't tell which server has the most complete log. "+
 		"Recover with the service's own means, which call raft.RecoverCluster on its stores", path, parts)
-}
-
-func refuseForAlive(alive []string) error {
-	return lineErrorf("nothing was changed: %s. A recovery now would create two clusters from the same data. "+
-		"If a majority of the servers can run again, start them; otherwise stop the servers that still run", strings.Join(alive, "; "))
 }
 
 // recovery describes a surviving server's directory from which a cluster that has lost its majority could
@@ -238,66 +232,6 @@ func (c *command) describeLoss(best *recovery, all []recovery) error {
 		printLine(c.out, "The recovery replaces the log in %s by its intact part, and keeps the damaged files.", best.path)
 	}
 	return nil
-}
-
-// findAlive describes the members that are still running. A server that accepts connections counts as running
-// even if it does not answer, because it may only be paused.
-func findAlive(trans raft.Transport, plan *raft.RecoveryPlan) (alive []string) {
-	members := plan.Configuration.Servers
-	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
-	defer cancel()
-	answers := make(chan string)
-	for _, s := range members {
-		go func() { answers <- probeMember(ctx, trans, s, plan) }()
-	}
-	for range members {
-		if a := <-answers; a != "" {
-			alive = append(alive, a)
-		}
-	}
-	return sortedNames(alive)
-}
-
-// probeMember probes a member's address and returns a phrase saying that a process still runs there. It
-// returns "" if the member is down or has no data, or if an unrelated cluster has taken its address.
-func probeMember(ctx context.Context, trans raft.Transport, s raft.Server, plan *raft.RecoveryPlan) string {
-	status, err := raft.AskStatus(ctx, trans, s.Address)
-	switch {
-	case err == nil:
-		return describeRunning(&status, s, plan)
-	case errors.Is(err, errors.ErrUnsupported):
-		return fmt.Sprintf("%s runs at %s", s.ID, s.Address)
-	case isListening(s.Address):
-		return describeListener(s)
-	default:
-		return ""
-	}
-}
-
-// describeRunning is like probeMember, for the case that a server at the member's address has reported its status.
-func describeRunning(status *raft.Status, s raft.Server, plan *raft.RecoveryPlan) string {
-	switch {
-	case status.LastIndex == 0:
-		return ""
-	case status.Term >= plan.LastTerm+recoveryLeap:
-		return fmt.Sprintf("%s runs at %s, and seems to have been recovered already", status.ID, s.Address)
-	case status.Cluster != 0 && plan.Cluster != 0 && status.Cluster != plan.Cluster:
-		return ""
-	default:
-		return fmt.Sprintf("%s runs at %s", s.ID, s.Address)
-	}
-}
-
-func isListening(address raft.ServerAddress) bool {
-	conn, err := new(dialer).Dial(address, statusTimeout)
-	if err == nil {
-		_ = conn.Close() // nothing was sent
-	}
-	return err == nil
-}
-
-func describeListener(s raft.Server) string {
-	return fmt.Sprintf("a process accepts connections at %s, the address of %s, but does not answer", s.Address, s.ID)
 }
 
 // run appends a configuration with r.self as the only member to the server's log.

@@ -126,3 +126,13 @@ func TestRecoverChooses(t *testing.T) {
 		}
 	}
 }
+
+// If the operator passes a backup to raftctl recover by mistake, the error says that the file is a backup.
+func TestRecoverRefusesBackup(t *testing.T) {
+	s := project{T: t, dir: t.TempDir()}
+	s.write("b.snap", "\x1f\x8b")
+	var out bytes.Buffer
+	if exit := (&command{&out, &out}).run([]string{"recover", s.path("b.snap")}); exit != 2 || !strings.Contains(out.String(), "is a backup") {
+		t.Errorf("exit status %d:\n%s", exit, &out)
+	}
+}

@@ -8,7 +8,6 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/printable"
 )
 
@@ -73,25 +72,4 @@ func (r *Report) explain() string {
 		writeAdvice(&b, r.Advice)
 	}
 	return strings.TrimSpace(b.String())
-}
-
-// mayRestart returns nil if the server may be restarted now, or else the reason why not.
-func (r *Report) mayRestart(id raft.ServerID) error {
-	if r.Conflict != "" {
-		return fmt.Errorf("restart no server now: %s", r.Conflict)
-	}
-	if err := r.checkMember(id); err != nil {
-		return err
-	}
-	if err := checkReconnect(r.Servers, id); err != nil {
-		return err
-	}
-	switch s := r.Find(id); {
-	case !s.Restart && r.Health == Well:
-		return fmt.Errorf("writes would stop without %s", id)
-	case !s.Restart:
-		return fmt.Errorf("writes would stop without %s. The cluster now: %s", id, r.Summary)
-	default:
-		return nil
-	}
 }

@@ -1,0 +1,116 @@
+package raftadmin
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file implements raftctl drain.
+
+// drain runs raftctl drain.
+func (c *command) drain(name string, args []string) (exit int, err error) {
+	f := c.flagsOf(name)
+	opts := clientFlags(f)
+	undo := f.Bool("undo", false, "let the host lead again")
+	if err := parse(f, args); err != nil {
+		return 2, err
+	}
+	if f.NArg() < 2 {
+		return 2, errors.New("arguments are missing: name the ID of the host, and the address of any host")
+	}
+	client, r, err := connectToHosts(opts, f.Args()[1:], "raftctl transfer moves the leadership of one cluster or group")
+	if err != nil {
+		return 2, err
+	}
+	defer client.close()
+	h, err := r.find(raft.ServerID(f.Arg(0)))
+	if err != nil {
+		return 2, err
+	}
+	if h.Disk == nil {
+		return 2, lineErrorf("%s does not answer: %s", h.ID, h.Error)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), drainPatience)
+	defer cancel()
+	if err := client.drain(ctx, h, *undo); err != nil {
+		return 2, err
+	}
+	if *undo {
+		printLine(c.out, "%s may lead again.", h.ID)
+		return 0, nil
+	}
+	return 0, c.awaitDrained(client, h.ID)
+}
+
+// connectToHosts returns a client and its first report, for a command that works only on whole hosts. If the operator
+// has named a single cluster or group, the error ends with instead, which names the command to use.
+func connectToHosts(opts *options, servers []string, instead string) (client, *hostsReport, error) {
+	if opts.hasGroup {
+		return nil, nil, lineErrorf("this command is for whole hosts, and does not accept -group: %s", instead)
+	}
+	client, err := newClient(opts, servers)
+	if err != nil {
+		return nil, nil, err
+	}
+	var r *hostsReport
+	switch single, reportErr := client.report(statusPatience); {
+	case errors.Is(reportErr, errHosts):
+		r, err = client.hosts()
+	case reportErr != nil:
+		err = reportErr
+	case len(single.Servers) == 0:
+		err = errors.New("no host answers: raftctl status says why")
+	default:
+		err = lineErrorf("this command is for hosts of many groups, but the servers form a single cluster: %s", instead)
+	}
+	if err != nil {
+		client.close()
+		return nil, nil, err
+	}
+	return client, r, nil
+}
+
+// drainPatience is how long raftctl drain waits without any leadership transfer before it gives up.
+const drainPatience = 20 * time.Second
+
+// awaitDrained waits until a host leads no group. It returns an error if the leadership transfers stall.
+func (c *command) awaitDrained(client client, id raft.ServerID) error {
+	fewest, moved := -1, time.Now()
+	for {
+		r, err := client.hosts()
+		if err != nil {
+			return err
+		}
+		if h := r.host(id); h == nil || !h.Draining {
+			return lineErrorf("%s has stopped or restarted, or its drain was undone: see raftctl status", id)
+		}
+		led, canMove := r.ledBy(id)
+		if len(led) == 0 {
+			printLine(c.out, "%s leads no group, and avoids leadership until it restarts or you run raftctl drain -undo.", id)
+			return nil
+		}
+		if fewest < 0 || len(led) < fewest {
+			fewest, moved = len(led), time.Now()
+			printLine(c.errors, "%s still leads %s", id, countGroups(len(led)))
+		}
+		if !canMove || time.Since(moved) > drainPatience {
+			return lineErrorf("%s stays drained, but no other voter has taken over the leadership of %s: %s", id, countGroups(len(led)), listFirstFew(led))
+		}
+		time.Sleep(refreshInterval)
+	}
+}
+
+// ledBy returns the groups that a host leads, and whether any of them has another running voter that could take over.
+func (r *hostsReport) ledBy(id raft.ServerID) (led []string, canMove bool) {
+	for _, g := range r.Groups {
+		if g.Leader == id {
+			led = append(led, g.Name)
+			canMove = canMove || slices.ContainsFunc(g.Members, func(m memberVerdict) bool { return m.ID != id && m.Voter && m.Runs })
+		}
+	}
+	return led, canMove
+}

@@ -1,0 +1,74 @@
+package raftadmin
+
+import (
+	"context"
+	"errors"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file implements raftctl remove for a whole host.
+
+// groupsOf returns the groups of which a host is a member, and the groups whose members are not known.
+func (r *hostsReport) groupsOf(id raft.ServerID) (names []string) {
+	for _, g := range r.Groups {
+		if g.member(id) != nil || len(g.Members) == 0 {
+			names = append(names, g.Name)
+		}
+	}
+	return names
+}
+
+// parallelRemovals is the number of groups from which raftctl removes a host at a time.
+const parallelRemovals = 32
+
+// removeHost removes a host from all groups. It retries the failed groups once, because a leader may change during the
+// removal.
+func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) error {
+	r, err := client.hosts()
+	if err != nil {
+		return err
+	}
+	h, err := r.find(id)
+	if err != nil {
+		return err
+	}
+	if !isConfirmed {
+		return lineErrorf("nothing was changed yet: %s is a member of %s, and leads %d of them. Drain the host first if it leads any. "+
+			"Add -yes to remove it from all groups, or -group NAME to remove it from one", id, countGroups(h.Groups), h.Leading)
+	}
+	failures := c.removeFrom(client, r, id)
+	if len(failures) > 0 {
+		if again, err := client.hosts(); err == nil && len(again.Hosts) > 0 {
+			failures = c.removeAgain(client, again, id, failures)
+		}
+	}
+	if err := errors.Join(c.reportFailures(failures), r.checkComplete()); err != nil {
+		return err
+	}
+	printLine(c.out, "No group has a member with the ID %s now. If that host is still running, stop it.", id)
+	return nil
+}
+
+// removeAgain repeats a removal with a newer report. A group that is missing from that report keeps its earlier error.
+func (c *command) removeAgain(client client, r *hostsReport, id raft.ServerID, earlier map[string]error) map[string]error {
+	failures := c.removeFrom(client, r, id)
+	for group, err := range earlier {
+		if g := r.group(group); g == nil || g.Leader == "" { // without a leader, the earlier removal may not have been committed
+			failures[group] = err
+		}
+	}
+	return failures
+}
+
+func (c *command) removeFrom(client client, r *hostsReport, id raft.ServerID) map[string]error {
+	return c.forEach(r.groupsOf(id), parallelRemovals, func(name string) error {
+		g := r.group(name)
+		if err := g.checkChangeable(); err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), changeTimeout)
+		defer cancel()
+		return client.removeFrom(ctx, g, id)
+	})
+}

@@ -1,0 +1,131 @@
+package raftadmin
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file has the checks that raftctl makes on a report before it changes a cluster or allows a restart.
+
+// checkConflict returns an error if it is not clear which cluster or leader a change is meant for.
+func (r *Report) checkConflict() error {
+	if r.Conflict == "" {
+		return nil
+	}
+	return lineErrorf("nothing was changed: %s. Name only members of one cluster; raftctl status says more", r.Conflict)
+}
+
+// checkMember returns an error unless id is the ID of a member. It recognizes an address typed in place of an ID.
+func (r *Report) checkMember(id raft.ServerID) error {
+	if inJSON := raft.ServerID([]rune(id)); r.Find(inJSON) != nil {
+		return nil
+	}
+	if len(r.Servers) == 0 {
+		return fmt.Errorf("no server has reported the cluster's members. %s", r.explain())
+	}
+	var ids []string
+	for _, s := range r.Servers {
+		if string(s.Address) == string(id) {
+			return lineErrorf("%s is the address of %s: name the server by its ID", id, s.ID)
+		}
+		ids = append(ids, quote(s.ID))
+	}
+	return lineErrorf("no member has the ID %s: the members are %s", quote(id), and(ids))
+}
+
+// mayRestart returns nil if the server may be restarted now, or else the reason why not.
+func (r *Report) mayRestart(id raft.ServerID) error {
+	if r.Conflict != "" {
+		return fmt.Errorf("restart no server now: %s", r.Conflict)
+	}
+	if err := r.checkMember(id); err != nil {
+		return err
+	}
+	if err := checkReconnect(r.Servers, id); err != nil {
+		return err
+	}
+	switch s := r.Find(id); {
+	case !s.Restart && r.Health == Well:
+		return fmt.Errorf("writes would stop without %s", id)
+	case !s.Restart:
+		return fmt.Errorf("writes would stop without %s. The cluster now: %s", id, r.Summary)
+	default:
+		return nil
+	}
+}
+
+// checkChangeable returns an error if the group has no leader, or if the hosts disagree on its members or its leader.
+func (g *groupVerdict) checkChangeable() error {
+	if g.Conflict != "" {
+		return lineErrorf("nothing was changed: %s", g.Conflict)
+	}
+	if g.Leader == "" {
+		return lineErrorf("no leader can be reached. %s", g.Summary)
+	}
+	return nil
+}
+
+// find returns the host with the given ID, or an error that lists the hosts. It recognizes an address typed in place of
+// an ID.
+func (r *hostsReport) find(id raft.ServerID) (*hostVerdict, error) {
+	if h := r.host(id); h != nil {
+		return h, nil
+	}
+	if len(r.Hosts) == 0 {
+		return nil, lineErrorf("no host reports its status: %s", strings.Join(r.Advice, "; "))
+	}
+	var ids []string
+	for _, h := range r.Hosts {
+		if string(h.Address) == string(id) {
+			return nil, lineErrorf("%s is the address of %s: name the host by its ID", id, h.ID)
+		}
+		ids = append(ids, string(h.ID))
+	}
+	return nil, lineErrorf("no host has the ID %s: the hosts are %s", id, and(ids))
+}
+
+// mayRestart returns nil if every group is known to keep a majority while host id is down. Otherwise the error says why
+// the host must not be restarted.
+func (r *hostsReport) mayRestart(id raft.ServerID) error {
+	h, err := r.find(id)
+	if err != nil {
+		return err
+	}
+	if h.Disk == nil {
+		return lineErrorf("it is not known which groups need %s: %s", id, h.Error)
+	}
+	if c := orNone(h.Certificate); c.Error != "" {
+		return cannotReconnect(id, c)
+	}
+	var dependent []string
+	for _, g := range r.Groups {
+		if m := g.member(id); m != nil && !m.Restart || g.Health == Stopped {
+			dependent = append(dependent, g.Name)
+		}
+	}
+	if len(dependent) > 0 {
+		if i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return orNone(h.Certificate).Refused }); i >= 0 {
+			return cannotReach(id, r.Hosts[i].ID, *r.Hosts[i].Certificate)
+		}
+		return lineErrorf("without %s, writes would not work in %s: %s", id, countGroups(len(dependent)), listFirstFew(dependent))
+	}
+	return nil
+}
+
+// checkComplete returns an error if groups may be missing from the report. That is the case if so many hosts are silent
+// that they could be all the members of a group.
+func (r *hostsReport) checkComplete() error {
+	var silent []string
+	for _, h := range r.Hosts {
+		if h.Disk == nil {
+			silent = append(silent, string(h.ID))
+		}
+	}
+	if slices.ContainsFunc(r.Groups, func(g groupVerdict) bool { return len(g.Members) > 0 && len(g.Members) <= len(silent) }) {
+		return lineErrorf("%s not answer, so any group that exists on no other host was left out", subject(silent, "does", "do"))
+	}
+	return nil
+}

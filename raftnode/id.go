@@ -1,0 +1,52 @@
+package raftnode
+
+import (
+	"crypto/rand"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file chooses a server's ID, and keeps it in the stable store.
+
+// keyID is the StableStore key of the server's ID.
+var keyID = []byte("ServerID")
+
+// storedID returns the ID stored at the server's first start, or "" if there is none.
+func (c *Config) storedID() (raft.ServerID, error) {
+	kept, err := c.Store.Stable.Get(keyID)
+	if err != nil && err.Error() != "not found" {
+		return "", fmt.Errorf("reading the server's ID: %w", err)
+	}
+	if len(kept) > 0 && c.ID != "" && c.ID != string(kept) {
+		return "", fmt.Errorf("%s is the directory of the server %q, but Config.ID is %q: an ID never changes, so set Config.ID to the stored one; "+
+			"a new server needs an empty directory of its own", c.Dir, kept, c.ID)
+	}
+	return raft.ServerID(kept), nil
+}
+
+// ensureID returns the server's ID, choosing and storing it on the first start.
+func (c *Config) ensureID(addr raft.ServerAddress) (raft.ServerID, error) {
+	kept, err := c.storedID()
+	if err != nil || kept != "" {
+		return kept, err
+	}
+	id := c.ID
+	exists, err := raft.HasExistingState(c.Store.Log, c.Store.Stable, c.Store.Snapshots)
+	switch {
+	case err != nil:
+		return "", err
+	case id != "":
+	case exists:
+		return "", fmt.Errorf("%s has a server's state but not its ID: if the server was started without this package, set ID to its LocalID; "+
+			"if its log is lost, empty the whole directory", c.Dir)
+	case len(c.Join) > 0:
+		id = "server-" + string(addr) // stays the same after a disk loss, so the cluster recognizes the server
+	default:
+		id = "server-" + rand.Text()[:8]
+	}
+	if err := c.Store.Stable.Set(keyID, []byte(id)); err != nil {
+		return "", fmt.Errorf("storing the server's ID: %w", err)
+	}
+	return raft.ServerID(id), nil
+}
