@@ -168,7 +168,7 @@ func TestHashicorpWALIsNotRecovered(t *testing.T) {
 	svc := newService(t, 3, openConsulWAL)
 	svc.start(t)
 	svc.stop(t)
-	if exit, text := raftctl(t, "recover", "-yes", "-id", "n0", svc.nodes[0].dir); exit != 2 || !strings.Contains(text, "n0 has most") || !strings.Contains(text, "raftwal.Move") {
+	if exit, text := raftctl(t, "recover", "-yes", "-id", "n0", svc.nodes[0].dir); exit != 2 || !strings.Contains(text, "n0 has the most complete log") || !strings.Contains(text, "raftwal.Move") {
 		t.Errorf("exit status %d:\n%s", exit, text)
 	}
 }
