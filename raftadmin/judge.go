@@ -42,12 +42,12 @@ const (
 	// thousand entries are in flight even to a healthy server.
 	farBehind = 10_000
 
-	// slowWrite is the typical write time above which a disk counts as slow.
-	slowWrite = 100 * time.Millisecond
-
 	// hungWrite is the minimum age of an unfinished write at which a disk counts as hung.
 	hungWrite = 300 * time.Millisecond
 )
+
+// slowWrite is the typical write time above which a disk counts as slow. It is a variable so that tests can raise it.
+var slowWrite = 100 * time.Millisecond
 
 // judge builds a report from the servers' answers. While there is a leader, a server counts as dead only if the
 // leader can't reach it either: a server that is behind a firewall or runs an older version may work perfectly.
