@@ -101,7 +101,7 @@ func (p *player) end(err error) error {
 	return err
 }
 
-// died is the outcome of a seed that has no result.
+// died returns the outcome of a seed whose process ended without printing a result.
 func died(seed uint64, err error, output string) outcome {
 	return outcome{Seed: seed, Failures: []failure{{Property: "process died", Detail: err.Error()}}, Story: output}
 }

@@ -19,7 +19,7 @@ import (
 // groupName is the name of every group in a history.
 const groupName = "tenant"
 
-// fleet is the hosts of a history, and the network between them.
+// fleet holds the hosts of a history, and the network between them.
 type fleet struct {
 	*history
 	dir     string
@@ -67,7 +67,8 @@ func (f *fleet) start(h *host) {
 	}
 }
 
-// open starts a host's replica of a group by the host's Open or Join. Open needs a list only to found the group.
+// open starts a host's replica of a group by calling Host.Open or Host.Join. Open needs a list
+// of servers only to found the group.
 func (f *fleet) open(h *host, l *lineage, how func(string, raft.FSM, ...string) (*raftnode.Node, error), list ...string) {
 	fsm := new(rafttest.MockFSM)
 	node, err := how(groupName, fsm, list...)
@@ -76,7 +77,8 @@ func (f *fleet) open(h *host, l *lineage, how func(string, raft.FSM, ...string) 
 	}
 }
 
-// noTime returns a context that is done, so that a shutdown transfers no leadership.
+// noTime returns a context that is already done, so that a shutdown does not transfer
+// leadership.
 func noTime() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

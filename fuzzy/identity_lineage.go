@@ -19,7 +19,7 @@ const acknowledgedWrite event = "acknowledged write"
 // founding and each recovery begins a new lineage.
 type lineage struct {
 	name     string
-	parent   *lineage // the cluster that was recovered; nil after a founding
+	parent   *lineage // the cluster that this one was recovered from; nil if it was newly founded
 	forkedAt int      // the number of the last command before the recovery
 	kept     [][]byte // the commands that must never be lost; guarded by history.mu
 }

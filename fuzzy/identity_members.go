@@ -211,9 +211,9 @@ func (m *members) addVoter() {
 	}
 }
 
-// renew brings an empty disk into the cluster. With JoinCluster, srv gets the disk if the
-// other voters can do without it. Without JoinCluster a new server gets the disk, because a
-// former voter on an empty disk could vote twice.
+// renew brings an empty disk into the cluster. With JoinCluster, it replaces the disk of srv if
+// the other voters can do without srv. Otherwise it adds a new server, because a former voter on
+// an empty disk could vote twice.
 func (m *members) renew(srv *server) {
 	switch leader, voters := m.leader(); {
 	case leader == nil:

@@ -27,7 +27,7 @@ const (
 
 var serverEvents = []event{bootstrapped, joined, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite}
 
-// site is the servers of a history, and the network between them.
+// site holds the servers of a history, and the network between them.
 type site struct {
 	*history
 	network *rafttest.Network

@@ -46,13 +46,14 @@ func (c *call) isAccepted() bool {
 	case *raft.RequestPreVoteResponse: // the probe of AddServer has no ID and proposes no term, so its answer is no vote
 		req := c.request.(*raft.RequestPreVoteRequest)
 		return resp.Granted && req.Term != req.LastLogTerm
-	case *raft.ForwardResponse: // a server tells its identity to anybody
+	case *raft.ForwardResponse: // a server reveals its identity to any caller
 		return len(resp.Reason) == 0 && c.request.(*raft.ForwardRequest).Kind != raft.ForwardIdentity
 	}
 	return false
 }
 
-// isRefused reports whether the receiver or the sender takes the other for a server of another cluster.
+// isRefused reports whether the receiver or the sender has rejected the other as a server of
+// another cluster.
 func (c *call) isRefused() bool {
 	const refusal = "belongs to another cluster"
 	resp, isForwarded := c.response.(*raft.ForwardResponse)

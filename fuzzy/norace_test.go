@@ -2,8 +2,8 @@
 
 package fuzzy
 
-// shortRun is how many virtual hours TestFuzz plays without -hours: half a minute's worth on
-// two processors.
+// shortRun is how many virtual hours TestFuzz runs without -hours. That takes about half a
+// minute on two processors.
 const shortRun = 2.0
 
 const raceEnabled = false

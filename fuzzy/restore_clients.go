@@ -75,7 +75,7 @@ func (r *restores) observe(at, other *replica, how event) error {
 		default:
 			index, err := other.ReadIndex(ctx)
 			if err == nil {
-				time.Sleep(10 * restoreTime) // the client travels to the second server
+				time.Sleep(10 * restoreTime) // simulates the client's delay in reaching the second server
 				err = at.WaitApplied(ctx, index)
 			}
 			return ledgerOf(at).state(), err

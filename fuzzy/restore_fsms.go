@@ -41,7 +41,7 @@ type image struct {
 // appends one, and its response is the new state. A ledger serves one run of a server.
 type ledger struct {
 	file    raft.StableStore // is on the server's disk, and shares that disk's latency and crashes
-	reached func(event)      // is told of the steps of a restore
+	reached func(event)      // is called at each step of a restore
 	turn    chan struct{}    // a lock for changes; waiting for a sync.Mutex would stop virtual time
 
 	now, saved  atomic.Pointer[image]

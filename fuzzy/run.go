@@ -88,7 +88,7 @@ func run(t *testing.T, seed uint64, set settings) outcome {
 	return o
 }
 
-// failure is a property that does not hold.
+// failure describes a violated property.
 type failure struct{ Property, Detail string }
 
 // violations splits a joined error into its failures.

@@ -13,7 +13,7 @@ import (
 // searchLimit is how long, in real time, the search through one history may take.
 const searchLimit = time.Second
 
-// searches says how many histories of keys were searched.
+// searches counts the histories of single keys that were searched.
 type searches struct {
 	Histories  int // each history covers one key
 	Operations int

@@ -136,7 +136,7 @@ func (w *watch) voted(d *disk, term uint64) {
 	w.votes[ballot{d.server, term}] = raft.ServerAddress(d.candidate)
 }
 
-// batchStore is a stableStore that takes several values in one step.
+// batchStore is a stableStore that writes several values atomically.
 type batchStore struct{ *stableStore }
 
 func (s batchStore) SetAll(values []raft.StableValue) error {

@@ -16,7 +16,7 @@ import (
 
 // digestSettings change how a server's journal computes digests. They outlive a restart.
 type digestSettings struct {
-	isWrong  atomic.Bool // the state seems to have a further command
+	isWrong  atomic.Bool // the digest is computed as if the state had one more command
 	isOther  atomic.Bool // the digest has another scheme
 	hangs    atomic.Bool // computing the digest blocks until its context ends
 	captured atomic.Int32

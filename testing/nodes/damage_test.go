@@ -177,7 +177,7 @@ func live(t *testing.T, open func(string) (fileStore, error), dir string, n int,
 		for _, s := range servers {
 			s.stop(t)
 		}
-		time.Sleep(time.Minute) // until all requests are over
+		time.Sleep(time.Minute) // lets all pending requests finish
 	})
 }
 
@@ -250,7 +250,7 @@ func withoutSums(t *testing.T, path string) {
 	}
 }
 
-// A damaged file costs a server its place in the cluster at worst, and never an acknowledged write.
+// A damaged file may keep its server from running, but must never lose an acknowledged write.
 func TestDamagedFiles(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -336,7 +336,7 @@ func resume(t *testing.T, open func(string) (fileStore, error), dir string, n in
 		for _, s := range servers {
 			s.stop(t)
 		}
-		time.Sleep(time.Minute) // until all requests are over
+		time.Sleep(time.Minute) // lets all pending requests finish
 	})
 	return result, err
 }

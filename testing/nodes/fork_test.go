@@ -102,7 +102,7 @@ func (c *cluster) loseMajority() (keeper, lead *node) {
 	c.net.Heal()
 	c.isolate(keeper)
 	followers[1].start()
-	c.history.forget() // the loss is on purpose
+	c.history.forget() // this data loss is intended, so the history must not report it
 	lead = c.leaderOf(followers...)
 	lead.apply("later")
 	return keeper, lead
@@ -145,8 +145,8 @@ func TestLastCopyIsKeptAfterAShutdown(t *testing.T) {
 	})
 }
 
-// A dispute over committed entries ends when the cluster is recovered from the last copy, or
-// when that copy is discarded.
+// When servers disagree about committed entries, there are two remedies: recover the cluster
+// from the last server that has those entries, or discard that server's data.
 func TestDisputeEnds(t *testing.T) {
 	t.Run("the cluster is recovered from the last copy", func(t *testing.T) {
 		for _, hasFSM := range []bool{false, true} {
@@ -262,7 +262,8 @@ func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 	return tentative, stranded, intact
 }
 
-// The stranded server has the only log that can win, and its only follower needs a snapshot. A restart is the only way out.
+// The stranded server is the only one that can win an election, and its only follower needs a
+// snapshot. Only a restart resolves that.
 func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		_, stranded, intact := c.failRestore()

@@ -42,7 +42,8 @@ func (j haltingBatches) ApplyBatch(entries []*raft.Log) []any {
 	return batchJournal{j.journal}.ApplyBatch(entries)
 }
 
-// A Halt stops the node whatever its cause matches. Nothing later is applied, and the next start applies the entry once.
+// A Halt stops the node, whichever error is its cause. No later entry is applied, and the next
+// start applies the halted entry once.
 func TestNodeHalts(t *testing.T) {
 	causes := []error{io.ErrUnexpectedEOF, raft.ErrNotLeader, raft.ErrRaftShutdown, &raft.StoreError{Op: "get", Err: io.EOF}}
 	shapes := map[string]func(any, int) []any{

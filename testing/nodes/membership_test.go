@@ -239,7 +239,7 @@ func TestNodeLeaderRemovesItself(t *testing.T) {
 	}
 }
 
-// A demoted leader steps down and lives on, as a non-voter that gets the log.
+// A demoted leader steps down, and keeps running as a non-voter that receives the log.
 func TestNodeDemotedLeader(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old := c.leader()

@@ -460,7 +460,7 @@ func (e echoing) RequestVote(id raft.ServerID, to raft.ServerAddress, args *raft
 	return err
 }
 
-// hasty is a pipeline that makes each request on its own, so that the answers come in any order.
+// hasty is a pipeline that sends each request separately, so that the answers come in any order.
 type hasty struct {
 	trans   raft.Transport
 	id      raft.ServerID
@@ -743,7 +743,7 @@ func TestNodeTransportWritesIntoEntries(t *testing.T) {
 	})
 }
 
-// blockingLogger holds up the caller of Info while block is open.
+// blockingLogger blocks the caller of Info until the channel block is closed.
 type blockingLogger struct {
 	hclog.Logger
 	block *atomic.Pointer[chan struct{}]

@@ -13,7 +13,8 @@ func priorities(of map[raft.ServerID]int) options {
 	return options{latency: time.Millisecond, config: func(c *raft.Config) { c.LeaderPriority = of[c.LocalID] }}
 }
 
-// expectLasting fails the test unless a server leads soon, and then for two minutes in one term.
+// expectLasting fails the test unless a server soon becomes the leader, and keeps leading in the
+// same term for two minutes.
 func (c *cluster) expectLasting(want *node) {
 	c.t.Helper()
 	c.wait(string(want.id)+" to lead", func() bool { return want.State() == raft.Leader })

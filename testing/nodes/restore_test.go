@@ -174,7 +174,7 @@ func TestNodeRestoreReusesNoIndex(t *testing.T) {
 	var highest uint64
 	for round := range 3 {
 		bubble(t, options{size: 1, config: rarely}, func(t *testing.T, c *cluster) {
-			time.Sleep(time.Duration(round) * time.Hour) // each bubble begins at the same time
+			time.Sleep(time.Duration(round) * time.Hour) // gives each round a different time, since every bubble starts at the same one
 			lead := c.leader()
 			if highest > 0 {
 				state := encodeJournal("a")

@@ -327,8 +327,8 @@ func TestNodeRefusedAppend(t *testing.T) {
 	}
 }
 
-// A follower that was away for long is served as soon as it is back, and one whose
-// log diverges by much is repaired in a few round trips.
+// A follower that was down for a long time gets entries as soon as it is back. A follower whose
+// log has diverged a lot is repaired in a few round trips.
 func TestNodeCatchUp(t *testing.T) {
 	const latency = 10 * time.Millisecond
 	bubble(t, options{latency: latency}, func(t *testing.T, c *cluster) {
@@ -389,7 +389,8 @@ func TestNoWriteAfterAFatalWrite(t *testing.T) {
 	})
 }
 
-// lastWrite is a store whose next write takes a second and fails, once fails is set.
+// lastWrite is a store that can fail: once the field fails is set, its next write takes a second
+// and returns an error.
 type lastWrite struct {
 	*raft.InmemStore
 	fails atomic.Bool

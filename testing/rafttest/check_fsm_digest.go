@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// This file checks that the digests of a ComparableFSM are equal exactly if the states are.
+// This file checks that the digests of two ComparableFSMs are equal if and only if their states
+// are equal.
 
 // digestChecks are the checks that apply only to a ComparableFSM.
 var digestChecks = []check[*fsmProbe]{

@@ -542,7 +542,7 @@ func (l *logProbe) checkConcurrency() {
 		top.Store(next + batch - 1)
 		l.put(next, next+batch-1, term)
 		next += batch
-		high.Store(next - 1 - redone) // the rest may be deleted below
+		high.Store(next - 1 - redone) // the later entries may be deleted below
 		if first := low.Load(); next > first+2*keep {
 			low.Store(next - keep)
 			l.remove(first, next-keep-1)

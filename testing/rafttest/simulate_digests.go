@@ -22,7 +22,8 @@ type simDigests struct {
 	user raft.ComparableFSM
 }
 
-// Digest passes the call on to the user's FSM. Its sum is as slow as the server's snapshots are.
+// Digest calls the user's FSM. The returned sum function has the same injected delay as the
+// server's snapshots.
 func (d simDigests) Digest() (string, func(context.Context) ([]byte, error)) {
 	f := d.fsm
 	f.checkNotHalted("Digest")
@@ -45,8 +46,8 @@ func (d simDigests) Digest() (string, func(context.Context) ([]byte, error)) {
 	}
 }
 
-// checkVerdict sees the result of a comparison on its way to a member, and fails the simulation if states differ. Any
-// goroutine may call it.
+// checkVerdict inspects the result of a comparison as it is sent to a member, and fails the
+// simulation if states differ. Any goroutine may call it.
 func (s *simulation) checkVerdict(req *raft.ForwardRequest) {
 	var c raft.Comparison
 	s.check(json.Unmarshal(req.Commands[0], &c))

@@ -162,8 +162,8 @@ func (s *simulation) remove(fault Fault, on *simServer, done func()) bool {
 	})
 }
 
-// wipe erases the disk of a removed server, which may later rejoin under the same ID. If no server can be wiped
-// safely, it tries to remove the server on from the cluster instead.
+// wipe erases the disk of a removed server, which may later rejoin under the same ID. If no
+// server can be wiped safely, it tries to remove the given server from the cluster instead.
 func wipe(s *simulation, on *simServer) (func(), bool) {
 	for _, sv := range s.servers() {
 		if sv.spare && !sv.lost && s.forgottenByAll(sv) {

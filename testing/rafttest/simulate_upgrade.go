@@ -58,8 +58,8 @@ func (s *simulation) setVersion(c *raft.Config) {
 	}
 }
 
-// exchange upgrades a server or, a little less often, rolls one back, and schedules the next exchange. At its pace all servers
-// are upgraded after about half of the simulation.
+// exchange upgrades a server or, a little less often, rolls one back. It schedules the next
+// exchange so that all servers are upgraded after about half of the simulation.
 func (s *simulation) exchange() {
 	if s.healed.Load() {
 		return
@@ -97,7 +97,8 @@ func (s *simulation) upgradeAll() {
 	}
 }
 
-// countExchange counts a start whose binary differs from that of the start before, which is nil for a new server.
+// countExchange counts an upgrade or a rollback if a server's binary differs from that of its
+// previous start. A new server has no previous start.
 func (s *simulation) countExchange(before, now *simFSM) {
 	switch {
 	case before == nil || before.isOld == now.isOld:
@@ -119,7 +120,7 @@ func (s *simulation) passesGate(w simWrite) bool {
 	return u.Gate(ctx, w.raft, w.command) == nil
 }
 
-// reach notes that the FSM is given the log up to an index, as an entry or in a snapshot.
+// reach records that the FSM has received the log up to an index, as an entry or in a snapshot.
 func (f *simFSM) reach(index uint64) {
 	if f.isOld {
 		f.journal.mu.Lock()
@@ -140,8 +141,8 @@ func (f *simFSM) containPanic(call string, fail func(error)) {
 	}
 }
 
-// checkUpgrade replays the part of the log that old FSMs have got on one FSM of each binary. Its violation comes first,
-// because it explains the others.
+// checkUpgrade takes the part of the log that old FSMs have received, and replays it on one FSM
+// of each binary. Its violation is reported first, because it explains the others.
 func (s *simulation) checkUpgrade() {
 	log := slices.DeleteFunc(s.journal.entries(), func(e raft.Log) bool { return e.Index > s.journal.lastOld })
 	if s.binariesApart(log, 1+len(log)/100) == nil {

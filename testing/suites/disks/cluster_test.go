@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The disks of three servers fail in turn, and in the end all lose power at once. A failing disk costs at most its own
-// server, which rejoins once the disk works, and no acknowledged command is lost.
+// The disks of three servers fail in turn, and in the end all lose power at once. A failing disk
+// stops at most its own server, which rejoins once the disk works. No acknowledged command is
+// lost.
 func TestCluster(t *testing.T) {
 	runHistories(t, *clusters, func(t *testing.T, kind, system string, seed uint64, sum *tally) {
 		c := newCluster(t, kind, system, seed, sum)

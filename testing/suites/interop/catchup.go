@@ -50,8 +50,8 @@ func (n *nemesis) lag(ctx context.Context, p *process) (bool, error) {
 	return s.Installs > 0, nil
 }
 
-// largeEntries gives the leader lead some large commands while p is down and the clients are
-// paused. It reports whether p caught up from the log, without a snapshot.
+// largeEntries sends the leader some large commands while p is down and the clients are paused.
+// It reports whether p caught up from the log, without a snapshot.
 func (n *nemesis) largeEntries(ctx context.Context, lead, p *process) (bool, error) {
 	const count, size = 12, 1 << 20
 	n.writers.pause()
@@ -65,7 +65,7 @@ func (n *nemesis) largeEntries(ctx context.Context, lead, p *process) (bool, err
 	return acked == count && s.Installs == 0, nil
 }
 
-// userRestore pauses the clients and has the leader lead restore its own current snapshot. The
+// userRestore pauses the clients and makes the leader restore its own current snapshot. The
 // state stays the same, but every other server must be sent the snapshot. userRestore reports
 // whether the restore succeeded and p received it.
 func (n *nemesis) userRestore(ctx context.Context, lead, p *process) (bool, error) {

@@ -99,8 +99,8 @@ func (c *cluster) members() []*process {
 	return c.procs
 }
 
-// setMembers changes the servers that clients, waits and checks deal with. The cluster's
-// configuration stays as it is.
+// setMembers sets the servers that clients, waits and checks use. It does not change the Raft
+// configuration.
 func (c *cluster) setMembers(members []*process) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -139,7 +139,7 @@ func (c *cluster) retire(ctx context.Context, p *process) error {
 	return p.Kill()
 }
 
-// retired returns the servers that were taken out.
+// retired returns the servers that were permanently removed.
 func (c *cluster) retired() []former {
 	c.mu.Lock()
 	defer c.mu.Unlock()

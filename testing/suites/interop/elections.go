@@ -98,8 +98,8 @@ func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error)
 }
 
 // elect forces p's election in a cluster of three. It suspends voter until its log is behind,
-// then kills the leader lead and resumes voter. Only p can now win, and it needs the vote of
-// voter. elect reports whether p was elected.
+// then kills the leader and resumes voter. Only p can now win, and it needs the vote of voter.
+// elect reports whether p was elected.
 func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, error) {
 	if err := voter.Signal(syscall.SIGSTOP); err != nil {
 		return false, err

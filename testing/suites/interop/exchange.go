@@ -7,8 +7,8 @@ import (
 
 // This file has the actions in which one library runs on the data that another has written.
 
-// replace restarts p with another library on the same data directory. stop ends
-// the old one.
+// replace ends p with the function stop, and restarts it with another library on the same data
+// directory.
 func (n *nemesis) replace(ctx context.Context, p *process, lib library, stop func(*process) error) error {
 	if err := stop(p); err != nil {
 		return err

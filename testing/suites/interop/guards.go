@@ -140,7 +140,7 @@ func isOneSet(res control.Result, servers []*process) bool {
 	return len(res.Equal) == 1 && slices.EqualFunc(res.Equal[0], servers, func(id string, p *process) bool { return id == p.id })
 }
 
-// guardAll requires the version and compares the states on each server of a cluster that is upgraded.
+// guardAll calls RequireVersion and CompareStates on each server of a fully upgraded cluster.
 func (n *nemesis) guardAll(ctx context.Context) error {
 	all := n.c.members()
 	if err := n.onEach(ctx, all, control.Require, func(res control.Result) bool { return res.Outcome == control.Acked }); err != nil {

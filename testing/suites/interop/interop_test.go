@@ -14,7 +14,8 @@ func TestMatrix(t *testing.T) {
 	runShort(t, matrix{releases: releases[:1]})
 }
 
-// TestClusterID upgrades clusters of the newest release of hashicorp/raft, and of this library.
+// TestClusterID checks that upgrades lead to one cluster ID. It starts from the newest release
+// of hashicorp/raft, and from that of this library.
 func TestClusterID(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -32,7 +33,8 @@ func TestClusterID(t *testing.T) {
 	})
 }
 
-// TestGuards compares states and requires a version beside the newest release of hashicorp/raft, and of this library.
+// TestGuards compares states and requires a version while one server runs an older library: the
+// newest release of hashicorp/raft, or an earlier release of this library.
 func TestGuards(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")

@@ -50,7 +50,7 @@ func (n *nemesis) do(ctx context.Context, s step) error {
 	return nil
 }
 
-// leader waits for a leader, and returns it. The server passed as not does not count.
+// leader waits for a leader other than the excluded server, and returns it.
 func (n *nemesis) leader(ctx context.Context, not *process) (*process, error) {
 	var lead *process
 	err := n.c.Await(ctx, recovery, "there is a leader", func() bool {

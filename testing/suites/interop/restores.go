@@ -259,8 +259,8 @@ func (n *nemesis) replaceByEmpty(ctx context.Context, p *process) error {
 	return n.change(ctx, fresh, addVoter)
 }
 
-// cut stops each server in from from connecting to the servers in to, and lets it reach all
-// others.
+// cut blocks connections from the servers in from to the servers in to, and allows all their
+// other connections.
 func cut(ctx context.Context, from, to []*process) error {
 	for _, p := range from {
 		if res := p.do(ctx, callTimeout, control.Cut, url.Values{"cut": addresses(to)}, nil); res.Outcome != control.Acked {

@@ -120,9 +120,9 @@ var directed = []scenario{
 	{"election by the other's vote", elected},
 }
 
-// alone are the scenarios for a server that is the only one with its library, so that a server
-// of the other library succeeds it as leader. Some slow scenarios are also listed here, so
-// that they run only once in each direction.
+// alone lists the scenarios for a server that is the only one with its library, so that the next
+// leader must run the other library. Some slow scenarios are also listed here, so that they run
+// only once in each direction.
 var alone = []scenario{
 	{"transfer to anyone", succeeded(func(n *nemesis, ctx context.Context, p *process) (*process, error) {
 		return n.handOver(ctx, p, nil)

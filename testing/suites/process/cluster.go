@@ -161,7 +161,7 @@ func (c *cluster) leader() (best *node) {
 	return best
 }
 
-// awaitLeader waits until there is a leader other than those in not.
+// awaitLeader waits until there is a leader other than the excluded nodes.
 func (c *cluster) awaitLeader(ctx context.Context, not ...*node) (lead *node, err error) {
 	err = c.await(ctx, "there is a leader", func() bool {
 		lead = c.leader()
@@ -209,7 +209,7 @@ func (c *cluster) newest() (index uint64) {
 	return index
 }
 
-// await waits until cond holds, at most for recovery.
+// await waits until cond holds, with the constant recovery as its timeout.
 func (c *cluster) await(ctx context.Context, what string, cond func() bool) error {
 	return c.Await(ctx, recovery, what, cond)
 }

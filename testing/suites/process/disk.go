@@ -25,9 +25,9 @@ const (
 	firstExtraFile = 3
 )
 
-// newTmpfs makes a file system that is mounted nowhere: it is reached through its
-// descriptor, which nodes inherit, and is gone with the last process that has it.
-// It needs the right to mount, see mayLack.
+// newTmpfs creates a file system without a mount point. Nodes reach it through an inherited
+// descriptor, and it vanishes when the last such descriptor is closed. It needs permission to
+// mount; see mayLack.
 func newTmpfs(dir string) (disk, error) {
 	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {

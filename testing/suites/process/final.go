@@ -23,7 +23,7 @@ func (c *clients) serve(ctx context.Context) error {
 	return nil
 }
 
-// insist retries an operation on n until it succeeds, or until recovery has passed.
+// insist retries an operation on n until it succeeds, with the constant recovery as its timeout.
 func (c *clients) insist(ctx context.Context, n *node, k kind) error {
 	var last op
 	for deadline := c.now() + recovery; c.now() < deadline && ctx.Err() == nil; child.Sleep(ctx, pauseAfterFailure) {

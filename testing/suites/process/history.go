@@ -32,8 +32,8 @@ type outcome string
 
 const (
 	done    outcome = "done"
-	refused outcome = "refused" // it has no effect, now or later
-	unknown outcome = "unknown" // it may take effect at any time, once
+	refused outcome = "refused" // the operation has no effect, now or later
+	unknown outcome = "unknown" // the operation may take effect at any time, at most once
 )
 
 // op is an operation that a client asked for. Times are on the driver's clock.
@@ -44,7 +44,7 @@ type op struct {
 	Node       string
 	Start, End time.Duration // End is when the outcome was known
 	Outcome    outcome
-	Index      uint64 // Kv-Index, 0 if there was none
+	Index      uint64 // the response's Kv-Index header; 0 if absent
 	Error      string
 }
 
@@ -170,7 +170,7 @@ func checkFinal(history []op) error {
 }
 
 // overwritten reports whether the acknowledged put w may have been replaced by the key's final
-// state. That state comes from the put source if known is true, and otherwise from a deletion.
+// state. If known is true, the operation source wrote that state. Otherwise a deletion did.
 func overwritten(w, source op, known bool, history []op) bool {
 	if known {
 		return source.Outcome == unknown || source.End >= w.Start

@@ -12,8 +12,8 @@ type mode int
 
 const (
 	open    mode = iota
-	cut          // all connections are reset, like by a firewall that rejects
-	swallow      // connections are accepted but data is lost, like by a firewall that drops
+	cut          // all connections are reset, as by a firewall that rejects packets
+	swallow      // connections are accepted but data is lost, as by a firewall that drops packets
 	stall        // data is held, and arrives in order when the link is open again
 	delay        // all data arrives late
 	slow         // data is limited to slowRate

@@ -180,7 +180,8 @@ func (n *nemesis) stopped(ctx context.Context, p *node, wait func() error) error
 // for one of bbolt's two meta pages, and for both.
 var limits = []uint64{0, 4 << 10, 8 << 10}
 
-// limitLeader limits the leader's files; it cannot lead any more.
+// limitLeader limits the size of the leader's files, so that its writes fail and it must step
+// down.
 func (n *nemesis) limitLeader(ctx context.Context) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {
@@ -206,7 +207,7 @@ func (n *nemesis) limit(ctx context.Context, p *node) error {
 		func() error { return limitTo(limit) }, func() error { return limitTo(noLimit) })
 }
 
-// smallDisk is a node with a file system of its own, nil if there is none.
+// smallDisk returns a node that has its own file system, or nil if there is none.
 func (n *nemesis) smallDisk() *node {
 	for _, p := range n.c.nodes {
 		if p.disk.tmpfs != nil {

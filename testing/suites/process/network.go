@@ -50,8 +50,8 @@ func newNetwork(size int) *network {
 	return n
 }
 
-// proxy starts a proxy for the node to, which listens on addr, and returns the address that
-// the other nodes must use. The proxy runs until close.
+// proxy starts a proxy in front of a node that listens on addr, and returns the address that the
+// other nodes must use. The proxy runs until close.
 func (n *network) proxy(to int, addr string) (string, error) {
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {

@@ -216,7 +216,7 @@ func (s *session) judge() error {
 	for key, ops := range keys {
 		errs = append(errs, checkFinal(ops))
 		if err := checkLinearizable(key, ops, s.dir); err != nil {
-			return errors.Join(append(errs, err)...) // one picture is enough
+			return errors.Join(append(errs, err)...) // one visualization of a failed history is enough
 		}
 	}
 	s.judged = len(keys)

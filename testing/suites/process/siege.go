@@ -263,8 +263,8 @@ func failures(history []op) (n int) {
 	return n
 }
 
-// nothingLost checks that all nodes have the same state, and that it contains every write
-// acknowledged after the first since operations of the history.
+// nothingLost checks that all nodes have the same state, and that no acknowledged write is lost.
+// The parameter since is the number of earlier operations in the history that need no new check.
 func (s *session) nothingLost(ctx context.Context, since int) error {
 	s.clients.pause()
 	defer s.clients.resume()

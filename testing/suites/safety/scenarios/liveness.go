@@ -61,8 +61,8 @@ func (s *stage) leaderOf(cluster []*server) (lead *server) {
 	return lead
 }
 
-// writes reports whether a write succeeds within limit, on any server except the one passed as
-// not.
+// writes reports whether a write succeeds within limit, on any server other than the excluded
+// one.
 func (s *stage) writes(cluster []*server, not *server, limit time.Duration) bool {
 	return within(limit, func() bool {
 		for _, n := range cluster {

@@ -175,8 +175,7 @@ func (e *endpoint) take(rpc raft.RPC) {
 	}
 }
 
-// isHeartbeat reports whether a request has the shape by which transports know a
-// heartbeat.
+// isHeartbeat reports whether transports would recognize a request as a heartbeat.
 func isHeartbeat(req any) bool {
 	a, ok := req.(*raft.AppendEntriesRequest)
 	return ok && a.Term != 0 && len(a.Addr) > 0 && a.PrevLogEntry == 0 && a.PrevLogTerm == 0 &&

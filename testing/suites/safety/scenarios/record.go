@@ -38,7 +38,7 @@ func (r *record) forget() {
 	r.list = nil
 }
 
-// isAppend reports whether a request is an append and no heartbeat.
+// isAppend reports whether a request is an AppendEntries request other than a heartbeat.
 func isAppend(req any) bool {
 	_, ok := req.(*raft.AppendEntriesRequest)
 	return ok && !isHeartbeat(req)

@@ -18,10 +18,10 @@ type server struct {
 	addr       raft.ServerAddress
 	conf       *raft.Config
 	machine    *machine
-	fsm        raft.FSM // machine, unless a scenario sets its own FSM
+	fsm        raft.FSM // defaults to the machine field; a scenario may set its own FSM
 	disk       *disk
 	end        *endpoint
-	transport  raft.Transport // end, unless a scenario sets its own transport
+	transport  raft.Transport // defaults to the end field; a scenario may set its own transport
 	tracker    raft.LogStore  // if set, replaces the disk's log store
 }
 

@@ -145,7 +145,7 @@ func snapshotsByThemselves(s *story) {
 	a.start(raft.Server{ID: a.id, Address: a.addr})
 	s.write(100, a)
 	s.soon("snapshot", func() error {
-		if first, _ := a.disk.bounds(); first < 70 { // a snapshot amid the writes may leave up to 19 entries without one
+		if first, _ := a.disk.bounds(); first < 70 { // a snapshot taken during the writes may miss the last 19 entries
 			return fmt.Errorf("the log begins at %d", first)
 		}
 		return nil

@@ -188,8 +188,8 @@ func toldBeforeFirstEntry(r *record, see see) {
 	}
 }
 
-// toldInTime checks that State agrees with each value on a channel. It skips the values that
-// are sent during Shutdown.
+// toldInTime checks that State agrees with each value on a leadership channel. It skips the
+// values that are sent during Shutdown.
 func toldInTime(kind string) func(*record, see) {
 	return func(r *record, see see) {
 		stops := r.calls("service", "Shutdown")

@@ -25,7 +25,7 @@ type machine struct {
 
 	mu    sync.Mutex
 	state []string
-	saved int // how many commands of the state the next increment leaves out
+	saved int // how many commands earlier snapshots hold; the next increment omits them
 }
 
 func (m *machine) Apply(l *raft.Log) any {
@@ -108,7 +108,7 @@ type picture struct {
 	part
 	machine *machine
 	state   []string
-	omitted int // how many commands of the state Persist leaves out
+	omitted int // how many leading commands Persist omits, because earlier snapshots hold them
 }
 
 func (p *picture) Persist(to raft.SnapshotSink) error {
@@ -123,7 +123,7 @@ func (p *picture) Persist(to raft.SnapshotSink) error {
 		_, err = to.Write(data)
 	}
 	if err != nil {
-		e.returns(nil) // the sink's event has the error
+		e.returns(nil) // the error is recorded in the sink's event
 		return err
 	}
 	if p.machine.service.leavesSinkOpen {

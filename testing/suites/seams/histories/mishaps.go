@@ -17,7 +17,7 @@ func (s *story) await(what string, holds func() bool) {
 	s.soon(what, func() error { return differs(true, holds()) })
 }
 
-// count returns how many calls of a name the server's parts of a kind have had.
+// count returns how often the named method was called on the server's parts of the given kind.
 func (v *service) count(kind, call string) int {
 	r := v.story.record
 	r.mu.Lock()
@@ -48,7 +48,8 @@ func (s *story) snapshotAll(all []*service) {
 	s.agree(all...)
 }
 
-// overtake cuts a follower off until only a snapshot can bring it up to date. It calls meanwhile before the follower is back.
+// overtake cuts a follower off until only a snapshot can bring it up to date. It calls the
+// function meanwhile before it reconnects the follower.
 func (s *story) overtake(all []*service, follower *service, meanwhile func(leader *service)) {
 	s.net.cut(follower.addr, true)
 	s.write(20, all...)

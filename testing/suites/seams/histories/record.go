@@ -16,7 +16,7 @@ type record struct {
 	scribbled bool // the service itself modifies the memory that it is given
 
 	mu     sync.Mutex
-	places int // numbers the beginnings and ends of events, in order
+	places int // a counter that orders the starts and ends of events
 	parts  map[string]int
 	events []*event
 	kept   []kept

@@ -21,10 +21,10 @@ type habits struct {
 	batches           bool // the FSM is a BatchingFSM and a ConfigurationStore
 	configured        bool // the FSM is a ConfigurationStore
 	incremental       bool // snapshots are increments, see increments.go
-	wholeAfterRestore bool // the first snapshot after a Restore is no increment
+	wholeAfterRestore bool // the first snapshot after a Restore is a full one
 	tracksCommit      bool // the LogStore is a raft.CommitTrackingLogStore, though RestoreCommittedLogs is not set
 	readsRanges       bool // the LogStore tracks the commit index, and is this library's RangeLogStore
-	countsFirst       bool // FirstIndex is the index after the last deleted one even in a gap, as in hashicorp/raft's InmemStore
+	countsFirst       bool // FirstIndex returns the index after the last deleted one, even if that entry is missing, like hashicorp/raft's InmemStore
 	smallWrites       bool // the LogStore refuses batches of more than 100 entries
 	noGaps            bool // the LogStore is a raft.MonotonicLogStore
 	cachesLogs        bool // the LogStore is behind a raft.LogCache
@@ -240,7 +240,8 @@ func (v *service) snapshot() {
 	v.story.must("ReloadConfig", v.ReloadConfig(reloadable))
 }
 
-// member makes the named membership call on this server, for the server of.
+// member makes the named membership call on this server, to change the membership of the given
+// server.
 func (v *service) member(call string, of *service) {
 	v.story.must(call, v.ask(call, string(of.id), func() raft.Future {
 		switch call {

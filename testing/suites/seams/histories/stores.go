@@ -32,7 +32,7 @@ type disk struct {
 type snapshotFile struct {
 	meta     raft.SnapshotMeta
 	state    []byte
-	isLocked bool // Open fails, though an increment can continue it
+	isLocked bool // Open fails, but an increment can still be added to the snapshot
 }
 
 func newDisk() *disk {

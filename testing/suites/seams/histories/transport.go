@@ -227,7 +227,7 @@ func (p *pipeline) Close() error {
 type network struct {
 	mu    sync.Mutex
 	ports map[raft.ServerAddress]*port
-	off   map[raft.ServerAddress]bool // cut off
+	off   map[raft.ServerAddress]bool // the servers that are cut off
 
 	dropsEntries func() bool // reports whether to drop entries now; nil for never
 }

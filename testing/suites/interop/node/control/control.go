@@ -68,7 +68,7 @@ type Entry struct {
 	Term     uint64
 	Type     uint8
 	Sum      uint64 // a hash of Data and Extensions
-	Appended int64  // the leader's clock in nanoseconds, 0 if none
+	Appended int64  // the append time on the leader's clock, in nanoseconds; 0 if unset
 }
 
 // Server is a member of the latest configuration.

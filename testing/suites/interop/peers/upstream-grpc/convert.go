@@ -41,7 +41,7 @@ func convertValue(to, from reflect.Value) {
 			convert(e.Interface(), from.Index(i).Interface())
 			to.Set(reflect.Append(to, e))
 		}
-	case from.Kind() == reflect.Struct: // to is a pointer
+	case from.Kind() == reflect.Struct: // the destination is a pointer
 		to.Set(reflect.New(to.Type().Elem()))
 		convert(to.Interface(), from.Addr().Interface())
 	case from.Kind() == reflect.Pointer:
