@@ -111,8 +111,8 @@ func TestFailedFlushOfFiles(t *testing.T) {
 	}
 }
 
-// forgetUnflushed resets the pages of the files in now to their contents in before. A reboot
-// does the same to pages that never reached the disk.
+// forgetUnflushed resets the pages of a directory's files to their contents in an earlier copy.
+// A reboot does the same to pages that never reached the disk.
 func forgetUnflushed(t *testing.T, before, now string) {
 	t.Helper()
 	const page = 4096
