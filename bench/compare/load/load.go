@@ -70,12 +70,12 @@ type Options struct {
 //	cpu                  µs per operation, in all processes and including the clients
 //	allocs, bytes        allocations and allocated bytes per operation, in all processes
 //	rss                  the sum of the processes' peak resident memory, in MiB
+//	data                 resident memory at the end that is not backed by files, in MiB
 //	flushes              flushes per operation, on all nodes together
 //	perflush             commands per flush of one node
 //	writes               writes per second by Options.Writers
 //
-// [Task] reports seconds and rss. [Idle] reports cpu in µs per second, goroutines, rss and data. The metric data is the
-// resident memory at the end that is not backed by files, in MiB.
+// [Task] reports seconds and rss. [Idle] reports cpu in µs per second, goroutines, rss and data.
 type Metrics map[string]float64
 
 // Write measures the writing of commands, each different from all others, and then

@@ -79,7 +79,7 @@ func TestWrite(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, name := range []string{"rate", "p50", "p99", "p999", "max", "cpu", "allocs", "bytes", "rss"} {
+		for _, name := range []string{"rate", "p50", "p99", "p999", "max", "cpu", "allocs", "bytes", "rss", "data"} {
 			if m[name] <= 0 {
 				t.Errorf("the metric %s is %v, want a positive value", name, m[name])
 			}

@@ -56,6 +56,7 @@ func (u Usage) perOp(now Usage, ops float64) Metrics {
 		"allocs": float64(now.Allocs-u.Allocs) / ops,
 		"bytes":  float64(now.Bytes-u.Bytes) / ops,
 		"rss":    mebibytes(now.RSS),
+		"data":   mebibytes(now.Data),
 	}
 }
 
