@@ -38,7 +38,7 @@ func LastIndex(b *testing.B, store raft.LogStore) {
 	}
 }
 
-// GetLog measures LogStore.GetLog of entries all over the log.
+// GetLog measures LogStore.GetLog with indexes that are scattered over the whole log.
 func GetLog(b *testing.B, store raft.LogStore) {
 	fill(b, store)
 	index := uint64(1)

@@ -42,8 +42,8 @@ func writeList(w io.Writer, cases []testCase) error {
 	return err
 }
 
-// writeTables prints the results, details and ratios of the cases. The ratios compare the peer or entrant that is
-// named by of with every other entrant.
+// writeTables prints the results, details and ratios of the cases. The argument of names the peer or entrant that the
+// ratios compare with every other entrant.
 func writeTables(w io.Writer, cases []testCase, res *results, of string) error {
 	var b strings.Builder
 	s := res.setting
@@ -173,8 +173,7 @@ func detailTable(cases []testCase, res *results) table {
 	return t.withoutEmptyColumns()
 }
 
-// ratioTable returns a table of the median per-round ratios between the entrants that have the name of and all other
-// entrants.
+// ratioTable returns a table of the median per-round ratios for the pairs of entrants in each case.
 func ratioTable(cases []testCase, res *results, main metric, of string) table {
 	metrics := []metric{{"p99", "p99"}, {"cpu", "CPU"}, {"rss", "Peak memory"}, {"data", "Data"}, {"flushes", "Flushes"}}
 	head := []string{"Case", "Entrant", "Divided by", "Result", "Lowest", "Highest"}
@@ -206,8 +205,8 @@ func ratioTable(cases []testCase, res *results, main metric, of string) table {
 	return t.withoutEmptyColumns()
 }
 
-// pairs pairs each entrant that has the name of with each entrant that does not. Two checkouts of this library are
-// paired only where they use the same store, transport and method.
+// pairs returns the entrants to compare. The first of a pair matches the given peer or entrant name, and the second
+// does not. Two checkouts of this library are paired only where they use the same store, transport and method.
 func (c testCase) pairs(of string) [][2]entrant {
 	var all [][2]entrant
 	for _, a := range c.entrants {

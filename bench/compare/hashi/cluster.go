@@ -183,7 +183,7 @@ func (c *cluster) lead() error {
 		if first.leads() {
 			return true, nil
 		}
-		// A transfer that fails is tried again.
+		// The errors of transfers are ignored, because the next poll tries again.
 		_, id := first.raft.LeaderWithID()
 		for _, n := range c.nodes[1:] {
 			if n.Server.ID == id && n.leads() {

@@ -52,7 +52,7 @@ func Measure(open Open, f load.Flags) (_ load.Metrics, err error) {
 	workload := workloads[f.Workload]
 	switch {
 	case f.Nodes < 1 || f.Groups < 0:
-		return nil, fmt.Errorf("-nodes %d -groups %d: both must be at least 1", f.Nodes, f.Groups)
+		return nil, fmt.Errorf("-nodes %d -groups %d: -nodes must be positive, and -groups must not be negative", f.Nodes, f.Groups)
 	case workload == nil:
 		return nil, fmt.Errorf("workload %q: %w", f.Workload, load.ErrUnsupported)
 	case f.Transport != "" || f.Entries != 0 || f.Flush != 0 || f.Memory != 0:

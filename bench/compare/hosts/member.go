@@ -50,7 +50,8 @@ func (l *local) arrange(leaders []int) (bool, error) {
 	return slices.Equal(seen, leaders), err
 }
 
-// Report implements [load.Remote]. Of the usage it reports only the flushes, because the rest belongs to the process.
+// Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and memory are counted
+// once for each process.
 func (l *local) Report() (load.Report, error) {
 	return load.Report{State: load.CombinedState(l.machines), Usage: load.Usage{Flushes: l.Flushes()}}, nil
 }

@@ -58,7 +58,7 @@ func TestChildFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := c.Stop(); err == nil {
-		t.Error("a child that failed was stopped without an error")
+		t.Error("Stop returned no error although the child failed")
 	}
 }
 
@@ -66,6 +66,6 @@ func TestChildFails(t *testing.T) {
 func TestChildStartsNone(t *testing.T) {
 	t.Setenv(childEnv, "1")
 	if c, err := StartChild(noTest); err == nil {
-		t.Errorf("a child started another: %v", c.Stop())
+		t.Errorf("StartChild succeeded in a child (Stop returned %v)", c.Stop())
 	}
 }

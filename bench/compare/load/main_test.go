@@ -35,7 +35,7 @@ func TestRun(t *testing.T) {
 		var stdout, stderr strings.Builder
 		status := run(strings.Fields(tt.args), &stdout, &stderr, workloads)
 		if status != tt.status || strings.TrimSpace(stdout.String()) != tt.stdout || !strings.Contains(stderr.String(), tt.stderr) {
-			t.Errorf("%s: status %d, output %q, errors %q", tt.args, status, &stdout, &stderr)
+			t.Errorf("got the exit status %d, the output %q and the errors %q, want %+v", status, &stdout, &stderr, tt)
 		}
 	}
 	want := Flags{
@@ -56,7 +56,7 @@ func TestRunWritesProfiles(t *testing.T) {
 		"write": func(f Flags) (Metrics, error) { return Write(newFake(1), f.Options()) },
 	})
 	if status != 0 {
-		t.Fatalf("status %d: %s", status, &stderr)
+		t.Fatalf("the peer exited with status %d: %s", status, &stderr)
 	}
 	for _, name := range []string{cpu, mem} {
 		if info, err := os.Stat(name); err != nil || info.Size() == 0 {

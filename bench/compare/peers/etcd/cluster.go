@@ -31,7 +31,7 @@ func newCluster(dir string, members int, distributed bool) (*cluster, error) {
 	return c, nil
 }
 
-// make makes the nodes and returns their addresses.
+// make creates the nodes and returns their addresses by node ID.
 func (c *cluster) make(dir string, members uint64, distributed bool) (map[uint64]string, error) {
 	addresses := make(map[uint64]string)
 	for id := uint64(1); id <= members; id++ {

@@ -23,8 +23,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// Each kind of workload ends with nodes that agree, and only writes are flushed. A client count that is odd leaves a
-// batch that never fills.
+// Writes and reads succeed in one process and in three, and reads cause no flush. The odd number of clients checks that
+// a run ends even if its last batch never fills.
 func TestMeasure(t *testing.T) {
 	for _, f := range []load.Flags{
 		{Workload: "write", Processes: 1, Clients: 1, Size: 256},

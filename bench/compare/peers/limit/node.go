@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A node holds the state that the leader and the followers have alike.
+// A node holds the disk and the state machines of the leader or of a follower.
 type node struct {
 	spec
 	disk     *disk
@@ -23,7 +23,8 @@ func newNode(s spec) (*node, error) {
 	return &node{s, d, make([]load.Machine, s.Groups)}, nil
 }
 
-// Report implements [load.Remote]. Of the usage it reports only the flushes, because the rest belongs to the process.
+// Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and memory are counted
+// once for each process.
 func (n *node) Report() (load.Report, error) {
 	return load.Report{State: load.CombinedState(n.machines), Usage: load.Usage{Flushes: n.disk.flushes.Load()}}, nil
 }
