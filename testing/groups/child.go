@@ -10,7 +10,6 @@ import (
 	"io"
 	"log"
 	"net"
-	"net/rpc"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -25,6 +24,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/testkit/blackhole"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftgroups"
@@ -53,7 +53,8 @@ type Child struct {
 	counters []counter
 }
 
-// serveIfChild runs a host until the parent ends, or raftctl, and exits. In the parent it does nothing.
+// serveIfChild does nothing in the parent process. In a child process it runs raftctl, or runs a host until the parent
+// ends, and then exits.
 func serveIfChild() {
 	if os.Getenv(raftctlVariable) != "" {
 		os.Exit(raftadmin.Main(os.Args[1:]))
@@ -62,16 +63,13 @@ func serveIfChild() {
 	if json.Unmarshal([]byte(os.Getenv(childVariable)), &c.childConfig) != nil {
 		return
 	}
-	if err := errors.Join(c.start(), rpc.Register(c)); err != nil {
+	if err := c.start(); err != nil {
 		log.Fatal(err)
 	}
-	rpc.ServeConn(pipes{os.Stdin, os.Stdout})
+	if err := child.ServeRPC(c); err != nil {
+		log.Fatal(err)
+	}
 	os.Exit(0)
-}
-
-type pipes struct {
-	io.Reader
-	io.WriteCloser
 }
 
 type tcp struct {
@@ -114,7 +112,7 @@ func (c *Child) start() error {
 
 // sharedLog opens a host whose groups take snapshots often enough for a run of minutes to send some.
 func (c *Child) sharedLog() (opener, error) {
-	var disk vfs.FS // nil: that of raftgroups.Open
+	var disk vfs.FS // nil selects the real file system
 	if c.MayFill {
 		disk = fillableDisk{vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, c.Dir, &c.isFull}
 	}
@@ -126,7 +124,8 @@ func (c *Child) sharedLog() (opener, error) {
 	return c.host.Open, err
 }
 
-// separateLogs shares transport and heartbeats as a host does, so that only the logs differ.
+// separateLogs gives each group a log of its own. The groups share the transport and the heartbeats as on a host, so
+// that a comparison measures only the logs.
 func (c *Child) separateLogs() (opener, error) {
 	network := raft.NewNetworkTransport(c.network, 0, c.Silence, nil)
 	hosts, err := network.Group("")
@@ -146,7 +145,7 @@ func (c *Child) separateLogs() (opener, error) {
 	}, err
 }
 
-// forEach calls do for 0 to n-1, 64 at a time, until one fails.
+// forEach calls do for 0 to n-1, 64 at a time, until a call fails.
 func forEach(n int, do func(int) error) error {
 	ctx, fail := context.WithCancelCause(context.Background())
 	defer fail(nil)
@@ -188,13 +187,13 @@ type Operation struct {
 	Group   int
 	Writes  bool
 	Timeout time.Duration
-	Bytes   int // of the command
+	Bytes   int // the size of the command
 }
 
 // noEffect is the result of an increment that has certainly not happened.
 const noEffect = -1
 
-// Do carries out an operation, and returns the counter's value after it.
+// Do performs an operation, and returns the counter's value after the operation.
 func (c *Child) Do(op Operation, value *int64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), op.Timeout)
 	defer cancel()
@@ -238,10 +237,10 @@ func (c *Child) Write(_ bool, total *int64) error {
 	return nil
 }
 
-// Idle waits, and describes what the process uses meanwhile.
+// Idle waits, and reports the processor time, the descriptors and the memory that the idle process uses.
 func (c *Child) Idle(_ bool, report *string) error {
 	for range 4 {
-		debug.FreeOSMemory() // the runtime does so by itself within minutes; each collection halves idle stacks
+		debug.FreeOSMemory() // the runtime would free this memory within minutes; each collection halves idle stacks
 	}
 	defer c.profile()()
 	var memory runtime.MemStats
@@ -261,11 +260,11 @@ func (c *Child) Idle(_ bool, report *string) error {
 
 func processorTime() time.Duration {
 	var usage syscall.Rusage
-	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for bad arguments
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // Getrusage fails only for bad arguments
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// profile begins the profiles of the first host, if they are wanted, and returns the function that ends them.
+// profile starts profiling if -profile is set and this is the first host. It returns the function that stops profiling.
 func (c *Child) profile() (end func()) {
 	if c.Profile == "" || c.Address != c.Hosts[0] {
 		return func() {}

@@ -13,11 +13,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
 // cluster is the parent's view of the three hosts.
@@ -30,16 +30,15 @@ type cluster struct {
 
 // process is the parent's handle on one host. Any goroutine may use call.
 type process struct {
+	child.Server
 	config childConfig
-	cmd    *exec.Cmd // nil while the host is down
-	client atomic.Pointer[rpc.Client]
 }
 
 func startCluster(o options, dir string, out io.Writer) (*cluster, error) {
 	c := &cluster{options: o, out: out, histories: make([]history, o.Groups)}
 	var hosts []string
 	for i := range c.processes {
-		// With a loopback address of its own no other program takes the port of a host that is down.
+		// Each host gets a loopback address of its own, so that no other program takes its port while the host is down.
 		free, err := net.Listen("tcp", fmt.Sprintf("127.77.%d.%d:0", rand.IntN(256), i+1))
 		if err != nil {
 			return c, err
@@ -50,6 +49,7 @@ func startCluster(o options, dir string, out io.Writer) (*cluster, error) {
 	for i := range c.processes {
 		id := fmt.Sprint("h", i+1)
 		c.processes[i].config = childConfig{o, id, filepath.Join(dir, id), hosts[i], hosts}
+		c.processes[i].LogPath = filepath.Join(dir, id+".log")
 	}
 	if err := c.heal(); err != nil {
 		return c, err
@@ -57,7 +57,7 @@ func startCluster(o options, dir string, out io.Writer) (*cluster, error) {
 	return c, c.awaitGroups()
 }
 
-func (c *cluster) stop() { _ = c.each((*process).kill) }
+func (c *cluster) stop() { _ = c.each((*process).Kill) }
 
 // each calls do for all processes at the same time.
 func (c *cluster) each(do func(*process) error) error {
@@ -67,7 +67,7 @@ func (c *cluster) each(do func(*process) error) error {
 // heal ends all faults, and waits until each host has opened its groups.
 func (c *cluster) heal() error {
 	return c.each(func(p *process) error {
-		if p.cmd == nil {
+		if p.Current() == nil {
 			if err := p.start(); err != nil {
 				return err
 			}
@@ -79,7 +79,7 @@ func (c *cluster) heal() error {
 // stuckAfter is how long a group may take to work again when all faults are over.
 const stuckAfter = 2 * time.Minute
 
-// awaitGroups waits until each group has taken a write, and a read on every host.
+// awaitGroups waits until each group has committed a write, and has served a read on every host.
 func (c *cluster) awaitGroups() error {
 	return forEach(c.Groups, func(g int) error {
 		deadline := time.Now().Add(stuckAfter)
@@ -98,10 +98,10 @@ func (c *cluster) awaitGroups() error {
 
 // isFatal reports whether an operation on a running host must not be repeated after an error.
 func isFatal(err error) bool {
-	return errors.Is(err, errNotLinearizable) || errors.Is(err, errHangs) || errors.Is(err, rpc.ErrShutdown)
+	return errors.Is(err, errNotLinearizable) || errors.Is(err, child.ErrHangs) || errors.Is(err, rpc.ErrShutdown)
 }
 
-// operate carries out an operation on a host, and checks its result against the group's history.
+// operate performs an operation on a host, and checks its result against the group's history.
 func (c *cluster) operate(p *process, op Operation) error {
 	h := &c.histories[op.Group]
 	floor := h.begin(op.Writes)
@@ -115,37 +115,18 @@ func (c *cluster) operate(p *process, op Operation) error {
 func (p *process) start() error {
 	self, selfErr := os.Executable()
 	config, configErr := json.Marshal(p.config)
-	logFile, err := os.OpenFile(p.config.Dir+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
+	if err := errors.Join(selfErr, configErr); err != nil {
 		return err
 	}
-	defer logFile.Close()
 	cmd := exec.Command(self)
-	cmd.Env, cmd.Stderr = append(os.Environ(), childVariable+"="+string(config)), logFile
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	in, inErr := cmd.StdinPipe()
-	out, outErr := cmd.StdoutPipe()
-	if err := errors.Join(selfErr, configErr, inErr, outErr); err != nil {
-		return err
-	}
-	p.client.Store(rpc.NewClient(pipes{out, in}))
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	p.cmd = cmd
-	return nil
+	cmd.Env = append(os.Environ(), childVariable+"="+string(config))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a call that hangs must not keep the host alive
+	return p.StartRPC(p.config.ID, cmd)
 }
 
-var errHangs = errors.New("the call does not return")
-
-// call calls a method of the process's Child. It gives up long after any timeout of the child's own has passed.
+// call calls a method of the process's Child. The timeout is far longer than any timeout within the child.
 func (p *process) call(method string, args, reply any) error {
-	select {
-	case c := <-p.client.Load().Go("Child."+method, args, reply, make(chan *rpc.Call, 1)).Done:
-		return c.Error
-	case <-time.After(2*stuckAfter + p.config.Time):
-		return fmt.Errorf("%s on %s: %w", method, p.config.ID, errHangs)
-	}
+	return p.Call(method, args, reply, 2*stuckAfter+p.config.Time)
 }
 
 func (p *process) leaders() (leaders []raft.LeaderInfo, err error) {
@@ -153,20 +134,6 @@ func (p *process) leaders() (leaders []raft.LeaderInfo, err error) {
 	return leaders, err
 }
 
-// kill ends the process, and fails if that had ended by itself.
-func (p *process) kill() error {
-	cmd := p.cmd
-	if cmd == nil {
-		return nil
-	}
-	p.cmd = nil
-	_ = cmd.Process.Kill()
-	if err := cmd.Wait(); cmd.ProcessState.Exited() {
-		return fmt.Errorf("%s has ended by itself: %v", p.config.ID, err)
-	}
-	return nil
-}
-
 func (p *process) cut() error    { return p.call("Trouble", Trouble{IsCut: true}, nil) }
-func (p *process) pause() error  { return p.cmd.Process.Signal(syscall.SIGSTOP) }
-func (p *process) resume() error { return p.cmd.Process.Signal(syscall.SIGCONT) }
+func (p *process) pause() error  { return p.Signal(syscall.SIGSTOP) }
+func (p *process) resume() error { return p.Signal(syscall.SIGCONT) }

@@ -10,24 +10,24 @@ import (
 	"time"
 )
 
-// This file measures what one host in trouble costs the others in memory.
+// This file measures how much memory the healthy hosts spend on one faulty host.
 
 const (
 	heapEntry   = 64 << 10
-	heapBudgets = 3 // how many times the budget is written during each trouble
+	heapBudgets = 3 // during each fault, the clients write this many times the memory budget
 )
 
-// heap lets the last host be down and return, have a full disk, and be behind a slow line, while the others take writes.
-// It fails if their heap grows by twice the budget before that host has caught up.
+// heap gives the last host three faults in turn, while the other hosts take writes: a restart, a full disk and a slow
+// network. The scenario fails if the heap of another host grows by twice the budget before the last host has caught up.
 func (c *cluster) heap() error {
 	victim := &c.processes[len(c.processes)-1]
 	for _, trouble := range []struct {
 		name  string
 		begin func() error
 	}{
-		{"returns", victim.kill},
+		{"is down and restarts", victim.Kill},
 		{"has a full disk", func() error { return victim.call("Trouble", Trouble{IsFull: true}, nil) }},
-		{"is behind a slow line", func() error { return victim.call("Trouble", Trouble{ReadRate: c.Budget / 16}, nil) }},
+		{"has a slow network", func() error { return victim.call("Trouble", Trouble{ReadRate: c.Budget / 16}, nil) }},
 	} {
 		grown, err := c.heapGrowth(func() error {
 			if err := trouble.begin(); err != nil {
@@ -39,15 +39,15 @@ func (c *cluster) heap() error {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(c.out, "heap: while a host %s, that of another grows by at most %.1f MiB\n", trouble.name, float64(grown)/(1<<20))
+		fmt.Fprintf(c.out, "heap: while one host %s, the heap of another host grows by at most %.1f MiB\n", trouble.name, float64(grown)/(1<<20))
 		if grown >= 2*int64(c.Budget) {
-			return fmt.Errorf("that is twice the budget of %d bytes", c.Budget)
+			return fmt.Errorf("the heap has grown by %d bytes, at least twice the budget of %d bytes", grown, c.Budget)
 		}
 	}
 	return nil
 }
 
-// heapGrowth returns by how much the live heap of the first two hosts has grown at its highest, while do ran.
+// heapGrowth runs do, and returns the largest growth of the live heap on the first two hosts during that time.
 func (c *cluster) heapGrowth(do func() error) (int64, error) {
 	var before [2]int64
 	var grown int64

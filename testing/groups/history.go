@@ -13,13 +13,14 @@ var (
 	errRefused         = errors.New("the increment was refused")
 )
 
-// history checks the operations on one counter for linearizability while they happen. Each result names its place in the
-// order of operations, so no search is needed: a result must not lie before one that was returned before its operation
-// began, no two increments return the same, and the counter never exceeds the increments that may have happened.
+// history checks the operations on one counter for linearizability while they happen. Each result is the counter's value
+// and so gives the operation's place in the order, which makes a search unnecessary. Three rules must hold: a result is
+// not below any result that was returned before the operation began, no two increments return the same value, and the
+// counter never exceeds the number of increments that may have happened.
 type history struct {
 	mu       sync.Mutex
-	highest  int64 // of the results so far
-	possible int64 // increments that have begun and were not refused
+	highest  int64 // the highest result so far
+	possible int64 // the number of increments that have begun and were not refused
 	returned map[int64]bool
 }
 
@@ -34,7 +35,7 @@ func (h *history) begin(writes bool) (floor int64) {
 	return h.highest + 1
 }
 
-// end checks the result of an operation. An operation with an unknown outcome has no end.
+// end checks the result of an operation. It is not called for an operation with an unknown outcome.
 func (h *history) end(writes bool, floor, value int64) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

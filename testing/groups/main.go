@@ -1,6 +1,6 @@
 //go:build linux
 
-// Groups runs three processes of package raftgroups on the loopback interface, and measures or harasses them:
+// Groups runs three processes of package raftgroups on the loopback interface, and measures them or injects faults:
 //
 //	go run ./testing/groups -groups 10000 idle
 //	go run ./testing/groups -groups 1000 write kill cut starve
@@ -11,12 +11,12 @@
 // The scenarios run in the order given, on the same cluster:
 //
 //	idle    processor time, memory and descriptors of each process
-//	write   writes a second of 1,000 clients
-//	kill    how long the groups of a killed process have no leader, and who leads them then
+//	write   the writes per second that 1,000 clients achieve
+//	kill    how long the groups of a killed process have no leader, and which hosts lead them afterwards
 //	cut     the same for a process whose network is cut
-//	starve  how many groups change their term while the processes hardly run; fails at one in a hundred
+//	starve  how many groups change their term while the processes get almost no CPU time; fails at 1 % of the groups
 //	faults  kills, stops and cuts under load; fails if a group is not linearizable, a call hangs, or a group is stuck afterwards
-//	heap    what a host that returns, has a full disk or a slow line adds to the heap of the others; fails at twice the budget
+//	heap    how much the heap of the other hosts grows when one host restarts, has a full disk or a slow network; fails at twice the budget
 //	rolling restarts each host under load when raftctl status -restart allows it; fails if a write fails or the leaders do not spread
 package main
 
@@ -47,7 +47,7 @@ type options struct {
 var scenarios = map[string]func(*cluster) error{
 	"idle":    (*cluster).idle,
 	"write":   (*cluster).write,
-	"kill":    func(c *cluster) error { return c.failover("kill", (*process).kill) },
+	"kill":    func(c *cluster) error { return c.failover("kill", (*process).Kill) },
 	"cut":     func(c *cluster) error { return c.failover("cut", (*process).cut) },
 	"starve":  (*cluster).starve,
 	"faults":  (*cluster).faults,
@@ -78,11 +78,11 @@ func main() {
 func run(o options, dir string, names []string, out io.Writer) error {
 	for _, name := range names {
 		if scenarios[name] == nil {
-			return fmt.Errorf("no scenario %q: see go doc ./testing/groups", name)
+			return fmt.Errorf("there is no scenario %q: see go doc ./testing/groups", name)
 		}
 	}
 	if o.MayFill = slices.Contains(names, "heap"); o.Separate && (o.MayFill || slices.Contains(names, "rolling")) {
-		return errors.New("heap and rolling need hosts: leave out -separate")
+		return errors.New("the scenarios heap and rolling need the shared log: leave out -separate")
 	}
 	began := time.Now()
 	c, err := startCluster(o, dir, out)

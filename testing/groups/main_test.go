@@ -47,7 +47,7 @@ func TestHistory(t *testing.T) {
 			floor = h.begin(tt.writes)
 		}
 		if err := h.end(tt.writes, floor, tt.value); errors.Is(err, errNotLinearizable) == tt.isCorrect {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: the history returned %v, want linearizable = %t", tt.name, err, tt.isCorrect)
 		}
 	}
 }

@@ -25,7 +25,8 @@ const (
 	// balanceSilences is the time that the leaders get to spread again: a minute with the default Silence.
 	balanceSilences = 20
 
-	// The limits for evenGroups or more groups. A hash spreads fewer groups less evenly.
+	// With evenGroups or more groups, each host's share of the leaders and the time of raftctl status have these limits.
+	// Fewer groups are not checked, because the hash that places leaders spreads them less evenly.
 	evenGroups         = 1000
 	minShare, maxShare = 0.28, 0.39
 	statusLimit        = 3 * time.Second
@@ -60,22 +61,22 @@ func (c *cluster) rolling() error {
 	stop()
 	clients.Wait()
 	if err = errors.Join(append(failures, err)...); err == nil {
-		fmt.Fprintf(c.out, "rolling: none of %d writes has failed\n", writes.Load())
+		fmt.Fprintf(c.out, "rolling: all %d writes have succeeded\n", writes.Load())
 	}
 	return err
 }
 
-// restart waits until raftctl allows it, and closes and starts a host.
+// restart waits until raftctl status -restart allows the restart of a host, and then closes and starts the host.
 func (c *cluster) restart(p *process, serving sync.Locker) error {
 	if _, err := c.awaitRaftctl("status", "-restart", p.config.ID); err != nil {
 		return err
 	}
 	serving.Lock()
 	defer serving.Unlock()
-	return errors.Join(p.call("Close", true, nil), p.kill(), c.heal())
+	return errors.Join(p.call("Close", true, nil), p.Kill(), c.heal())
 }
 
-// awaitRaftctl repeats a command on all hosts until it exits with 0, and returns how long that run took.
+// awaitRaftctl repeats a command on all hosts until the command exits with 0, and returns how long that run took.
 func (c *cluster) awaitRaftctl(args ...string) (time.Duration, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -104,14 +105,14 @@ func (c *cluster) checkSpread() error {
 	for _, leader := range leaders {
 		leads[leader.ID]++
 	}
-	fmt.Fprintf(c.out, "rolling: %v after the last restart the hosts lead %v; raftctl status takes %v\n", balanceSilences*c.Silence, leads, took.Round(time.Millisecond))
+	fmt.Fprintf(c.out, "rolling: %v after the last restart the number of groups that each host leads is %v; raftctl status takes %v\n", balanceSilences*c.Silence, leads, took.Round(time.Millisecond))
 	if c.Groups < evenGroups {
 		return nil
 	}
 	for i := range c.processes {
 		id := c.processes[i].config.ID
 		if share := float64(leads[raft.ServerID(id)]) / float64(c.Groups); share < minShare || share > maxShare {
-			return fmt.Errorf("%s leads %.0f %% of the groups", id, 100*share)
+			return fmt.Errorf("%s leads %.0f %% of the groups, want %.0f to %.0f %%", id, 100*share, 100*minShare, 100*maxShare)
 		}
 	}
 	if took > statusLimit {

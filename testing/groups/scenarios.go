@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
 func (c *cluster) idle() error {
@@ -36,7 +37,7 @@ func (c *cluster) write() error {
 	for g := range c.histories {
 		c.histories[g].possible += total.Load() + clients // these writes were not counted by group
 	}
-	fmt.Fprintf(c.out, "write: %.0f a second by %d clients\n", float64(total.Load())/c.Time.Seconds(), clients)
+	fmt.Fprintf(c.out, "write: %.0f writes a second by %d clients\n", float64(total.Load())/c.Time.Seconds(), clients)
 	return err
 }
 
@@ -56,7 +57,7 @@ func (c *cluster) failover(name string, fault func(*process) error) error {
 	after := before
 	for err = fault(&c.processes[i]); err == nil && slices.ContainsFunc(after, func(l raft.LeaderInfo) bool { return l.ID == victim || l.ID == "" }); {
 		if time.Since(began) > stuckAfter {
-			return errors.New("some groups get no new leader")
+			return errors.New("some groups still have no new leader after the fault")
 		}
 		time.Sleep(c.Silence / 3)
 		after, err = witness.leaders()
@@ -73,13 +74,13 @@ func (c *cluster) failover(name string, fault func(*process) error) error {
 		}
 	}
 	if slices.Sort(waits); len(waits) > 0 {
-		fmt.Fprintf(c.out, "%s: of %d groups half have a new leader after %v, all after %v: %v\n", name, len(waits), waits[len(waits)/2], waits[len(waits)-1], successors)
+		fmt.Fprintf(c.out, "%s: half of %d groups have a new leader after %v, and all after %v; groups per new leader: %v\n", name, len(waits), waits[len(waits)/2], waits[len(waits)-1], successors)
 	}
 	return errors.Join(c.heal(), c.awaitGroups())
 }
 
-// starve stops one process for 6/7 of the time, then all of them, and then all of them without a break, while clients
-// keep some of the groups busy. It fails if one group in a hundred changes its term.
+// starve pauses processes while clients keep some of the groups busy: first one process for 6/7 of the time, then all
+// processes for 6/7 of the time, and then all processes without a break. It fails if 1 % of the groups change their term.
 func (c *cluster) starve() error {
 	_, err := c.underLoad(func(context.Context) error {
 		return errors.Join(c.starveSome(1, c.Silence/5), c.starveSome(3, c.Silence/5), c.starveSome(3, c.Time))
@@ -87,7 +88,7 @@ func (c *cluster) starve() error {
 	return err
 }
 
-// starveSome stops each of the first processes again and again, and lets it run only for moments in between.
+// starveSome repeatedly pauses the given number of processes, and lets each run only for moments in between.
 func (c *cluster) starveSome(processes int, stopped time.Duration) error {
 	before, beforeErr := c.processes[0].leaders()
 	starveErr := forEach(processes, func(i int) (err error) {
@@ -99,7 +100,7 @@ func (c *cluster) starveSome(processes int, stopped time.Duration) error {
 		}
 		return err
 	})
-	time.Sleep(2 * c.Silence) // elections that the starvation has caused take place
+	time.Sleep(2 * c.Silence) // wait for any elections that the pauses have caused
 	after, afterErr := c.processes[0].leaders()
 	if err := errors.Join(beforeErr, starveErr, afterErr); err != nil {
 		return err
@@ -117,9 +118,9 @@ func (c *cluster) starveSome(processes int, stopped time.Duration) error {
 	return nil
 }
 
-// faults harasses one process at a time, and sometimes two, while clients use all groups on all hosts.
+// faults kills, pauses or cuts off one process at a time, and sometimes two, while clients use all groups on all hosts.
 func (c *cluster) faults() error {
-	kinds, faults := []func(*process) error{(*process).kill, (*process).pause, (*process).cut}, 0
+	kinds, faults := []func(*process) error{(*process).Kill, (*process).pause, (*process).cut}, 0
 	operations, err := c.underLoad(func(ctx context.Context) (err error) {
 		for end := time.Now().Add(c.Time); err == nil && ctx.Err() == nil && (time.Now().Before(end) || faults < len(kinds)); {
 			for _, i := range rand.Perm(len(c.processes))[:1+rand.IntN(5)/4] {
@@ -154,7 +155,7 @@ func (c *cluster) underLoad(do func(context.Context) error) (int64, error) {
 				g := rand.IntN(1 + rand.IntN(1+rand.IntN(c.Groups))) // some groups are busy, and many idle
 				if err := c.operate(&c.processes[i%len(c.processes)], Operation{Group: g, Writes: rand.IntN(3) > 0, Timeout: c.Silence / 3}); err == nil {
 					operations.Add(1)
-				} else if errors.Is(err, errNotLinearizable) || errors.Is(err, errHangs) {
+				} else if errors.Is(err, errNotLinearizable) || errors.Is(err, child.ErrHangs) {
 					failures[i] = fmt.Errorf("group %d: %w", g, err)
 					stop()
 				}

@@ -14,11 +14,11 @@ import (
 
 // This file has the faults that a host injects into itself.
 
-// Trouble is the faults of a host. The zero value has none.
+// Trouble lists the faults of a host. The zero value means no fault.
 type Trouble struct {
-	IsCut    bool // from the network
-	IsFull   bool // needs options.MayFill
-	ReadRate int  // bytes a second for all accepted connections together
+	IsCut    bool // the host is cut off from the network
+	IsFull   bool // the disk is full; this needs options.MayFill
+	ReadRate int  // the bytes per second that all accepted connections may read together
 }
 
 // Trouble sets the host's faults.
@@ -85,7 +85,8 @@ type fillableFile struct {
 	isFull *atomic.Bool
 }
 
-// refuses lets small writes pass, as the reserve for votes does on a disk that is really full.
+// refuses reports whether a write fails with ENOSPC. Small writes succeed, as they do on a real full disk thanks to the
+// space that is reserved for votes.
 func (f fillableFile) refuses(p []byte) bool { return f.isFull.Load() && len(p) >= heapEntry }
 
 func (f fillableFile) Write(p []byte) (int, error) {

@@ -1,8 +1,8 @@
 //go:build unix
 
-// Package child drives the clusters of processes of testing/suites/interop and testing/suites/process. A [Server] is started,
-// signaled, stopped and killed, and has a log; a [Monitor] polls servers and waits for conditions; [FreeAddr]
-// reserves ports. Every process ends with the driver that started it, however the driver ends.
+// Package child supervises the child processes of tests. A [Server] is started, called, signaled, stopped and killed, and
+// has a log; a [Monitor] polls servers and waits for conditions; [FreeAddr] reserves ports. The driver is the test or
+// program that starts the processes. Every process ends with its driver, however the driver ends.
 package child
 
 import (
@@ -16,18 +16,20 @@ import (
 // A Child is one run of a process. Its methods may be called from any goroutine.
 type Child struct {
 	cmd    *exec.Cmd
-	stdin  io.Closer
+	stdin  io.WriteCloser
 	killed atomic.Bool
 	exited chan struct{} // closed when the process is gone and cmd.ProcessState is set
 }
 
-// Start starts cmd in a process group of its own, so that a signal from the
-// terminal is the driver's alone. Standard input is a pipe that ends with the
-// driver, however that ends: cmd must stop at its end. A process that is stopped by
-// a signal then ends too, because the system sends SIGHUP and SIGCONT to stopped
-// process groups that have lost their parent.
+// Start starts cmd in a process group of its own, so that a signal from the terminal reaches only the driver. The
+// standard input of cmd is a pipe that closes when the driver ends, and cmd must exit at the end of its input. A process
+// that a signal has stopped also ends with the driver, because the system sends SIGHUP and SIGCONT to stopped process
+// groups that have lost their parent.
 func Start(cmd *exec.Cmd) (*Child, error) {
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if cmd.SysProcAttr == nil {
+		cmd.SysProcAttr = new(syscall.SysProcAttr)
+	}
+	cmd.SysProcAttr.Setpgid = true
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err
@@ -41,30 +43,28 @@ func Start(cmd *exec.Cmd) (*Child, error) {
 }
 
 func (c *Child) wait() {
-	_ = c.cmd.Wait() // the ProcessState tells more
+	_ = c.cmd.Wait() // cmd.ProcessState records how the process ended
 	close(c.exited)
 }
 
-// Pid is the process's ID. It may belong to another process once this one is gone.
+// Pid returns the ID of the process. After the process has exited, the system may give the ID to another process.
 func (c *Child) Pid() int { return c.cmd.Process.Pid }
 
-// Signal sends a signal. It fails if the process is gone.
+// Signal sends a signal to the process, and fails if the process has exited.
 func (c *Child) Signal(s os.Signal) error { return c.cmd.Process.Signal(s) }
 
-// Kill ends the process with SIGKILL and waits until it is gone. It may be called
-// again.
+// Kill ends the process with SIGKILL and waits until the process has exited. Kill may be called more than once.
 func (c *Child) Kill() {
 	c.killed.Store(true)
-	_ = c.cmd.Process.Kill() // fails only if it is gone
+	_ = c.cmd.Process.Kill() // Kill fails only if the process has exited already
 	_ = c.stdin.Close()
 	<-c.exited
 }
 
-// Exited is closed when the process is gone.
+// Exited returns a channel that is closed when the process has exited.
 func (c *Child) Exited() <-chan struct{} { return c.exited }
 
-// Crashed returns how the process ended if it did so before Kill made it, else
-// nil.
+// Crashed returns the exit state of a process that has ended for any reason other than Kill. It returns nil otherwise.
 func (c *Child) Crashed() *os.ProcessState {
 	select {
 	case <-c.exited:

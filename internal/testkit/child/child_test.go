@@ -28,7 +28,7 @@ func (c *Child) await(t *testing.T) {
 	select {
 	case <-c.Exited():
 	case <-time.After(patience):
-		t.Fatal("the process lives on")
+		t.Fatal("the process has not exited")
 	}
 }
 
@@ -40,7 +40,7 @@ func TestKill(t *testing.T) {
 	c.Kill()
 	c.Kill()
 	if how := c.Crashed(); how != nil {
-		t.Errorf("was killed, and is said to have crashed: %v", how)
+		t.Errorf("Crashed returned %v for a killed process, want nil", how)
 	}
 	if err := c.Signal(syscall.SIGCONT); err == nil {
 		t.Error("a signal reached a process that is gone")
@@ -61,23 +61,23 @@ func TestCrashed(t *testing.T) {
 	}
 }
 
-// TestCrashedBeforeKill holds that Kill does not hide how a process had ended.
+// Crashed still reports a crash after Kill has been called on the crashed process.
 func TestCrashedBeforeKill(t *testing.T) {
 	c := start(t, "sh", "-c", "exit 3")
 	c.await(t)
 	c.Kill()
 	if c.Crashed() == nil {
-		t.Error("the crash is hidden")
+		t.Error("Crashed returned nil after Kill, although the process had crashed before")
 	}
 }
 
 func TestStartFails(t *testing.T) {
 	if _, err := Start(exec.Command("/nowhere")); err == nil {
-		t.Error("no error")
+		t.Error("Start of a missing program returned no error")
 	}
 }
 
-// TestDiesWithDriver kills a driver whose child waits for input, or is stopped.
+// A child process ends when its driver is killed, whether the child is waiting for input or stopped by a signal.
 func TestDiesWithDriver(t *testing.T) {
 	const variable = "CHILD_TEST_DRIVER"
 	if signal, is := os.LookupEnv(variable); is {
@@ -102,7 +102,7 @@ func TestDiesWithDriver(t *testing.T) {
 			var said [64]byte
 			n, err := r.Read(said[:])
 			if err != nil || string(said[:n]) != ready {
-				t.Fatalf("the driver says %q, %v", said[:n], err)
+				t.Fatalf("the driver printed %q, %v; want the word ready", said[:n], err)
 			}
 			c.Kill()
 			// The grandchild holds the other end of the pipe for as long as it lives.
@@ -116,7 +116,7 @@ func TestDiesWithDriver(t *testing.T) {
 
 const ready = "ready"
 
-// driver starts a process, sends it a signal, says so, and waits to be killed.
+// driver starts a process, sends it a signal, prints "ready", and waits to be killed.
 func driver(t *testing.T, signal string) {
 	cmd := exec.Command("cat")
 	cmd.Stdout = os.Stdout
@@ -129,7 +129,7 @@ func driver(t *testing.T, signal string) {
 		t.Fatal(err)
 	}
 	if s == syscall.SIGSTOP {
-		// What stops after its driver has died is not continued by anybody.
+		// Wait until the process has stopped: the system would not resume a process that stops after its driver's death.
 		var status syscall.WaitStatus
 		for !status.Stopped() {
 			if _, err := syscall.Wait4(c.Pid(), &status, syscall.WUNTRACED, nil); err != nil && err != syscall.EINTR {

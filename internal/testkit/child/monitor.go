@@ -63,8 +63,8 @@ func (m *Monitor) Watch(ctx context.Context, s *Server, poll func(Poll)) {
 	}
 }
 
-// Await waits until cond holds. It returns an error after timeout, after a failure, or when ctx ends. what
-// describes the condition.
+// Await waits until cond holds. It returns an error after timeout, after a failure, or when ctx ends. The
+// argument what describes the condition for the error.
 func (m *Monitor) Await(ctx context.Context, timeout time.Duration, what string, cond func() bool) error {
 	deadline := time.After(timeout)
 	for !cond() {
@@ -74,7 +74,7 @@ func (m *Monitor) Await(ctx context.Context, timeout time.Duration, what string,
 		case <-m.failed.Done():
 			return m.Failure()
 		case <-deadline:
-			return fmt.Errorf("waited %v in vain until %s\n%s", timeout, what, m.describe())
+			return fmt.Errorf("timed out after %v while waiting until %s\n%s", timeout, what, m.describe())
 		case <-time.After(PollInterval / 2):
 		}
 	}

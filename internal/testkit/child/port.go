@@ -9,18 +9,17 @@ import (
 	"sync"
 )
 
-// reserved are the UDP ports that this process holds. An open one that nothing refers to would be
-// closed by the garbage collector.
+// reserved holds the UDP sockets that reserve ports for this process. Without a reference, the garbage collector would
+// close them.
 var reserved struct {
 	sync.Mutex
 	ports []net.PacketConn
 }
 
-// FreeAddr returns an address of the loopback interface that nobody listens on, for a server
-// that is still to be started. No other call returns it while this process lives, on the whole
-// machine: the UDP port of the same number stays open, which leaves the TCP port to the server.
-// The port is below those that systems give to outgoing connections: a server that is down for
-// a while must get its port back.
+// FreeAddr returns an unused address of the loopback interface for a server that has yet to start. While this process
+// lives, no other call on the machine returns the same address: FreeAddr keeps the UDP port of the same number open, and
+// leaves the TCP port to the server. The port is below the range of outgoing connections, so that a server gets its port
+// back after it has been down.
 func FreeAddr() (string, error) {
 	const first, last = 20000, 32000
 	var err error
@@ -33,8 +32,8 @@ func FreeAddr() (string, error) {
 	return "", fmt.Errorf("no free port: %w", err)
 }
 
-// reserve opens the UDP port of addr for as long as this process lives. It fails if somebody has
-// reserved it, or listens at the TCP port.
+// reserve opens the UDP port of addr for as long as this process lives. It fails if the UDP port or the
+// TCP port is in use.
 func reserve(addr string) error {
 	port, err := net.ListenPacket("udp", addr)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestFreeAddr asks for so many addresses that some would come twice if each were only looked at.
+// FreeAddr never returns an address twice. Without the reservation, some of 500 random ports would repeat.
 func TestFreeAddr(t *testing.T) {
 	given := map[string]bool{}
 	for range 500 {
@@ -16,14 +16,14 @@ func TestFreeAddr(t *testing.T) {
 			t.Fatal(err)
 		}
 		if given[addr] {
-			t.Fatalf("%s came twice", addr)
+			t.Fatalf("FreeAddr returned %s twice", addr)
 		}
 		given[addr] = true
 	}
 	for addr := range given {
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
-			t.Fatalf("a server cannot listen there: %v", err)
+			t.Fatalf("a server cannot listen at a returned address: %v", err)
 		}
 		_ = l.Close()
 	}

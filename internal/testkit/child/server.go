@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/rpc"
 	"os"
 	"os/exec"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,11 +19,13 @@ import (
 type Server struct {
 	LogPath string // receives the standard error of every process
 
+	client atomic.Pointer[rpc.Client] // the connection to the process that StartRPC has started last
+
 	mu       sync.Mutex
-	name     string // of the latest process, for messages
+	name     string // the name of the latest process, for messages
 	live     *Child // nil while the server is down
 	runs     int
-	mayFail  bool // see AllowFailure
+	mayFail  bool // the process may exit with code 1, see AllowFailure
 	failures int
 }
 
@@ -34,7 +38,7 @@ func (s *Server) Start(name string, cmd *exec.Cmd) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.live != nil {
-		return fmt.Errorf("%s runs already", s.name)
+		return fmt.Errorf("%s is already running", s.name)
 	}
 	log, err := os.OpenFile(s.LogPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {

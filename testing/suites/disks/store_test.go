@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net/rpc"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
 )
@@ -135,55 +135,27 @@ func (s *Server) Close(none, *none) error {
 
 // serve answers calls over the standard input and output until they end.
 func serve() {
-	server := rpc.NewServer()
-	if err := server.Register(&Server{}); err != nil {
+	if err := child.ServeRPC(&Server{}); err != nil {
 		panic(err)
 	}
-	server.ServeConn(struct {
-		io.ReadCloser
-		io.Writer
-	}{os.Stdin, os.Stdout})
 }
 
-// A process is a running Server.
-type process struct {
-	*exec.Cmd
-	client *rpc.Client
-}
+// A process is a child process that runs a Server.
+type process struct{ supervisor child.Server }
 
 func startProcess() (*process, error) {
-	p := &process{Cmd: exec.Command(os.Args[0])}
-	p.Env = append(os.Environ(), roleVariable+"="+roleStore)
-	p.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	in, err1 := p.StdinPipe()
-	out, err2 := p.StdoutPipe()
-	if err := errors.Join(err1, err2, p.Start()); err != nil {
-		return nil, err
-	}
-	p.client = rpc.NewClient(struct {
-		io.Reader
-		io.WriteCloser
-	}{out, in})
-	return p, nil
+	p := new(process)
+	p.supervisor.LogPath = os.DevNull
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = append(os.Environ(), roleVariable+"="+roleStore)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return p, p.supervisor.StartRPC(roleStore, cmd)
 }
 
-var errHangs = errors.New("the store does not answer")
-
-// call calls a method of Server.
+// call calls a method of the process's Server.
 func (p *process) call(method string, arg, reply any) error {
-	const timeout = time.Minute
-	call := p.client.Go("Server."+method, arg, reply, make(chan *rpc.Call, 1))
-	select {
-	case <-call.Done:
-		return call.Error
-	case <-time.After(timeout):
-		return errHangs
-	}
+	return p.supervisor.Call(method, arg, reply, time.Minute)
 }
 
-// kill kills the process at once, and waits for it.
-func (p *process) kill() {
-	_ = p.Process.Kill() // fails only if the process has already exited
-	_ = p.client.Close()
-	_ = p.Wait()
-}
+// kill ends the process at once. A process that has crashed before is not an error, since its disk may have failed.
+func (p *process) kill() { _ = p.supervisor.Kill() }
