@@ -1,5 +1,5 @@
 // Package layout finds the Raft logs in a directory, whichever library or service has written them. It takes no lock,
-// changes no file, and links no database.
+// changes no file, and links no database. It also has the paths within the directory of a raftgroups.Host.
 package layout
 
 import (

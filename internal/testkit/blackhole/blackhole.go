@@ -1,4 +1,4 @@
-// Package blackhole lets a test cut a server off from its network, so that neither side is told.
+// Package blackhole lets a test cut a server off from its network, without an error on either side.
 package blackhole
 
 import (

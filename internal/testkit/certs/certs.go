@@ -110,7 +110,7 @@ func ParseAuthority(cert, key []byte) (*Authority, error) {
 	}
 	signer, ok := pair.PrivateKey.(*ecdsa.PrivateKey)
 	if !ok {
-		return nil, errors.New("not the key of an authority made here")
+		return nil, errors.New("the authority's key is not an ECDSA key: create the authority with NewAuthority")
 	}
 	return &Authority{pair.Leaf, signer}, nil
 }

@@ -22,7 +22,7 @@ func (n *diskNode) reach(c *content, w diskWrite) {
 func (n *diskNode) flush() error {
 	for _, w := range n.writes {
 		if len(n.left) == 0 {
-			n.durable.apply(w) // much quicker
+			n.durable.apply(w) // this is much quicker than applying each sector
 			continue
 		}
 		for _, part := range w.sectors() {
@@ -36,7 +36,7 @@ func (n *diskNode) flush() error {
 	return err
 }
 
-// failFlush simulates a sync that fails after storing the sectors that reached chooses.
+// failFlush simulates a sync that fails after storing some sectors. The function reached selects those sectors.
 func (n *diskNode) failFlush(reached Choose) {
 	if n.left == nil {
 		n.left = map[int]leftPage{}
@@ -115,7 +115,7 @@ func (d *Disk) Reload(name string) error {
 		return err
 	}
 	defer f.Close()
-	if f.Sync() != nil { // may be an old error
+	if f.Sync() != nil { // the error may come from an earlier writeback, so retry once
 		if err := f.Sync(); err != nil {
 			return err
 		}

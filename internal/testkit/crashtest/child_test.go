@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// In a child every flush fails, and what was written is in the file.
+// After FailFlushes, Sync fails with the given errno, and the written data still reaches the file.
 func TestFailFlushes(t *testing.T) {
 	for name, number := range map[string]syscall.Errno{"EIO": syscall.EIO, "a full disk": syscall.ENOSPC} {
 		t.Run(name, func(t *testing.T) {
@@ -23,11 +23,11 @@ func TestFailFlushes(t *testing.T) {
 				FailFlushes(t, number)
 				_, err = f.WriteString("written")
 				if synced := f.Sync(); err != nil || !errors.Is(synced, number) {
-					t.Errorf("%v, %v", err, synced)
+					t.Errorf("the write returned %v and Sync %v, want nil and %v", err, synced, number)
 				}
 			})
 			if b, err := os.ReadFile(filepath.Join(dir, "file")); string(b) != "written" {
-				t.Errorf("%q, %v", b, err)
+				t.Errorf("the file contains %q, %v; want the written data", b, err)
 			}
 		})
 	}

@@ -14,8 +14,8 @@ import (
 // Sector is the number of bytes that a disk writes atomically.
 const Sector = 512
 
-// Limit is how many states of one crash a test should try: few, unless the environment variable CRASH_STATES says
-// otherwise. A flag would appear in the tests of everybody who imports package rafttest.
+// Limit returns how many states of one crash a test should try: the value of the environment variable CRASH_STATES, or
+// else the argument. The setting is not a flag, because a flag would appear in every test that imports package hosttest.
 func Limit(few int) int {
 	if limit, _ := strconv.Atoi(os.Getenv("CRASH_STATES")); limit > 0 {
 		return limit

@@ -15,7 +15,7 @@ func (c *content) share() content {
 	return *c
 }
 
-// apply writes or truncates.
+// apply performs a write or a truncation on the content.
 func (c *content) apply(w diskWrite) {
 	if w.cut {
 		c.resize(min(len(c.bytes), int(w.at)))
@@ -26,7 +26,7 @@ func (c *content) apply(w diskWrite) {
 	copy(c.bytes[w.at:], w.data)
 }
 
-// resize truncates, or extends with zeros.
+// resize truncates the content, or extends it with zeros.
 func (c *content) resize(size int) {
 	if size <= len(c.bytes) {
 		c.bytes = c.bytes[:size]

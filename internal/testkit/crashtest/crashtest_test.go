@@ -11,7 +11,7 @@ import (
 func TestStates(t *testing.T) {
 	build := func(choose Choose) string {
 		s := fmt.Sprint(choose(2))
-		if s == "1" { // what there is to choose may depend on what was chosen
+		if s == "1" { // later choices may depend on earlier choices
 			s += fmt.Sprint(choose(3))
 		}
 		return s
@@ -22,7 +22,7 @@ func TestStates(t *testing.T) {
 	}
 	states, all = States(3, 1, build)
 	if len(states) != 3 || states[0] != "0" || states[1] != "12" || all {
-		t.Errorf("a sample: %v, all %t", states, all)
+		t.Errorf("with a limit of 3, States returned %v, %t; want a sample that begins with 0 and 12", states, all)
 	}
 	again, _ := States(3, 1, build)
 	if !slices.Equal(states, again) {
@@ -43,7 +43,7 @@ func TestImage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, want := (Image{}).changed(image), []int64{1, 3}; !slices.Equal(got, want) {
-		t.Errorf("pages %v differ from nothing, want %v", got, want)
+		t.Errorf("the pages %v differ from an empty file, want %v", got, want)
 	}
 	if err := image.WriteFile(path); err != nil {
 		t.Fatal(err)
@@ -53,8 +53,8 @@ func TestImage(t *testing.T) {
 	}
 }
 
-// A transaction of two pages and a meta page: nothing of it comes before what it depends
-// on, unless nothing was flushed.
+// A transaction writes two data pages and a meta page. No state of BoltCrashes has the meta page without both data
+// pages, but a state of UnflushedCrashes does.
 func TestBoltCrashes(t *testing.T) {
 	page := func(c byte) []byte { return slices.Repeat([]byte{c}, pageSize) }
 	before := Image{Size: int64(4 * pageSize)}.with(0, page('m'))
@@ -65,10 +65,10 @@ func TestBoltCrashes(t *testing.T) {
 	}
 	for _, c := range BoltCrashes(before, after, 8, 1) {
 		if early(c.Image) {
-			t.Errorf("%s: the meta page comes before the others", c.Kind)
+			t.Errorf("%s: the meta page is on disk without the data pages", c.Kind)
 		}
 	}
 	if !slices.ContainsFunc(UnflushedCrashes(before, after, 8, 1), func(c Crash) bool { return early(c.Image) }) {
-		t.Error("without a flush the meta page does not come before the others")
+		t.Error("UnflushedCrashes has no state with the meta page but without the data pages")
 	}
 }

@@ -46,14 +46,14 @@ type Disk struct {
 	open map[*diskNode]int // number of open handles of each file
 }
 
-// Errors with a special meaning when Before returns them.
+// These errors have a special meaning when Before returns them.
 var (
 	// ErrCrashed means that the machine has stopped. Any other error of a Sync simulates a failure of the disk;
 	// see [Disk].
 	ErrCrashed = errors.New("the machine has crashed")
 
 	// ErrPretend, returned by a test's hook, makes the simulated disk skip the operation and report success.
-	ErrPretend = errors.New("pretend that it is done")
+	ErrPretend = errors.New("skip the operation and report success")
 )
 
 // diskNode is a file or directory, with both its cached and its durable state.
@@ -120,7 +120,7 @@ func (d *Disk) Damage(path string) {
 	}
 }
 
-// Free returns Room, also while the disk is in use.
+// Free returns the free space in bytes. Unlike reading the field Room, it is safe while the disk is in use.
 func (d *Disk) Free() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -12,16 +12,16 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// Programs see on a Disk what they see on the operating system's.
+// The same calls give the same results on a Disk and on the real file system.
 func TestDiskIsLikeAnother(t *testing.T) {
 	system := useFiles(vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, t.TempDir())
 	memory := useFiles(NewDisk(), "/")
 	if system != memory {
-		t.Errorf("in memory:\n%s\non the operating system's:\n%s", memory, system)
+		t.Errorf("the results on a Disk:\n%s\ndiffer from those on the real file system:\n%s", memory, system)
 	}
 }
 
-// useFiles calls all there is of a file system, and returns what that gave.
+// useFiles calls every method of a file system, and returns the results as text.
 func useFiles(fsys vfs.FS, dir string) string {
 	var b strings.Builder
 	note := func(what string, err error, values ...any) {
@@ -83,21 +83,21 @@ func useFiles(fsys vfs.FS, dir string) string {
 	return b.String()
 }
 
-// What a Sync that failed was for is lost, whatever a later one says, though programs read it until the cache lets
-// go of it. Where the file had no blocks yet so is what is written there later, unless the file was loaded anew.
+// Data that a failed Sync covered is lost, even if a later Sync succeeds. Reads still return the data until the cache
+// evicts it. In newly allocated blocks later writes are lost too, unless the page was evicted or the file was reloaded.
 func TestDiskFailedSync(t *testing.T) {
 	const page = cachePage
 	for name, tt := range map[string]struct {
-		at     int64 // of the write whose flush fails
+		at     int64 // the offset of the write whose Sync fails
 		before func(d *Disk) error
-		cached string // what programs read there after a later write of one byte behind it
-		stored string // what is left after a crash
+		cached string // the two bytes that a read at that offset returns, after the second byte was written later
+		stored string // the same two bytes after a crash
 	}{
-		"rewritten":          {at: 1, cached: "bc", stored: "\x00c"},
-		"new":                {at: page, cached: "bc", stored: "\x00\x00"},
-		"new, evicted":       {at: page, before: func(d *Disk) error { d.Evict(Everything); return nil }, cached: "\x00c", stored: "\x00c"},
-		"new, loaded anew":   {at: page, before: func(d *Disk) error { return d.Reload("/f") }, cached: "bc", stored: "bc"},
-		"rewritten, as well": {at: 1, before: func(d *Disk) error { return d.Reload("/f") }, cached: "bc", stored: "bc"},
+		"rewritten":           {at: 1, cached: "bc", stored: "\x00c"},
+		"new":                 {at: page, cached: "bc", stored: "\x00\x00"},
+		"new, evicted":        {at: page, before: func(d *Disk) error { d.Evict(Everything); return nil }, cached: "\x00c", stored: "\x00c"},
+		"new, reloaded":       {at: page, before: func(d *Disk) error { return d.Reload("/f") }, cached: "bc", stored: "bc"},
+		"rewritten, reloaded": {at: 1, before: func(d *Disk) error { return d.Reload("/f") }, cached: "bc", stored: "bc"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := NewDisk()
@@ -114,7 +114,7 @@ func TestDiskFailedSync(t *testing.T) {
 					return nil
 				}
 				if _, err := f.WriteAt([]byte(b), at); err != nil || !errors.Is(f.Sync(), failure) {
-					t.Fatalf("the disk does not do as it is told: %v", err)
+					t.Fatalf("the write failed, or Sync did not return the injected result: %v", err)
 				}
 			}
 			broken := errors.New("input/output error")
@@ -139,7 +139,7 @@ func TestDiskFailedSync(t *testing.T) {
 				return string(b)
 			}
 			if got := read(d.Restart()); got != tt.cached {
-				t.Errorf("programs read %q, want %q", got, tt.cached)
+				t.Errorf("a read returns %q, want %q", got, tt.cached)
 			}
 			if got := read(d.Crash(Everything)); got != tt.stored {
 				t.Errorf("a crash leaves %q, want %q", got, tt.stored)
@@ -148,7 +148,7 @@ func TestDiskFailedSync(t *testing.T) {
 	}
 }
 
-// The error of a flush that nobody has asked for is told once, to whoever asks next.
+// The next Sync reports the error of a background writeback, and the Sync after that succeeds.
 func TestDiskFailedWriteback(t *testing.T) {
 	d := NewDisk()
 	f, err := d.Create("/f")
@@ -164,11 +164,11 @@ func TestDiskFailedWriteback(t *testing.T) {
 		t.Fatal(err)
 	}
 	if first, second := g.Sync(), g.Sync(); !vfs.IsBroken(first) || second != nil {
-		t.Errorf("the flushes return %v and %v", first, second)
+		t.Errorf("two calls of Sync returned %v and %v, want a disk failure and nil", first, second)
 	}
 }
 
-// Copies share memory, and none sees what happens to another.
+// A change of one copy of a content does not show in other copies, although the copies share memory.
 func TestContentCopies(t *testing.T) {
 	var c content
 	c.apply(diskWrite{data: []byte("abcd")})
@@ -180,7 +180,7 @@ func TestContentCopies(t *testing.T) {
 	c.apply(diskWrite{at: 3, data: []byte("yz")})
 	for want, got := range map[string]content{"a\x00\x00": cut, "axcd": written, "abcd": kept, "abcyz": c} {
 		if string(got.bytes) != want {
-			t.Errorf("%q, want %q", got.bytes, want)
+			t.Errorf("a copy contains %q, want %q", got.bytes, want)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func check(t testing.TB, gracePeriod time.Duration) {
 			return
 		}
 		if left := await(before, gracePeriod); len(left) > 0 {
-			t.Errorf("%d goroutines are left:\n\n%s", len(left), strings.Join(left, "\n\n"))
+			t.Errorf("%d goroutines are still running after the test:\n\n%s", len(left), strings.Join(left, "\n\n"))
 		}
 	})
 }
@@ -82,7 +82,7 @@ func goroutines() map[string]string {
 	for i, stack := range strings.Split(allStacks(), "\n\n") {
 		// Each stack begins like "goroutine 12 [chan receive]:".
 		id, _, ok := strings.Cut(strings.TrimPrefix(stack, "goroutine "), " ")
-		if ok && i > 0 && !isGos(stack) { // the first stack is the caller's own
+		if ok && i > 0 && !belongsToGo(stack) { // the first stack is the caller's own
 			all[id] = stack
 		}
 	}
@@ -97,8 +97,8 @@ func allStacks() string {
 	}
 }
 
-// isGos reports whether a goroutine belongs to the Go runtime, to os/signal or to package testing.
-func isGos(stack string) bool {
+// belongsToGo reports whether a goroutine belongs to the Go runtime, to os/signal or to package testing.
+func belongsToGo(stack string) bool {
 	for _, mark := range []string{
 		"\ncreated by runtime.",
 		"\ncreated by os/signal.",

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// tests stand for a testing.M.
+// tests is a fake testing.M that runs a function.
 type tests func() int
 
 func (f tests) Run() int { return f() }
 
-// hidden is what the deliberate leaks wait in, so that it is on their stacks.
+// hidden blocks a deliberately leaked goroutine. The tests look for this function's name in the reported stacks.
 func hidden(begun, end chan struct{}) { close(begun); <-end }
 
-// leave starts a goroutine, and returns when it is in hidden.
+// leave leaks a goroutine until end is closed. It returns once the goroutine has entered the function hidden.
 func leave(end chan struct{}) {
 	begun := make(chan struct{})
 	go hidden(begun, end)
@@ -28,16 +28,16 @@ func TestMainOfTestsThatLeak(t *testing.T) {
 	var out bytes.Buffer
 	code := run(tests(func() int { leave(end); leave(end); return 0 }), time.Millisecond, &out)
 	if code != 1 || strings.Count(out.String(), "leaks.hidden(") != 2 || !strings.Contains(out.String(), "left 2 goroutines") {
-		t.Errorf("code %d:\n%s", code, out.String())
+		t.Errorf("unexpected exit code %d or output:\n%s", code, out.String())
 	}
 	out.Reset()
 	if code := run(tests(func() int { return 0 }), time.Millisecond, &out); code != 0 || out.Len() > 0 {
-		t.Errorf("what was there before counts: code %d:\n%s", code, out.String())
+		t.Errorf("goroutines from before the tests were reported as leaks: exit code %d:\n%s", code, out.String())
 	}
 	close(end)
 }
 
-// A goroutine that ends in time is no leak.
+// A goroutine that ends within the grace period is not reported as a leak.
 func TestMainWaits(t *testing.T) {
 	end := make(chan struct{})
 	var out bytes.Buffer
@@ -47,21 +47,21 @@ func TestMainWaits(t *testing.T) {
 		return 0
 	}), gracePeriod, &out)
 	if code != 0 {
-		t.Errorf("code %d:\n%s", code, out.String())
+		t.Errorf("unexpected exit code %d or output:\n%s", code, out.String())
 	}
 }
 
-// Tests that fail do so for their own reason.
+// When tests fail, their exit code is kept and no leak is reported.
 func TestMainOfTestsThatFail(t *testing.T) {
 	end := make(chan struct{})
 	defer close(end)
 	var out bytes.Buffer
 	if code := run(tests(func() int { leave(end); return 2 }), time.Millisecond, &out); code != 2 || out.Len() > 0 {
-		t.Errorf("code %d:\n%s", code, out.String())
+		t.Errorf("unexpected exit code %d or output:\n%s", code, out.String())
 	}
 }
 
-// recorder is a test that is not reported as failed.
+// recorder is a fake test that records errors and cleanups instead of failing.
 type recorder struct {
 	testing.TB
 	cleanups []func()
@@ -86,8 +86,8 @@ func TestCheck(t *testing.T) {
 	for _, f := range r.cleanups {
 		f()
 	}
-	if !strings.HasPrefix(r.text, "1 goroutines are left") || !strings.Contains(r.text, "leaks.hidden(") {
-		t.Errorf("reported: %q", r.text)
+	if !strings.HasPrefix(r.text, "1 goroutines are still running") || !strings.Contains(r.text, "leaks.hidden(") {
+		t.Errorf("the check made an unexpected report: %q", r.text)
 	}
 	close(end)
 
@@ -99,6 +99,6 @@ func TestCheck(t *testing.T) {
 		f()
 	}
 	if r.text != "" {
-		t.Errorf("reported: %q", r.text)
+		t.Errorf("the check made an unexpected report: %q", r.text)
 	}
 }

@@ -57,14 +57,14 @@ func (l *Layer[A]) Dial(addr A, _ time.Duration) (net.Conn, error) {
 	}
 	peer, ok := l.net.listeners.Load(addr)
 	if !ok {
-		return nil, fmt.Errorf("nobody listens at %s: %w", addr, syscall.ECONNREFUSED)
+		return nil, fmt.Errorf("no server listens at %s: %w", addr, syscall.ECONNREFUSED)
 	}
 	ours, theirs := net.Pipe()
 	select {
 	case peer.(*Layer[A]).dialed <- theirs:
 		return l.net.end(ours), nil
 	case <-peer.(*Layer[A]).closed:
-		return nil, fmt.Errorf("nobody listens at %s any more: %w", addr, syscall.ECONNREFUSED)
+		return nil, fmt.Errorf("the listener at %s is closed: %w", addr, syscall.ECONNREFUSED)
 	}
 }
 

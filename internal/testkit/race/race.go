@@ -2,4 +2,5 @@
 
 package race
 
+// Enabled reports whether the program was built with the race detector.
 const Enabled = true

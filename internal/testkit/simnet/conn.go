@@ -12,15 +12,15 @@ import (
 type conn struct {
 	port     *Port
 	peer     *conn
-	in       *path // the path on which its bytes arrive
+	in       *path // the path on which the connection receives bytes
 	incoming []packet
-	deadline time.Time // for reads
+	deadline time.Time // the deadline of reads
 	isClosed bool
 	alarm    *time.Timer   // wakes the reader
-	woken    chan struct{} // capacity 1
+	woken    chan struct{} // signals the reader; its capacity is 1
 }
 
-// packet is data on its way. A packet without data ends the connection.
+// packet is data in transit. A packet without data ends the connection.
 type packet struct {
 	data []byte
 	due  time.Time
@@ -52,7 +52,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
-// take returns bytes that have arrived. If there are none, it sets the alarm.
+// take copies the bytes that have arrived into b. If none have arrived, take sets the timer that wakes the reader.
 func (c *conn) take(b []byte) (int, error) {
 	c.port.network.mu.Lock()
 	defer c.port.network.mu.Unlock()
@@ -75,7 +75,7 @@ func (c *conn) take(b []byte) (int, error) {
 	return n, nil
 }
 
-// setAlarm has the reader woken at its deadline, or earlier when the next packet arrives.
+// setAlarm sets the timer that wakes the reader, to the read deadline or the next packet's arrival, whichever is first.
 func (c *conn) setAlarm() {
 	at := c.deadline
 	if len(c.incoming) > 0 && c.in.cuts == 0 && (at.IsZero() || c.incoming[0].due.Before(at)) {
@@ -100,7 +100,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// expect puts a packet on its way to c.
+// expect queues a packet for c, with the time at which the packet will arrive.
 func (c *conn) expect(data []byte) {
 	if c.isClosed {
 		return

@@ -16,7 +16,7 @@ import (
 // Latency is how long bytes take from one address to another.
 const Latency = 2 * time.Millisecond
 
-// Network connects ports. Its faults may overlap.
+// Network connects the ports of simulated processes. Several faults may be in force at the same time.
 type Network struct {
 	mu    sync.Mutex
 	ports map[string]*Port
@@ -62,8 +62,8 @@ func (n *Network) Cut(from, to string) (mend func()) {
 	}
 }
 
-// SetRate limits all connections from one address to another to so many bytes a second together. 0 ends the limit for
-// further writes.
+// SetRate limits all connections from one address to another to a total of rate bytes per second. A rate of 0 ends
+// the limit for further writes.
 func (n *Network) SetRate(from, to string, rate int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -104,7 +104,7 @@ func (p *Port) Accept() (net.Conn, error) {
 	}
 }
 
-// Dial takes a round trip. While either direction is cut it tries again every second.
+// Dial connects to an address, which takes one round trip. While either direction is cut, Dial retries every second.
 func (p *Port) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	deadline := time.Now().Add(timeout)
 	for wait := 2 * Latency; wait > 0; wait = min(time.Second, time.Until(deadline)) {

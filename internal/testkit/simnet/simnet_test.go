@@ -32,7 +32,7 @@ func TestFaultsDelayBytes(t *testing.T) {
 		expect(1, Latency)
 		time.AfterFunc(time.Minute, n.Cut("a", "b"))
 		if _, err := b.Dial("a", time.Second); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("a dial across a cut: %v", err)
+			t.Errorf("a dial across a cut returned %v, want a timeout", err)
 		}
 		expect(1, time.Minute-time.Second)
 		n.SetRate("a", "b", packetBytes)
@@ -44,7 +44,7 @@ func TestFaultsDelayBytes(t *testing.T) {
 		b.Close()
 		_, end := out.Read([]byte{0})
 		if _, err := a.Dial("b", time.Second); timeout != os.ErrDeadlineExceeded || end != io.EOF || !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("a late read: %v; after the end of b a read: %v, and a dial: %v", timeout, end, err)
+			t.Errorf("a read past its deadline, a read from a closed port and a dial to that port returned %v, %v and %v; want a timeout, EOF and ECONNREFUSED", timeout, end, err)
 		}
 	})
 }

@@ -18,14 +18,15 @@ import (
 // This file has the checks at the end of a simulation of hosts.
 
 const (
-	// balanceWithin allows for the pauses of a leader that has given way several times.
+	// balanceWithin is how long the leaders may take to return to their preferred hosts. The time is long because a
+	// leader backs off after several leadership transfers.
 	balanceWithin = 20 * time.Minute
 
-	// restFor is how long hosts without clients and faults are watched.
-	restFor = 5 * time.Second
+	// quietTime is how long the leaders must stay in office once clients and faults have ended.
+	quietTime = 5 * time.Second
 )
 
-// checkEnd checks hosts that have settled.
+// checkEnd stops the clients and checks the states, the status, the leaders and the resources of the recovered hosts.
 func (f *fleet) checkEnd() {
 	for _, g := range f.groups {
 		g.endClients()
@@ -40,11 +41,11 @@ func (f *fleet) checkEnd() {
 		return
 	}
 	before := f.terms()
-	time.Sleep(restFor)
+	time.Sleep(quietTime)
 	after := f.terms()
 	for name, term := range before {
 		if after[name] != term {
-			f.fail(unbalanced, "without faults %s has lost its leader of term %d", name, term)
+			f.fail(unbalanced, "%s has lost its leader of term %d although there was no fault", name, term)
 		}
 	}
 	if err := sim.Pick(f.rng, f.hosts...).checkMemberships(); err != nil {
@@ -61,7 +62,7 @@ func firstError[T any](all []T, check func(T) error) error {
 	return nil
 }
 
-// terms returns the term of each group's leader, except of those that may have been chosen by a caller.
+// terms returns the term of each group's leader. It leaves out a leader that was the target of a requested transfer.
 func (f *fleet) terms() map[string]uint64 {
 	terms := map[string]uint64{}
 	for _, g := range f.groups {
@@ -72,7 +73,7 @@ func (f *fleet) terms() map[string]uint64 {
 	return terms
 }
 
-// checkStates writes once more, and compares every replica with a replay of the history.
+// checkStates commits one more write, and then compares every replica with a replay of the history.
 func (g *simGroup) checkStates() {
 	f := g.fleet
 	call := func(m *machine, do func(context.Context, *simReplica) error) error {
@@ -88,7 +89,7 @@ func (g *simGroup) checkStates() {
 	}
 	log, err := g.ledger.log(g.history.Operations())
 	if err != nil {
-		return // checkHistory reports it
+		return // checkHistory reports this error
 	}
 	replay := &markedState{FSM: f.opts.NewFSM(g.name)}
 	defer sim.CloseFSM(replay.FSM)
@@ -111,7 +112,8 @@ func (g *simGroup) checkStates() {
 	}
 }
 
-// checkLeader returns nil if the group has a leader that no member outranks, or that a caller may have chosen.
+// checkLeader returns nil if the group has a leader with the highest priority, or a leader that was the target of a
+// requested transfer.
 func (g *simGroup) checkLeader() error {
 	leader, own := g.leader()
 	if leader == nil {
@@ -119,7 +121,7 @@ func (g *simGroup) checkLeader() error {
 	}
 	for _, m := range g.members {
 		if r := m.replica(g); r != nil && r.conf.LeaderPriority > own.conf.LeaderPriority && !r.conf.AvoidLeadership && !own.conf.AvoidLeadership && !g.chosen[leader] {
-			return fmt.Errorf("%s leads %s, and %s has a higher priority%s", leader, g, m, g.describe())
+			return fmt.Errorf("%s leads %s, although %s has a higher priority%s", leader, g, m, g.describe())
 		}
 	}
 	return nil
@@ -132,20 +134,20 @@ func (m *machine) checkStatus() error {
 	}
 	s := p.Status()
 	if len(s.Leaderless)+len(s.Stopped)+len(s.Removed)+len(s.Joining)+len(s.Silent) > 0 || s.Running != len(m.groups()) || s.Disk.Stalled || s.Disk.Space.Low {
-		return fmt.Errorf("%s should run %v, and reports %+v with %+v", m, m.groups(), s, s.Disk.Space)
+		return fmt.Errorf("%s should run the groups %v without trouble, but reports the status %+v and the disk space %+v", m, m.groups(), s, s.Disk.Space)
 	}
 	return nil
 }
 
-// checkResources returns nil if a host at rest holds nothing of its budget, and little garbage in its log.
+// checkResources returns nil if an idle host uses none of its memory budget, and its log has little garbage.
 func (m *machine) checkResources() error {
 	const garbage = 16 * hostSegment // the log keeps four segments, and a segment may exceed its size by a batch
 	p := m.running()
 	if held := hostcall.BudgetOf(p.Host).InUse(); held != (budget.Use{}) {
-		return fmt.Errorf("%s holds %+v of its budget", m, held)
+		return fmt.Errorf("%s is idle, but still uses %+v of its memory budget", m, held)
 	}
 	if d := p.Status().Disk; d.LogBytes > 2*d.LiveBytes+garbage {
-		return fmt.Errorf("the log of %s has %d bytes, of which %d are live", m, d.LogBytes, d.LiveBytes)
+		return fmt.Errorf("the log of %s has %d bytes, of which only %d are live", m, d.LogBytes, d.LiveBytes)
 	}
 	return nil
 }
@@ -201,7 +203,7 @@ func (g *simGroup) checkHistory() {
 		f.fail(v.Property, "%s: %s", g, v.Detail)
 	}
 	for _, fsm := range replays {
-		_ = sim.CloseFSM(fsm) // the replicas have shown whether that works
+		_ = sim.CloseFSM(fsm) // the replicas have already checked that Close works
 	}
 	for _, op := range ops {
 		switch {

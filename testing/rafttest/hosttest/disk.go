@@ -32,14 +32,14 @@ const (
 type hostDisk struct {
 	*crashtest.Disk
 	size     int
-	survives crashtest.Choose // what a power cut leaves of the writes without a sync
+	survives crashtest.Choose // selects the unsynced writes that survive a power cut
 	onCut    func()           // called when the power is cut
 
-	fuse       atomic.Int64 // if positive, the power is cut at the operation that counts it down to 0
-	hangsUntil atomic.Int64 // in nanoseconds since 1970
-	isBroken   atomic.Bool  // syncs fail
-	isDetached atomic.Bool  // the process has ended, so nothing reaches the disk
-	image      atomic.Pointer[crashtest.Disk]
+	opsToPowerCut atomic.Int64 // if positive, the number of operations until the power is cut
+	hangsUntil    atomic.Int64 // the time until which syncs hang, in nanoseconds since 1970
+	isBroken      atomic.Bool  // syncs fail
+	isDetached    atomic.Bool  // the process has ended, so nothing reaches the disk
+	image         atomic.Pointer[crashtest.Disk]
 }
 
 func newHostDisk(files *crashtest.Disk, size int, rng *rand.Rand, onCut func()) *hostDisk {
@@ -49,7 +49,7 @@ func newHostDisk(files *crashtest.Disk, size int, rng *rand.Rand, onCut func()) 
 }
 
 func (d *hostDisk) before(op, _ string) error {
-	if d.fuse.Load() > 0 && d.fuse.Add(-1) == 0 {
+	if d.opsToPowerCut.Load() > 0 && d.opsToPowerCut.Add(-1) == 0 {
 		d.cutPower()
 	}
 	switch {
@@ -68,7 +68,7 @@ func (d *hostDisk) cutPower() {
 	}
 }
 
-// remains returns the files that the next process finds.
+// remains returns the disk as the next process finds it after a kill or a power cut.
 func (d *hostDisk) remains() *crashtest.Disk {
 	if image := d.image.Load(); image != nil {
 		return image
@@ -76,14 +76,14 @@ func (d *hostDisk) remains() *crashtest.Disk {
 	return d.Restart()
 }
 
-// setTaken lets another program take so many bytes, or all that are free.
+// setTaken simulates another program that occupies the given number of bytes, or all free bytes if there are fewer.
 func (d *hostDisk) setTaken(bytes int) { d.SetRoom(max(d.size-d.Used()-bytes, 1)) }
 
 func (d *hostDisk) hangs() bool {
 	return !d.isDetached.Load() && time.Now().UnixNano() < d.hangsUntil.Load()
 }
 
-// Space and SegmentSize are the methods that a host looks for.
+// A host calls Space and SegmentSize if its file system has these methods.
 func (d *hostDisk) Space() vfs.Space   { return vfs.Space{Total: int64(d.size), Free: int64(d.Free())} }
 func (d *hostDisk) SegmentSize() int64 { return hostSegment }
 
@@ -93,8 +93,8 @@ func (d *hostDisk) OpenReadWrite(name string) (vfs.File, error) {
 	return d.timed(name, d.Disk.OpenReadWrite)
 }
 
-// timed opens a file. Only the syncs of the shared log take time: the snapshot store syncs under a lock, and virtual time
-// stands still while a goroutine waits for one.
+// timed opens a file whose syncs may take virtual time. Only the syncs of the shared log take time: the snapshot store syncs under a lock, and virtual time
+// stands still while a goroutine waits for a lock.
 func (d *hostDisk) timed(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
 	f, err := open(name)
 	if err != nil || filepath.Dir(name) != layout.SharedLog(hostDir) {

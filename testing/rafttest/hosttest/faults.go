@@ -23,15 +23,15 @@ const (
 	FaultFlippedBit    rafttest.Fault = "flipped bit"    // a bit of the shared log flips while the host is down
 	FaultFlood         rafttest.Fault = "flood"          // all groups of a host get large commands at once
 	FaultReopen        rafttest.Fault = "reopen"         // one replica shuts down, and is opened again
-	FaultDrain         rafttest.Fault = "drain"          // as by raftctl drain
-	FaultMove          rafttest.Fault = "move"           // a host joins a group, and another is taken out
-	FaultDeletion      rafttest.Fault = "deletion"       // a group is deleted, and another is founded, often with the same name
+	FaultDrain         rafttest.Fault = "drain"          // a host hands over its leaderships, as with raftctl drain
+	FaultMove          rafttest.Fault = "move"           // a host joins a group, and another host leaves it
+	FaultDeletion      rafttest.Fault = "deletion"       // a group is deleted, and a new group is founded, often with the same name
 	FaultBackup        rafttest.Fault = "restore"        // a backup is taken, and restored a little later
 	FaultRefusedBackup rafttest.Fault = "refused backup" // the FSM refuses a backup, and loses its state in the attempt
 )
 
-// AllFaults returns the kinds of faults that [Simulate] injects. The faults of a server hit a whole host, except
-// rafttest.FaultSlowFSM. rafttest.FaultCrash kills a process, and rafttest.FaultWriteCrash and rafttest.FaultPowerFailure cut the power.
+// AllFaults returns the kinds of faults that [Simulate] injects. The faults of package rafttest hit a whole host, except
+// FaultSlowFSM. FaultCrash kills a process, and FaultWriteCrash and FaultPowerFailure cut the power.
 func AllFaults() (all []rafttest.Fault) {
 	for _, k := range hostFaults {
 		all = append(all, k.fault)
@@ -39,7 +39,8 @@ func AllFaults() (all []rafttest.Fault) {
 	return all
 }
 
-// hostFault defines how, and how often, one kind of fault is injected. begin calls note if the fault is possible now.
+// hostFault defines how, and how often, one kind of fault is injected. The function begin injects the fault and
+// records it with fleet.note, or does nothing if the fault is not possible now.
 type hostFault struct {
 	fault  rafttest.Fault
 	weight int
@@ -65,7 +66,7 @@ var hostFaults = []hostFault{
 	{FaultLostDisk, 1, (*fleet).loseData},
 	{FaultFlippedBit, 1, (*fleet).loseData},
 	{rafttest.FaultCrash, 2, (*fleet).crash},
-	{rafttest.FaultWriteCrash, 4, (*fleet).lightFuse},
+	{rafttest.FaultWriteCrash, 4, (*fleet).schedulePowerCut},
 	{rafttest.FaultPowerFailure, 1, (*fleet).failPower},
 	{rafttest.FaultRestart, 2, (*fleet).restart},
 	{rafttest.FaultSlowFSM, 1, (*fleet).hangFSM},
@@ -128,7 +129,8 @@ func (f *fleet) disconnect(in injection) {
 	in.machine.process.Load().port.Disconnect()
 }
 
-// longestHang ends a hang even while the driver waits for the disk or the FSM.
+// longestHang is the time after which a disk or an FSM stops hanging by itself. The driver cannot end the fault while
+// it is waiting for that disk or FSM.
 const longestHang = 20 * time.Second
 
 func (f *fleet) hangDisk(in injection) {
@@ -148,7 +150,7 @@ func (f *fleet) hangFSM(in injection) {
 	}
 }
 
-// fillDisk leaves nothing free, or so little that the host finds its disk full, low or tight.
+// fillDisk takes all free space of a host's disk, or leaves one of several small amounts around the host's thresholds.
 func (f *fleet) fillDisk(in injection) {
 	m, p := in.machine, in.machine.process.Load()
 	if m.taken > 0 {
@@ -170,7 +172,8 @@ func (f *fleet) breakDisk(in injection) {
 	in.machine.process.Load().disk.isBroken.Store(true)
 }
 
-// loseData erases or damages a disk. Each group of that host must first have recovered from the last loss.
+// loseData erases or damages a host's disk. It first waits until each group of that host has recovered from earlier
+// data losses.
 func (f *fleet) loseData(in injection) {
 	m := in.machine
 	isAtRisk := func(g *simGroup) bool { return slices.Contains(g.members, m) && (!g.isWhole || g.leaving != nil) }
@@ -203,23 +206,23 @@ func (f *fleet) restart(in injection) {
 	in.machine.shutDown()
 }
 
-func (f *fleet) lightFuse(in injection) {
+func (f *fleet) schedulePowerCut(in injection) {
 	operations := 1 + f.rng.Int64N(60)
 	f.note(in, "after", operations, "operations")
-	in.machine.process.Load().disk.fuse.Store(operations)
+	in.machine.process.Load().disk.opsToPowerCut.Store(operations)
 }
 
 func (f *fleet) failPower(in injection) {
 	f.note(in, in.group.members)
 	for _, m := range in.group.members {
 		if p := m.running(); p != nil {
-			p.disk.fuse.Store(1)
-			_, _ = p.disk.ReadDir(hostDir) // burns the fuse between two operations of the host
+			p.disk.opsToPowerCut.Store(1)
+			_, _ = p.disk.ReadDir(hostDir) // this operation triggers the power cut, between two operations of the host
 		}
 	}
 }
 
-// flood writes more than a small budget holds.
+// flood proposes more data at once than a small memory budget can hold.
 func (f *fleet) flood(in injection) {
 	const commands, padding = 6, 48 << 10
 	f.note(in)
@@ -273,7 +276,7 @@ func (f *fleet) move(in injection) {
 	g.members, g.joining, g.leaving = append(g.members, to), to, in.machine
 }
 
-// delete stops all replicas of a group at once, so that a successor may have its name.
+// delete deletes a group and founds a successor. All replicas stop at once, so that the successor can reuse the name.
 func (f *fleet) delete(in injection) {
 	g, name := in.group, in.group.name
 	f.note(in, g)
@@ -288,7 +291,7 @@ func (f *fleet) delete(in injection) {
 	f.groups[slices.Index(f.groups, g)] = f.found(name)
 }
 
-// restore takes a backup on one host, and restores it on the leader. That often loses its power meanwhile.
+// restore takes a backup on one host, and restores it on the leader. The leader often loses power during the restore.
 func (f *fleet) restore(in injection) {
 	g, source := in.group, in.machine.replica(in.group)
 	_, leader := g.leader()
@@ -296,12 +299,12 @@ func (f *fleet) restore(in injection) {
 		return
 	}
 	f.note(in, g, "on", leader.fsm.server)
-	pause, fuse := sim.Around(f.rng, time.Second), 1+f.rng.Int64N(90)
+	pause, opsToPowerCut := sim.Around(f.rng, time.Second), 1+f.rng.Int64N(90)
 	if !f.mayCutPower() || f.rng.IntN(3) > 0 {
-		fuse = 0
+		opsToPowerCut = 0
 	}
-	if fuse > 0 {
-		f.agenda.In(pause, func() { leader.process.disk.fuse.Store(fuse) })
+	if opsToPowerCut > 0 {
+		f.agenda.In(pause, func() { leader.process.disk.opsToPowerCut.Store(opsToPowerCut) })
 	}
 	f.calls.Go(func() {
 		defer g.isRestoring.Store(false)
@@ -314,7 +317,7 @@ func (f *fleet) restore(in injection) {
 	})
 }
 
-// restore gives the state in a backup the name of a new operation, and restores it.
+// restore marks the state in a backup with the ID of a new operation, and then restores the backup on the leader.
 func (g *simGroup) restore(leader *simReplica, backup *bytes.Buffer, isRefused bool) {
 	var state []byte
 	old, err := archive.NewReader(backup)

@@ -18,7 +18,8 @@ import (
 )
 
 // This file wraps the caller's FSM on simulated hosts. Each command carries the ID of its operation, and each snapshot
-// that of the last operation in it, so every state has a name. The caller's FSM sees neither.
+// carries the ID of the last operation that it contains. That ID, the mark, identifies a state. The wrapper removes the
+// IDs before the caller's FSM sees the data.
 
 // wrapCommand returns the data of a write's entry: the ID, the length of the command, the command, and padding.
 func wrapCommand(op *rafttest.Operation, padding int) []byte {
@@ -36,7 +37,7 @@ func unwrapCommand(e raft.Log) raft.Log {
 const (
 	markBytes = 8
 
-	// refusedMark begins a snapshot that every FSM refuses, and names the state that this leaves.
+	// refusedMark is the mark of a snapshot that every FSM refuses, and of the state that a failed restore leaves.
 	refusedMark = math.MaxUint64
 
 	// restoreTime passes before a Restore changes the state, so that faults can hit it.
@@ -45,7 +46,7 @@ const (
 
 var errRefusedBackup = errors.New("the simulation has made this backup unusable")
 
-// markedState is a caller's FSM with the name of its state. As a raft.FSM it replays a history, see [ledger.log].
+// markedState is a caller's FSM with the mark of its state. Its Apply replays a history, see [ledger.log].
 type markedState struct {
 	raft.FSM
 	last uint64 // the ID of the last write or restore; 0 at first
@@ -53,7 +54,7 @@ type markedState struct {
 
 // markedRead is the result of a read.
 type markedRead struct {
-	After  uint64 // the name of the state
+	After  uint64 // the mark of the state that was read
 	Result any
 }
 
@@ -81,7 +82,7 @@ func (s *markedState) read(answer func(raft.FSM, any) any, query any) markedRead
 type markedFSM struct {
 	group      *simGroup
 	server     raft.ServerID
-	hangsUntil atomic.Int64 // in nanoseconds since 1970
+	hangsUntil atomic.Int64 // the time until which Apply hangs, in nanoseconds since 1970
 
 	mu       sync.Mutex
 	state    markedState
@@ -113,7 +114,7 @@ func (f *markedFSM) Snapshot() (raft.FSMSnapshot, error) {
 	return markedSnapshot{snapshot, f.state.last}, err
 }
 
-// forNode returns the FSM that a node gets, which is comparable if the caller's is.
+// forNode returns the FSM that a node gets, which is a raft.ComparableFSM if the caller's FSM is one.
 func (f *markedFSM) forNode() raft.FSM {
 	if user, ok := f.state.FSM.(raft.ComparableFSM); ok {
 		return comparableMarkedFSM{f, user}
@@ -138,7 +139,7 @@ func (f comparableMarkedFSM) Digest() (string, func(context.Context) ([]byte, er
 // close closes the FSM of a replica that has stopped, and fails the simulation if its last comparison has found a difference.
 func (r *simReplica) close() {
 	if c := r.Status().Comparison; c != nil && len(c.Equal) > 1 {
-		r.fsm.group.fleet.fail(sim.DifferentDigests, "at entry %d the replicas of %s fall into the sets %v", c.Index, r.fsm.group, c.Equal)
+		r.fsm.group.fleet.fail(sim.DifferentDigests, "at entry %d the replicas of %s have different digests; the sets of equal replicas are %v", c.Index, r.fsm.group, c.Equal)
 	}
 	r.fsm.close()
 }

@@ -27,10 +27,10 @@ type simGroup struct {
 
 	// Owned by the driver.
 	members          []*machine
-	joining, leaving *machine          // the hosts of a move: joining is nil once that host votes, and leaving after the move
+	joining, leaving *machine          // the hosts of a move; joining becomes nil when that host votes, and leaving when the move ends
 	chosen           map[*machine]bool // the hosts to which a caller has asked to transfer the leadership
-	isFounded        bool              // all founders have voted
-	isWhole          bool              // all members have voted, and none has lost data since
+	isFounded        bool              // all founders have become voters
+	isWhole          bool              // all members have become voters, and none has lost data since
 }
 
 const clientsPerGroup = 2
@@ -60,7 +60,8 @@ func (g *simGroup) addresses() (all []string) {
 	return all
 }
 
-// runClient calls any host that runs the group, also one that is no member any more. Its long pauses let the group be idle.
+// runClient sends reads and writes to random hosts that run the group, including former members. Occasional long pauses
+// let the group become idle.
 func (g *simGroup) runClient(ctx context.Context, rng *rand.Rand, client int) {
 	for {
 		pause := sim.Around(rng, g.fleet.opts.Pace)
@@ -78,7 +79,7 @@ func (g *simGroup) runClient(ctx context.Context, rng *rand.Rand, client int) {
 		}
 		call, cancel := context.WithTimeout(ctx, sim.Around(rng, 4*time.Second))
 		if r := sim.Pick(rng, hosts...).replica(g); r != nil && rng.IntN(3) == 0 {
-			_ = g.read(call, r, rng, client) // the history has the error
+			_ = g.read(call, r, rng, client) // the history records the error
 		} else if r != nil {
 			_ = g.write(call, r, rng, client, rng.IntN(sim.Pick(rng, 1<<10, 1<<10, 4<<10, 16<<10)))
 		}
@@ -111,7 +112,7 @@ func (g *simGroup) read(ctx context.Context, r *simReplica, rng *rand.Rand, clie
 
 var errProcessEnded = errors.New("the process has ended")
 
-// end records the result of a call. A process that has ended tells its callers nothing.
+// end records the result of a call. If the process has ended, the outcome counts as unknown, as for a real client.
 func (g *simGroup) end(op *rafttest.Operation, r *simReplica, result any, index uint64, err error) {
 	if r.process.hasEnded() {
 		err = errProcessEnded
@@ -121,7 +122,7 @@ func (g *simGroup) end(op *rafttest.Operation, r *simReplica, result any, index 
 	})
 }
 
-// leader returns a member that takes itself for the leader, and its replica.
+// leader returns a member that believes it is the leader, and its replica.
 func (g *simGroup) leader() (*machine, *simReplica) {
 	for _, m := range g.members {
 		if r := m.replica(g); r != nil && r.State() == raft.Leader {
@@ -131,7 +132,7 @@ func (g *simGroup) leader() (*machine, *simReplica) {
 	return nil, nil
 }
 
-// advanceMove takes the old host out once the new one votes.
+// advanceMove removes the old host of a move from the group once the new host is a voter.
 func (g *simGroup) advanceMove() {
 	if m := g.joining; m != nil {
 		r := m.replica(g)
@@ -168,7 +169,7 @@ func (g *simGroup) checkWhole() error {
 		}
 		members := r.Status().Members
 		if len(members) != len(g.members) || slices.ContainsFunc(members, func(m raft.Member) bool { return !m.Voter }) {
-			return fmt.Errorf("%s on %s has other voters than %v%s", g, m, g.members, g.describe())
+			return fmt.Errorf("%s on %s does not have exactly the voters %v%s", g, m, g.members, g.describe())
 		}
 	}
 	g.isFounded, g.isWhole = true, true

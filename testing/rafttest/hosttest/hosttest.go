@@ -1,5 +1,5 @@
 // Package hosttest tests a service with many Raft groups. [Simulate] runs the service's FSMs on several hosts of package
-// raftgroups in virtual time, injects faults, and checks the results. Package rafttest has the same for a single cluster.
+// raftgroups in virtual time, injects faults, and checks the results. Package rafttest simulates a single cluster.
 package hosttest
 
 import (
@@ -25,11 +25,11 @@ type Options struct {
 	// Seed determines the hosts' settings, the faults and the commands, but not the order of simultaneous events.
 	Seed uint64
 
-	Hosts    int           // at least 3; 5 if 0
-	Groups   int           // each has three hosts, and four during a move; 3 if 0
-	Duration time.Duration // how long faults are injected, in virtual time; a minute if 0
-	Pace     time.Duration // the average time between the calls of each of a group's two clients; a second if 0
-	DiskSize int           // of each host, in bytes; 32 MiB if 0
+	Hosts    int           // the number of hosts: at least 3, and 5 by default
+	Groups   int           // the number of groups, 3 by default; each runs on three hosts, and on four during a move
+	Duration time.Duration // how long faults are injected, in virtual time; a minute by default
+	Pace     time.Duration // the average time between the calls of each of a group's two clients; a second by default
+	DiskSize int           // the size of each host's disk in bytes; 32 MiB by default
 
 	// NewFSM makes an empty FSM at every start of a replica. The FSM gets commands one at a time and no other entries, and
 	// is closed after its last use if it is an [io.Closer]. SameState compares two FSMs; if it is nil, equal states must
@@ -48,15 +48,15 @@ type Options struct {
 	// Equal compares the responses of writes and the results of reads, see [rafttest.Model].
 	Equal func(a, b any) bool
 
-	// Faults selects among [AllFaults].
+	// Faults selects the kinds of faults to inject, from among [AllFaults].
 	Faults rafttest.Faults
 
 	// SettleWithin is how long the hosts may take, once all faults have ended, until every replica votes and serves reads;
-	// two minutes if 0.
+	// two minutes by default.
 	SettleWithin time.Duration
 
-	// Configure adjusts a host's configuration at each start. It must not change ID, Dir or Stream. The Tune that it finds
-	// draws the settings of the nodes.
+	// Configure adjusts a host's configuration at each start. It must not change ID, Dir or Stream. The configuration
+	// arrives with a Tune function that gives the nodes the settings drawn from the seed.
 	Configure func(*raftgroups.Config)
 
 	// Logger receives the hosts' logs; nil discards them.
@@ -78,7 +78,7 @@ type Report struct {
 }
 
 // Simulate runs the caller's FSMs on hosts of package raftgroups in virtual time, with their real shared log and
-// transport on simulated disks and lines. It injects faults drawn from the seed, and repairs the hosts as a service should.
+// transport on simulated disks and a simulated network. It injects faults drawn from the seed, and repairs the hosts as a service should.
 // When all faults have ended it checks that
 //
 //   - each group's writes, reads and restores are linearizable, see [rafttest.Model.Check], and its replicas have the same state;
@@ -98,7 +98,7 @@ func Simulate(t *testing.T, opts Options) *Report {
 	return report
 }
 
-// SimulateWithErr is [Simulate], but returns an error as [rafttest.SimulateWithErr] does.
+// SimulateWithErr is like [Simulate], but returns an error instead of failing t, as [rafttest.SimulateWithErr] does.
 func SimulateWithErr(t *testing.T, opts Options) (*Report, error) {
 	t.Helper()
 	report := &Report{Seed: opts.Seed, Faults: map[rafttest.Fault]int{}}
@@ -133,14 +133,14 @@ func (o *Options) check() error {
 	}
 	for _, fault := range o.Faults.Only {
 		if !slices.Contains(AllFaults(), fault) {
-			return fmt.Errorf("hosts have no fault %q: choose among AllFaults", fault)
+			return fmt.Errorf("the fault %q does not exist for hosts: choose among AllFaults", fault)
 		}
 	}
 	switch {
 	case o.NewFSM == nil || o.Command == nil || (o.Query == nil) != (o.Read == nil):
-		return errors.New("NewFSM and Command are required, and Query and Read go together")
+		return errors.New("NewFSM and Command are required, and Query and Read must both be set or both be nil")
 	case o.Hosts < replicasPerGroup || o.Groups < 0:
-		return fmt.Errorf("%d groups on %d hosts: set at least one group and %d hosts", o.Groups, o.Hosts, replicasPerGroup)
+		return fmt.Errorf("cannot simulate %d groups on %d hosts: set at least one group and %d hosts", o.Groups, o.Hosts, replicasPerGroup)
 	case o.DiskSize < minHostDisk:
 		return fmt.Errorf("a DiskSize of %d bytes is too small: set at least %d", o.DiskSize, minHostDisk)
 	case o.Duration < 0 || o.Pace < 0 || o.SettleWithin < 0:

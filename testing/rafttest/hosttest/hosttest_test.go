@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { leaks.Main(m) }
 // tally is an FSM that adds up the first bytes of its commands.
 type tally struct {
 	sum  uint64
-	bias uint64 // a fault: added to each command
+	bias uint64 // a planted bug: this amount is added to each command
 	open *atomic.Int64
 }
 
@@ -64,7 +64,7 @@ func TestHostsUnderFaults(t *testing.T) {
 		writes, faults = writes+report.Writes, faults+len(report.Faults)
 	}
 	if writes == 0 || faults == 0 || open.Load() != 0 {
-		t.Errorf("%d writes and %d faults; %d FSMs were not closed", writes, faults, open.Load())
+		t.Errorf("got %d writes, %d kinds of faults and %d unclosed FSMs; want some writes, some faults and no unclosed FSM", writes, faults, open.Load())
 	}
 }
 
@@ -74,30 +74,30 @@ func TestHostsFindAnFSMThatDiffers(t *testing.T) {
 	opts.Configure = func(c *raftgroups.Config) { c.BalanceDisabled = true }
 	_, err := SimulateWithErr(t, opts)
 	if v := new(rafttest.Violation); !errors.As(err, &v) || v.Property != divergedReplica {
-		t.Errorf("the error is %v", err)
+		t.Errorf("the simulation returned %v, want the violation %q", err, divergedReplica)
 	}
 }
 
-// moodyTally has a digest that depends on the server.
-type moodyTally struct {
+// saltedTally is an FSM whose digest differs from replica to replica.
+type saltedTally struct {
 	*tally
-	mood byte
+	salt byte
 }
 
-func (f moodyTally) Digest() (string, func(context.Context) ([]byte, error)) {
-	return "mood", func(context.Context) ([]byte, error) { return []byte{f.mood}, nil }
+func (f saltedTally) Digest() (string, func(context.Context) ([]byte, error)) {
+	return "salt", func(context.Context) ([]byte, error) { return []byte{f.salt}, nil }
 }
 
 func TestHostsCompareDigests(t *testing.T) {
 	opts, open := tallyOptions(rafttest.FaultRestart)
 	opts.Query, opts.Read = nil, nil
-	opts.NewFSM = func(string) raft.FSM { return moodyTally{&tally{open: open}, byte(open.Add(1))} }
+	opts.NewFSM = func(string) raft.FSM { return saltedTally{&tally{open: open}, byte(open.Add(1))} }
 	opts.Configure = func(c *raftgroups.Config) {
 		c.Tune = func(_ string, c *raft.Config) { c.CompareInterval = time.Second }
 	}
 	_, err := SimulateWithErr(t, opts)
 	if v := new(rafttest.Violation); !errors.As(err, &v) || v.Property != sim.DifferentDigests {
-		t.Errorf("the error is %v", err)
+		t.Errorf("the simulation returned %v, want the violation %q", err, sim.DifferentDigests)
 	}
 }
 
@@ -117,7 +117,8 @@ func TestHostsRefuseOptions(t *testing.T) {
 	}
 }
 
-// rafttest.Operation 1 is a write at index 5, 2 a restore, and 3 a write at index 9.
+// The ledger puts a restore between two writes, and the check finds histories that contradict that order. Operation 1
+// is a write at index 5, operation 2 is the restore, and operation 3 is a write at index 9.
 func TestLedgerOrdersRestores(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -126,8 +127,8 @@ func TestLedgerOrdersRestores(t *testing.T) {
 		finding string
 	}{
 		{"a restore that succeeds", rafttest.Done, 2, ""},
-		{"an open restore that takes effect", rafttest.Unknown, 2, ""},
-		{"an open restore that does not", rafttest.Unknown, 1, ""},
+		{"a restore of unknown outcome that takes effect", rafttest.Unknown, 2, ""},
+		{"a restore of unknown outcome without effect", rafttest.Unknown, 1, ""},
 		{"a refused restore that takes effect", rafttest.Refused, 2, "refused write took effect"},
 		{"a restore that is lost", rafttest.Done, 1, "reordered writes"},
 		{"a write that is lost", rafttest.Unknown, 0, "the state before that index"},
@@ -146,14 +147,14 @@ func TestLedgerOrdersRestores(t *testing.T) {
 			t.Fatal(err)
 		}
 		if l.add(ledgerLine{entry: raft.Log{Index: 5, Extensions: ops[2].Extensions()}}) == nil {
-			t.Error("two commands may have one index")
+			t.Error("the ledger accepted two different commands at one index")
 		}
 		log, err := l.log(ops)
 		if err == nil {
 			err = rafttest.Model{NewFSM: func() raft.FSM { return new(rafttest.MockFSM) }, Equal: func(_, _ any) bool { return true }}.Check(ops, log)
 		}
 		if (err == nil) != (tt.finding == "") || err != nil && !strings.Contains(err.Error(), tt.finding) {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: the check returned %v, want %q", tt.name, err, tt.finding)
 		}
 	}
 }

@@ -12,23 +12,24 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file puts what the replicas of a group have applied into one order, against which its history is checked.
+// This file merges the commands that the replicas of a group have applied into one log. The group's history is checked
+// against that log.
 
 // ledger has every command that any replica of a group has applied.
 type ledger struct {
 	mu sync.Mutex
-	at map[uint64]ledgerLine // by index
+	at map[uint64]ledgerLine // the commands by log index
 }
 
-// ledgerLine is the first application of an entry.
+// ledgerLine records an entry as the first replica applied it.
 type ledgerLine struct {
-	entry  raft.Log // unwrapped
-	after  uint64   // the name of the state before it
+	entry  raft.Log // the entry as unwrapCommand returns it
+	after  uint64   // the mark of the state before the entry
 	server raft.ServerID
 }
 
 func (l ledgerLine) String() string {
-	return fmt.Sprintf("%s has applied #%d at %d after #%d", l.server, sim.OperationID(l.entry.Extensions), l.entry.Index, l.after)
+	return fmt.Sprintf("%s has applied operation #%d at index %d after operation #%d", l.server, sim.OperationID(l.entry.Extensions), l.entry.Index, l.after)
 }
 
 // add returns an error if another replica has applied another command at that index, or to another state.
@@ -44,12 +45,12 @@ func (l *ledger) add(line ledgerLine) error {
 	return nil
 }
 
-// viaRestore marks an rafttest.Operation as a restore. Its Command is the snapshot.
+// viaRestore marks an Operation as a restore. The Command of such an operation is the snapshot.
 const viaRestore = "RestoreBackup"
 
 // log returns the commands and the restores that have taken effect, in order, and sets the Index of those restores. A
 // restore has taken effect if it has succeeded, or if a command or a read has found its state. Restores do not overlap, so
-// their order is that of their calls. Each leaves a gap in the indexes, in which its entry finds a place.
+// they take effect in the order of their calls. Each restore leaves a gap in the indexes, and its entry gets an index there.
 func (l *ledger) log(ops []rafttest.Operation) (log []raft.Log, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

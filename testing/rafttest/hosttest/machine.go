@@ -20,7 +20,8 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// This file is the service on a simulated host. It follows docs/groups.md, so a failure is the library's or the FSM's.
+// This file is the service on a simulated host. The service follows docs/groups.md, so any failure is a
+// bug of the library or of the FSM.
 
 // machine is a host with the parts that outlast its processes. Its ID is also its address.
 type machine struct {
@@ -45,8 +46,8 @@ type process struct {
 	replicas sync.Map // from *simGroup to *simReplica
 
 	// Owned by the driver.
-	hasHung bool        // its disk or an FSM has hung
-	wasFull bool        // its disk has been filled
+	hasHung bool        // the disk or an FSM of the process has hung
+	wasFull bool        // the disk has been full during this process
 	tuned   raft.Config // the settings of the last node that was opened
 }
 
@@ -66,7 +67,7 @@ func (m *machine) String() string { return m.id }
 
 func (p *process) hasEnded() bool { return p.disk.isDetached.Load() }
 
-// running returns the machine's process, or nil if that has ended.
+// running returns the machine's process, or nil if the process has ended.
 func (m *machine) running() *process {
 	if p := m.process.Load(); p != nil && !p.hasEnded() {
 		return p
@@ -74,7 +75,7 @@ func (m *machine) running() *process {
 	return nil
 }
 
-// replica returns the machine's replica of a group, or nil if that does not run.
+// replica returns the machine's replica of a group, or nil if the replica is not running.
 func (m *machine) replica(g *simGroup) *simReplica {
 	if p := m.running(); p != nil {
 		if r, ok := p.replicas.Load(g); ok && r.(*simReplica).State() != raft.Shutdown {
@@ -84,7 +85,7 @@ func (m *machine) replica(g *simGroup) *simReplica {
 	return nil
 }
 
-// start starts a process, unless the disk is too full for that.
+// start starts a process on the machine. A failure is tolerated only if the disk is full or damaged.
 func (m *machine) start() {
 	f, port := m.fleet, m.fleet.network.Listen(m.id)
 	p := &process{port: port, wasFull: m.taken > 0}
@@ -133,19 +134,19 @@ func (m *machine) replaceDisk() {
 	m.files, m.isFlipped, m.wasFlipped = crashtest.NewDisk(), false, false
 }
 
-// kill ends the process at once, and has the next one start after a random time.
+// kill ends the process at once, and schedules the next start after a random time.
 func (m *machine) kill() {
 	p, f := m.process.Swap(nil), m.fleet
 	p.disk.isDetached.Store(true)
 	p.port.Close()
-	_ = within(0, p.Close) // fails as the disk does
+	_ = within(0, p.Close) // Close fails, because the disk is detached
 	for _, r := range p.replicas.Range {
 		r.(*simReplica).close()
 	}
 	m.files, m.startAt = p.disk.remains(), time.Now().Add(sim.Around(f.rng, sim.Pick(f.rng, 0, 2*time.Second, 10*time.Second)))
 }
 
-// shutDown ends the process, if any, in good order.
+// shutDown closes the process cleanly, if one is running.
 func (m *machine) shutDown() {
 	if p := m.running(); p != nil {
 		m.checkReplicas(p)
@@ -176,10 +177,10 @@ func isHang(err error) bool { return strings.Contains(err.Error(), " hang") }
 // hasCause reports whether a fault of the disk explains a failure.
 func (p *process) hasCause() bool { return p.hasEnded() || p.wasFull || p.disk.isBroken.Load() }
 
-// heal ends the faults that wait for their moment, and the pause before the next start.
+// heal cancels a scheduled power cut, kills a process whose disk has failed, and lets the next process start at once.
 func (m *machine) heal() {
 	if p := m.process.Load(); p != nil {
-		p.disk.fuse.Store(0)
+		p.disk.opsToPowerCut.Store(0)
 		if p.hasEnded() || p.disk.isBroken.Load() {
 			m.kill()
 		}
@@ -187,7 +188,7 @@ func (m *machine) heal() {
 	m.startAt = time.Time{}
 }
 
-// tend restarts the process when that is due, and gives it the replicas that it should have.
+// tend restarts the process when the restart is due, and opens and removes replicas to match the groups' members.
 func (m *machine) tend() {
 	switch p := m.process.Load(); {
 	case p == nil && !time.Now().Before(m.startAt):
@@ -219,8 +220,8 @@ func (m *machine) tendReplicas(p *process) {
 	}
 }
 
-// checkReplicas forgets the replicas that have stopped by themselves. Only a fault of the disk may cause that, a
-// snapshot that the FSM has refused, or the end of a move.
+// checkReplicas forgets the replicas that have stopped by themselves. A replica may stop only because of a disk
+// fault, a snapshot that the FSM has refused, or the end of a move.
 func (m *machine) checkReplicas(p *process) {
 	for key, value := range p.replicas.Range {
 		g, r := key.(*simGroup), value.(*simReplica)
@@ -269,11 +270,11 @@ func (m *machine) close(g *simGroup) {
 	}
 }
 
-// drop stops a replica, and has the service remove it. Now and then the power fails during that.
+// drop stops a replica, and has the service remove it. Sometimes the power fails during the removal.
 func (m *machine) drop(g *simGroup) {
 	m.close(g)
 	m.unwanted[g.name] = true
 	if p := m.running(); p != nil && m.fleet.mayCutPower() && m.fleet.rng.IntN(4) == 0 {
-		p.disk.fuse.Store(1 + m.fleet.rng.Int64N(20))
+		p.disk.opsToPowerCut.Store(1 + m.fleet.rng.Int64N(20))
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file is the course of a simulation of hosts: its start, the drawing of faults, the healing, and its record.
+// This file runs a simulation of hosts: it starts the hosts, draws the faults, ends them, and records the schedule.
 
 // fleet is one simulation of hosts. One goroutine, the driver, injects the faults and acts as the service on every host.
 type fleet struct {
@@ -27,10 +27,10 @@ type fleet struct {
 	rng       *rand.Rand
 	plan      hostsPlan
 	agenda    sim.Agenda
-	endings   []func()    // end the faults so far; each works once
-	groups    []*simGroup // those in use
+	endings   []func()    // the functions that end the injected faults; each acts only once
+	groups    []*simGroup // the groups that have not been deleted
 	deleted   []*simGroup
-	isHealing bool // settle runs
+	isHealing bool // settle is running
 
 	mu         sync.Mutex
 	report     *Report
@@ -47,7 +47,7 @@ type hostsPlan struct {
 
 const replicasPerGroup = 3
 
-// The values of rafttest.Violation.Property that only Simulate reports.
+// These values of rafttest.Violation.Property are reported only by the simulation of hosts.
 const (
 	failedCall      = "a call has failed without a cause"
 	stoppedReplica  = "a replica has stopped without a cause"
@@ -80,7 +80,7 @@ func (f *fleet) play() {
 	for _, m := range f.hosts {
 		m.start()
 	}
-	if f.rng.IntN(2) == 0 && !f.settle() { // otherwise the faults hit the founding
+	if f.rng.IntN(2) == 0 && !f.settle() { // half of the seeds do not wait, so that faults hit the founding
 		return
 	}
 	f.scheduleFaults()
@@ -167,7 +167,7 @@ func (f *fleet) settle() bool {
 	})
 }
 
-// await polls until obstacle returns nil. If that takes too long, the property is violated.
+// await polls until obstacle returns nil. If the limit passes first, await reports a violation of the property.
 func (f *fleet) await(limit, pause time.Duration, property string, obstacle func() error) bool {
 	for deadline := time.Now().Add(limit); !f.hasFailed(); time.Sleep(pause) {
 		err := obstacle()
@@ -195,7 +195,7 @@ func (f *fleet) stop() {
 	for _, g := range slices.Concat(f.deleted, f.groups) {
 		g.checkHistory()
 	}
-	time.Sleep(time.Hour) // the timers of closed connections expire
+	time.Sleep(time.Hour) // let the timers of closed connections expire
 }
 
 // tell adds a line to the schedule.
@@ -209,7 +209,7 @@ func (f *fleet) tell(format string, args ...any) {
 	}
 }
 
-// note counts and tells a fault that begins.
+// note counts a fault that begins, and adds it to the schedule.
 func (f *fleet) note(in injection, details ...any) {
 	f.report.Faults[in.fault]++
 	f.tell("%s at %s %v", in.fault, in.machine.id, details)
@@ -234,7 +234,7 @@ func (f *fleet) hasFailed() bool {
 	return len(f.violations) > 0
 }
 
-// fork returns a random source for another goroutine than the driver.
+// fork returns a random source for a goroutine other than the driver.
 func (f *fleet) fork() *rand.Rand { return rand.New(rand.NewPCG(f.rng.Uint64(), 0)) }
 
 // within calls do with a context that ends after d.
