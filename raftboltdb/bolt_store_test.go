@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/race"
+	"github.com/hashicorp/raft/internal/testkit/storetest"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 )
@@ -40,13 +40,6 @@ func closeStore(t testing.TB, s *BoltStore) string {
 	return path
 }
 
-func must(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // copyFile returns the name of a copy of a file.
 func copyFile(t testing.TB, path string) string {
 	t.Helper()
@@ -59,85 +52,29 @@ func copyFile(t testing.TB, path string) string {
 
 func TestValues(t *testing.T) {
 	s := openNew(t)
-	must(t,
-		s.Set([]byte("bytes"), []byte("v")),
-		s.Set([]byte("empty"), []byte{}),
-		s.Set([]byte("nil"), nil),
-		s.SetUint64([]byte("number"), 1<<40),
-		s.Set([]byte("short"), []byte("1234567")),
-		s.Set([]byte("long"), []byte("\x00\x00\x00\x00\x00\x00\x00\x07more")))
-	for _, tt := range []struct {
-		key     string
-		want    []byte
-		wantErr error
-	}{
-		{"bytes", []byte("v"), nil},
-		{"empty", nil, nil},
-		{"nil", nil, nil},
-		{"number", []byte("\x00\x00\x01\x00\x00\x00\x00\x00"), nil},
-		{"missing", nil, ErrKeyNotFound},
-	} {
-		got, err := s.Get([]byte(tt.key))
-		if !reflect.DeepEqual(got, tt.want) || err != tt.wantErr {
-			t.Errorf("Get(%s): %#v, %v, want %#v, %v", tt.key, got, err, tt.want, tt.wantErr)
-		}
+	storetest.CheckValues(t, s, ErrKeyNotFound)
+	must(t, s.Set([]byte("long"), []byte("\x00\x00\x00\x00\x00\x00\x00\x07more")))
+	if n, err := s.GetUint64([]byte("long")); n != 7 || err != nil {
+		t.Errorf("GetUint64 of a value with more than 8 bytes returned %d, %v, want 7", n, err)
 	}
-	for _, tt := range []struct {
-		key     string
-		want    uint64
-		wantErr string
-	}{
-		{"number", 1 << 40, ""},
-		{"long", 7, ""},
-		{"missing", 0, "not found"},
-		{"short", 0, `raftboltdb: the value of key "short" is not a uint64: it has 7 bytes instead of 8`},
-		{"empty", 0, `raftboltdb: the value of key "empty" is not a uint64: it has 0 bytes instead of 8`},
-	} {
-		got, err := s.GetUint64([]byte(tt.key))
-		if got != tt.want || err == nil && tt.wantErr != "" || err != nil && err.Error() != tt.wantErr {
-			t.Errorf("GetUint64(%s): %d, %v, want %d, %s", tt.key, got, err, tt.want, tt.wantErr)
-		}
+	if _, err := s.GetUint64([]byte("missing")); err != ErrKeyNotFound {
+		t.Errorf("GetUint64 of a missing key returned %v, want exactly ErrKeyNotFound", err)
 	}
 	if err := s.Set(nil, []byte("v")); !errors.Is(err, bolterrors.ErrKeyRequired) {
-		t.Errorf("Set of an empty key: %v", err)
+		t.Errorf("Set with an empty key returned %v, want ErrKeyRequired", err)
 	}
 }
 
 func TestSetAll(t *testing.T) {
-	s := openNew(t)
-	must(t, s.SetAll([]raft.StableValue{
-		{Key: []byte("n"), Number: 5},
-		{Key: []byte("b"), Bytes: []byte("v")},
-		{Key: []byte("e"), Bytes: []byte{}},
-	}))
-	n, err1 := s.GetUint64([]byte("n"))
-	b, err2 := s.Get([]byte("b"))
-	e, err3 := s.Get([]byte("e"))
-	if must(t, err1, err2, err3); n != 5 || string(b) != "v" || e != nil {
-		t.Errorf("got %d, %q, %q", n, b, e)
-	}
-	// One value that cannot be stored: none is.
-	err := s.SetAll([]raft.StableValue{{Key: []byte("n"), Number: 6}, {Key: nil, Number: 7}})
-	if !errors.Is(err, bolterrors.ErrKeyRequired) {
-		t.Errorf("SetAll of an empty key: %v", err)
-	}
-	if n, _ := s.GetUint64([]byte("n")); n != 5 {
-		t.Errorf("got %d, want 5: half a SetAll was stored", n)
+	if err := storetest.CheckSetAll(t, openNew(t)); !errors.Is(err, bolterrors.ErrKeyRequired) {
+		t.Errorf("SetAll with an empty key returned %v, want ErrKeyRequired", err)
 	}
 }
 
 func TestClosed(t *testing.T) {
-	s := openNew(t)
-	must(t, s.Close(), s.Close())
-	_, errGet := s.Get([]byte("k"))
-	_, errFirst := s.FirstIndex()
-	_, errCommit := s.GetCommitIndex()
-	for _, err := range []error{
-		errGet, errFirst, errCommit, s.Set([]byte("k"), nil), s.SetAll(nil),
-		s.GetLog(1, new(raft.Log)), s.StoreLogs(nil), s.DeleteRange(1, 2),
-	} {
+	for i, err := range storetest.CallClosed(t, openNew(t)) {
 		if !errors.Is(err, bolterrors.ErrDatabaseNotOpen) {
-			t.Errorf("got %v, want database not open", err)
+			t.Errorf("call %d of a closed store returned %v, want ErrDatabaseNotOpen", i, err)
 		}
 	}
 }
@@ -163,7 +100,7 @@ func TestOptions(t *testing.T) {
 			}
 			s := open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), BoltOptions: tt.given})
 			if s.db.FreelistType != tt.freelist || s.db.NoFreelistSync != tt.noFreelistSync || s.db.Info().PageSize != tt.pageSize {
-				t.Errorf("free list %s, not synced %v, pages of %d", s.db.FreelistType, s.db.NoFreelistSync, s.db.Info().PageSize)
+				t.Errorf("unexpected options: FreelistType %s, NoFreelistSync %v, PageSize %d", s.db.FreelistType, s.db.NoFreelistSync, s.db.Info().PageSize)
 			}
 			if s.db.NoSync {
 				t.Error("writes are not synced, though Options.NoSync is not set")
@@ -180,17 +117,17 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// A new store is a small file: space is mapped ahead, not taken.
+// A new store has a small file, because its large memory map takes no disk space.
 func TestNewFile(t *testing.T) {
 	if runtime.GOOS == "windows" {
-		t.Skip("bbolt makes the file as large as its mapping there")
+		t.Skip("on Windows bbolt makes the file as large as its mapping")
 	}
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 100, 1)))
 	info, err := os.Stat(s.db.Path())
 	must(t, err)
 	if info.Mode().Perm() != 0o600 || info.Size() > 2*growStep {
-		t.Errorf("mode %v, %d bytes", info.Mode(), info.Size())
+		t.Errorf("the file has mode %v and %d bytes, want a small file with mode 0600", info.Mode(), info.Size())
 	}
 }
 
@@ -199,17 +136,17 @@ func TestReadOnly(t *testing.T) {
 	must(t, s.StoreLogs(entries(1, 3, 1)))
 	ro := open(t, Options{Path: closeStore(t, s), BoltOptions: &bbolt.Options{ReadOnly: true}})
 	if last, err := ro.LastIndex(); last != 3 || err != nil {
-		t.Errorf("last index %d, %v", last, err)
+		t.Errorf("the last index is %d, %v, want 3", last, err)
 	}
 	if err := ro.StoreLogs(entries(4, 4, 1)); !errors.Is(err, bolterrors.ErrDatabaseReadOnly) {
-		t.Errorf("StoreLogs: %v", err)
+		t.Errorf("StoreLogs on a read-only store returned %v, want ErrDatabaseReadOnly", err)
 	}
 
 	other := filepath.Join(t.TempDir(), "other.db")
 	db, err := bbolt.Open(other, 0o600, nil)
 	must(t, err, db.Close())
 	if _, err := New(Options{Path: other, BoltOptions: &bbolt.Options{ReadOnly: true}}); err == nil || !strings.Contains(err.Error(), "no bucket logs") {
-		t.Errorf("a file of something else: %v", err)
+		t.Errorf("opening another program's file read-only returned %v, want an error about the missing bucket", err)
 	}
 }
 
@@ -221,8 +158,8 @@ func TestLocked(t *testing.T) {
 	}
 }
 
-// A service that is started twice must not hang without a word: who sets no timeout gets an
-// error that names the file, from everything that opens one.
+// A service that is started twice must not hang silently. Without a configured timeout, every way of opening a locked file
+// returns an error that names the file.
 func TestFileInUse(t *testing.T) {
 	path := openNew(t).db.Path()
 	for name, open := range map[string]func() (*BoltStore, error){
@@ -246,7 +183,7 @@ func TestFileInUse(t *testing.T) {
 						t.Error(err)
 					}
 				case <-time.After(time.Minute):
-					t.Fatal("waits without a word")
+					t.Fatal("opening the locked file still blocks after a minute")
 				}
 			})
 		})
@@ -255,6 +192,6 @@ func TestFileInUse(t *testing.T) {
 
 func TestOpenFails(t *testing.T) {
 	if _, err := NewBoltStore(filepath.Join(t.TempDir(), "missing", "raft.db")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("got %v", err)
+		t.Errorf("opening a store in a missing directory returned %v, want ErrNotExist", err)
 	}
 }

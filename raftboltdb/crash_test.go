@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -20,42 +19,28 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// This file tests that a crash of the machine, whatever its disk makes of what was being
-// written, leaves a store that opens and has all that was acknowledged, and of the last
-// call everything or nothing.
+// This file tests crashes of the machine. Whichever of the unsynced writes survive, the store must open, keep every
+// acknowledged call, and keep either all or none of the interrupted call.
 
-// few is how many states are tried of each call, and of each kind, by default.
+// few is the default number of crash states that are tried for each call and each kind of crash.
 const few = 4
 
-// stateOf is all that can be read from a store, in words.
+// stateOf formats the log and the stable values of a store.
 func stateOf(s *BoltStore) (string, error) {
-	first, err1 := s.FirstIndex()
-	last, err2 := s.LastIndex()
-	commit, err3 := s.GetCommitIndex()
-	if err := errors.Join(err1, err2, err3); err != nil {
+	state, err := storetest.LogState(s)
+	if err != nil {
 		return "", err
 	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "log %d..%d commit %d:", first, last, commit)
-	for i := first; i <= last && last > 0; i++ {
-		var l raft.Log
-		if err := s.GetLog(i, &l); err == raft.ErrLogNotFound {
-			continue
-		} else if err != nil {
-			return "", err
-		}
-		fmt.Fprintf(&b, " %d@%d/%x", l.Index, l.Term, crc32.ChecksumIEEE(fmt.Append(l.Data, l.Extensions, l.AppendedAt.UnixNano())))
-	}
-	err := s.db.View(func(tx *bbolt.Tx) error {
+	err = s.db.View(func(tx *bbolt.Tx) error {
 		return tx.Bucket(bucketConf).ForEach(func(k, v []byte) error {
-			fmt.Fprintf(&b, " %s=%x", k, v)
+			state += fmt.Sprintf(" %s=%x", k, v)
 			return nil
 		})
 	})
-	return b.String(), err
+	return state, err
 }
 
-// reopen opens a store in a file of this content and calls look. A panic is an error.
+// reopen writes the image to path, opens a store on that file and calls look. A panic is returned as an error.
 func reopen(path string, i crashtest.Image, look func(*BoltStore) error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -73,19 +58,7 @@ func reopen(path string, i crashtest.Image, look func(*BoltStore) error) (err er
 	return errors.Join(look(s), s.Close())
 }
 
-// expect returns an error unless a store is sound and has one of some states.
-func expect(s *BoltStore, allowed ...string) error {
-	state, err := stateOf(s)
-	if err != nil {
-		return err
-	}
-	if !slices.Contains(allowed, state) {
-		return fmt.Errorf("has\n%s, not one of\n%s", state, strings.Join(allowed, "\n"))
-	}
-	return checkPages(s)
-}
-
-// checkPages has bbolt check that each page is in use once or free once.
+// checkPages runs bbolt's consistency check, which verifies that each page is either used once or free.
 func checkPages(s *BoltStore) error {
 	return s.db.View(func(tx *bbolt.Tx) error {
 		var errs []error
@@ -96,51 +69,41 @@ func checkPages(s *BoltStore) error {
 	})
 }
 
-// explorer opens what crashes leave.
-type explorer struct {
-	dir   string
-	tally crashtest.Tally
-}
-
-func newExplorer(t *testing.T) *explorer { return &explorer{t.TempDir(), crashtest.Tally{}} }
-
-func (x *explorer) path() string { return filepath.Join(x.dir, "crashed.db") }
-
-// try opens every crash and returns what is wrong: a store that does not open, or has
-// none of the states allowed.
-func (x *explorer) try(crashes []crashtest.Crash, allowed ...string) (wrong []error) {
-	for _, c := range crashes {
-		x.tally[c.Kind]++
-		err := reopen(x.path(), c.Image, func(s *BoltStore) error { return expect(s, allowed...) })
+// newExplorer returns an explorer that also simulates a second crash, while the store is being opened after the first.
+// The store must then still have the state that it had after the first crash.
+func newExplorer(t *testing.T) *storetest.Explorer {
+	x, path := &storetest.Explorer{Tally: crashtest.Tally{}}, filepath.Join(t.TempDir(), "crashed.db")
+	x.Load = func(image crashtest.Image) (state string, err error) {
+		err = reopen(path, image, func(s *BoltStore) (err error) {
+			if state, err = stateOf(s); err != nil {
+				return err
+			}
+			return checkPages(s)
+		})
+		return state, err
+	}
+	x.Again = func(first crashtest.Crash, seed uint64) (wrong []error) {
+		var state string
+		var opened crashtest.Image
+		err := reopen(path, first.Image, func(s *BoltStore) error {
+			var err1, err2 error
+			state, err1 = stateOf(s)
+			opened, err2 = crashtest.ReadImage(path)
+			return errors.Join(err1, err2)
+		})
 		if err != nil {
-			wrong = append(wrong, fmt.Errorf("%s: %w", c.Kind, err))
+			return []error{err}
 		}
+		for _, err := range x.Try(crashtest.BoltCrashes(first.Image, opened, 4, seed), state) {
+			wrong = append(wrong, fmt.Errorf("%s, second crash: %w", first.Kind, err))
+		}
+		return wrong
 	}
-	return wrong
+	return x
 }
 
-// tryTwice opens what a second crash leaves, while a store is being opened after the
-// first, and checks that it then has what it had.
-func (x *explorer) tryTwice(first crashtest.Crash, seed uint64) (wrong []error) {
-	var state string
-	var opened crashtest.Image
-	err := reopen(x.path(), first.Image, func(s *BoltStore) (err1 error) {
-		state, err1 = stateOf(s)
-		image, err2 := crashtest.ReadImage(x.path())
-		opened = image
-		return errors.Join(err1, err2)
-	})
-	if err != nil {
-		return []error{err}
-	}
-	for _, err := range x.try(crashtest.BoltCrashes(first.Image, opened, 4, seed), state) {
-		wrong = append(wrong, fmt.Errorf("%s, second crash: %w", first.Kind, err))
-	}
-	return wrong
-}
-
-// position is what a store has, and its file.
-func position(t *testing.T, s *BoltStore) (string, crashtest.Image) {
+// capture returns the present state of a store and the content of its file.
+func capture(t *testing.T, s *BoltStore) (string, crashtest.Image) {
 	t.Helper()
 	state, err1 := stateOf(s)
 	image, err2 := crashtest.ReadImage(s.db.Path())
@@ -148,7 +111,7 @@ func position(t *testing.T, s *BoltStore) (string, crashtest.Image) {
 	return state, image
 }
 
-// A crash during a call leaves all of it or nothing, and everything before it.
+// A crash during a call keeps either all of that call or none of it, and keeps all earlier calls.
 func TestCrash(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -161,85 +124,71 @@ func TestCrash(t *testing.T) {
 			x := newExplorer(t)
 			for seed := range uint64(crashtest.Limit(few)+few-1) / few {
 				s := open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), BoltOptions: tt.options})
-				w := &storetest.Workload{Rand: rand.New(rand.NewPCG(seed, 7)), Store: s, Term: 1}
-				state, image := position(t, s)
-				if wrong := x.try(crashtest.BoltCrashes(newBoltImage(t), image, crashtest.Limit(few), seed), state); len(wrong) > 0 {
-					t.Fatalf("new store: %v", wrong[0])
+				state, image := capture(t, s)
+				if wrong := x.Try(crashtest.BoltCrashes(newBoltImage(t), image, crashtest.Limit(few), seed), state); len(wrong) > 0 {
+					t.Fatalf("a crash during the first opening: %v", wrong[0])
 				}
-				for step := range uint64(20) {
-					before, beforeImage := state, image
-					call, err := w.Step()
-					must(t, err)
-					state, image = position(t, s)
-					crashes := crashtest.BoltCrashes(beforeImage, image, crashtest.Limit(few), step)
-					wrong := x.try(crashes, before, state)
-					wrong = append(wrong, x.tryTwice(crashes[w.Rand.IntN(len(crashes))], step)...)
-					wrong = append(wrong, x.try(crashes[:1], before)...)
-					wrong = append(wrong, x.try(crashes[len(crashes)-1:], state)...) // it was acknowledged
-					if len(wrong) > 0 {
-						t.Fatalf("seed %d, step %d, %s: %v, and %d more", seed, step, call, wrong[0], len(wrong)-1)
-					}
-				}
+				x.CheckSteps(t, s, seed, 20, crashtest.Limit(few), func() (string, crashtest.Image) { return capture(t, s) })
 			}
-			t.Log("crash states:", x.tally)
+			t.Log("crash states:", x.Tally)
 		})
 	}
 }
 
-// A crash while the file grows by an entry that is larger than it was.
+// The store survives a crash while its file grows to hold a large entry.
 func TestCrashInGrowth(t *testing.T) {
 	x := newExplorer(t)
 	s := openNew(t)
-	before, beforeImage := position(t, s)
+	before, beforeImage := capture(t, s)
 	must(t, s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: bytes.Repeat([]byte("x"), growStep)}))
-	state, image := position(t, s)
+	state, image := capture(t, s)
 	if image.Size == beforeImage.Size {
-		t.Fatal("it did not grow")
+		t.Fatal("the large entry did not make the file grow")
 	}
-	if wrong := x.try(crashtest.BoltCrashes(beforeImage, image, crashtest.Limit(few), 1), before, state); len(wrong) > 0 {
+	if wrong := x.Try(crashtest.BoltCrashes(beforeImage, image, crashtest.Limit(few), 1), before, state); len(wrong) > 0 {
 		t.Error(wrong[0])
 	}
-	t.Log("crash states:", x.tally)
+	t.Log("crash states:", x.Tally)
 }
 
-// The explorer finds a flush that is missing.
+// The explorer reports lost data and damaged files when a store does not sync its writes.
 func TestCrashFindsMissingFlush(t *testing.T) {
 	s := open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), NoSync: true, BoltOptions: &bbolt.Options{}})
 	must(t, s.Sync())
 	w := &storetest.Workload{Rand: rand.New(rand.NewPCG(1, 1)), Store: s, Term: 1}
-	_, synced := position(t, s)
+	_, synced := capture(t, s)
 	for range 10 {
 		_, err := w.Step()
 		must(t, err)
 	}
-	acked, image := position(t, s)
+	acked, image := capture(t, s)
 	x := newExplorer(t)
-	if wrong := x.try([]crashtest.Crash{{Kind: "nothing", Image: synced}}, acked); len(wrong) != 1 {
-		t.Error("calls that were not flushed were not missed")
+	if wrong := x.Try([]crashtest.Crash{{Kind: "nothing", Image: synced}}, acked); len(wrong) != 1 {
+		t.Error("the explorer did not notice that unsynced calls were lost")
 	}
-	wrong := x.try(crashtest.UnflushedCrashes(synced, image, crashtest.Limit(few), 1), acked)
+	wrong := x.Try(crashtest.UnflushedCrashes(synced, image, crashtest.Limit(few), 1), acked)
 	if text := errors.Join(wrong...).Error(); strings.Contains(text, "panic: ") || !strings.Contains(text, "is damaged: ") || !strings.Contains(text, "has\n") {
-		t.Errorf("of %v, these are wrong: %s", x.tally, text)
+		t.Errorf("among the crashes %v, want reports of damage and no panic; got: %s", x.Tally, text)
 	}
 }
 
-// The explorer finds a meta page that is on disk before the pages that it leads to.
+// The explorer reports a file whose meta page has reached the disk before the pages to which it points.
 func TestCrashFindsMetaFirst(t *testing.T) {
 	s := open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), BoltOptions: &bbolt.Options{}})
 	w := &storetest.Workload{Rand: rand.New(rand.NewPCG(2, 2)), Store: s, Term: 1}
 	must(t, w.Append(1, 9))
-	before, beforeImage := position(t, s)
+	before, beforeImage := capture(t, s)
 	must(t, s.DeleteRange(1, 5))
-	after, image := position(t, s)
+	after, image := capture(t, s)
 	x := newExplorer(t)
-	wrong := x.try(crashtest.UnflushedCrashes(beforeImage, image, 2, 1), before, after)
+	wrong := x.Try(crashtest.UnflushedCrashes(beforeImage, image, 2, 1), before, after)
 	alone := func(err error) bool { return strings.HasPrefix(err.Error(), "one page alone: ") }
 	if i := slices.IndexFunc(wrong, alone); i < 0 {
-		t.Errorf("of %v, %d are wrong", x.tally, len(wrong))
+		t.Errorf("among the crashes %v, the explorer reported %d, but none in which one page alone was written", x.Tally, len(wrong))
 	}
 }
 
-// newBoltImage is a file as bbolt makes it.
+// newBoltImage returns the content of a file that bbolt has just created.
 func newBoltImage(t *testing.T) crashtest.Image {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "new.db")
@@ -250,7 +199,8 @@ func newBoltImage(t *testing.T) crashtest.Image {
 	return i
 }
 
-// A crash while a file is being made leaves it under another name, which does not matter.
+// A crash during the creation of a store leaves only a temporary file. The next opening replaces that file with an empty
+// store.
 func TestCrashInCreation(t *testing.T) {
 	tally := crashtest.Tally{}
 	for _, c := range crashtest.UnflushedCrashes(crashtest.Image{}, newBoltImage(t), crashtest.Limit(8*few), 1) {
@@ -263,26 +213,26 @@ func TestCrashInCreation(t *testing.T) {
 			t.Fatalf("%s: %v", c.Kind, err)
 		}
 		if got := contents(t, s); got != "0..0: " {
-			t.Errorf("%s: has %s", c.Kind, got)
+			t.Errorf("%s: the new store has the log %s, want an empty log", c.Kind, got)
 		}
 		must(t, s.Close())
 		if entries, err := os.ReadDir(dir); err != nil || len(entries) != 1 {
-			t.Errorf("%s: the directory has %v, %v", c.Kind, entries, err)
+			t.Errorf("%s: the directory has %v, %v; want only the store's file", c.Kind, entries, err)
 		}
 	}
 	t.Log("crash states:", tally)
 }
 
-// The same crashes leave a file of no use if it has its name already.
+// A crash during the creation of a store would leave a damaged file, if the file were created under its final name.
 func TestCrashFindsCreationInPlace(t *testing.T) {
 	x := newExplorer(t)
-	wrong := x.try(crashtest.UnflushedCrashes(crashtest.Image{}, newBoltImage(t), crashtest.Limit(8*few), 1), "log 0..0 commit 0:")
+	wrong := x.Try(crashtest.UnflushedCrashes(crashtest.Image{}, newBoltImage(t), crashtest.Limit(8*few), 1), "log 0..0 commit 0:")
 	if text := errors.Join(wrong...).Error(); strings.Contains(text, "panic: ") || !strings.Contains(text, "is damaged: ") {
-		t.Errorf("of %v, these are wrong: %s", x.tally, text)
+		t.Errorf("among the crashes %v, want reports of damage and no panic; got: %s", x.Tally, text)
 	}
 }
 
-// openLog is a logger of bbolt that looks at files when they are opened.
+// openLog is a logger for bbolt that calls a function whenever bbolt opens a file.
 type openLog struct {
 	bbolt.Logger
 	opened func(path string)
@@ -295,7 +245,7 @@ func (l openLog) Infof(format string, args ...any) {
 }
 func (openLog) Debugf(string, ...any) {}
 
-// A file is whole when it gets its name.
+// A new file is complete before it gets its final name.
 func TestCreationIsNotInPlace(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	var sizes []int64
@@ -313,7 +263,7 @@ func TestCreationIsNotInPlace(t *testing.T) {
 	}
 }
 
-// Whatever a crash leaves of a copy, the next migration makes a new one.
+// MigrateToV2 replaces the partial copy that a crash has left.
 func TestMigrateToV2AfterCrash(t *testing.T) {
 	src := openNew(t)
 	must(t, src.StoreLogs(entries(1, 30, 2)))
@@ -327,12 +277,11 @@ func TestMigrateToV2AfterCrash(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if left, err := os.ReadDir(filepath.Dir(dst)); err != nil || len(left) != 1 {
-		t.Errorf("the directory has %v, %v", left, err)
+		t.Errorf("the directory has %v, %v; want only the new file", left, err)
 	}
 }
 
-// The name of a file is on disk before its store is used: without it a crash would take
-// everything that was acknowledged since.
+// Opening a store syncs its directory. Otherwise a crash could lose the file's name, and with it all acknowledged writes.
 func TestNameIsSynced(t *testing.T) {
 	var synced []string
 	defer func(f func(string) error) { syncDir = f }(syncDir)
@@ -341,7 +290,7 @@ func TestNameIsSynced(t *testing.T) {
 		return vfs.OS{}.SyncDir(path)
 	}
 	dir := t.TempDir()
-	for range 2 { // whoever made the file may not have lived to sync its name
+	for range 2 { // the second opening syncs too, because the creator of the file may have crashed before its sync
 		synced = nil
 		s, err := NewBoltStore(filepath.Join(dir, "raft.db"))
 		if err != nil {

@@ -20,7 +20,7 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// A goldenFile says what is in a file that hashicorp/raft-boltdb wrote.
+// A goldenFile describes the content of a file that hashicorp/raft-boltdb wrote.
 type goldenFile struct {
 	First uint64            `json:"first_index"`
 	Last  uint64            `json:"last_index"`
@@ -65,8 +65,8 @@ func goldenBytes(t *testing.T, text *string, patternLength int) []byte {
 	return b
 }
 
-// same reports whether two entries are equal, times as instants. Those of go-msgpack
-// may have more than a second of nanoseconds.
+// same reports whether two entries are equal. It compares times as instants, because go-msgpack may decode a time whose
+// nanoseconds exceed a second.
 func same(a, b raft.Log) bool {
 	if !a.AppendedAt.Round(0).Add(0).Equal(b.AppendedAt.Round(0).Add(0)) {
 		return false
@@ -75,8 +75,8 @@ func same(a, b raft.Log) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// A file of hashicorp/raft-boltdb is read as what it is, and every entry that is
-// written again has the same bytes, before its checksum.
+// The store reads the files of hashicorp/raft-boltdb correctly. It encodes each of their entries to the same bytes,
+// followed by a checksum.
 func TestGolden(t *testing.T) {
 	for _, tt := range []struct {
 		file    string
@@ -142,7 +142,7 @@ func rawEntries(t testing.TB, s *BoltStore) map[string]string {
 
 func clip(s string) string { return s[:min(len(s), 100)] }
 
-// What is not in the canonical form, and must be read all the same.
+// decodeEntry accepts entries that are valid msgpack but not in the canonical encoding.
 func TestDecodeTolerates(t *testing.T) {
 	at := time.Unix(1, 0).UTC()
 	full := raft.Log{Index: 7, Term: 3, Type: 1, Data: []byte("d"), Extensions: []byte("e"), AppendedAt: at}
@@ -188,12 +188,12 @@ func TestDecodeRefuses(t *testing.T) {
 		b, err := hex.DecodeString(strings.ReplaceAll(tt.in, " ", ""))
 		must(t, err)
 		if got, err := decodeEntry(b); err == nil {
-			t.Errorf("%s: decoded as %+v", tt.name, got)
+			t.Errorf("%s: the invalid input was decoded as %+v", tt.name, got)
 		}
 	}
 }
 
-// reference encodes an entry by reflection, as it was done before.
+// reference encodes an entry with go-msgpack, as hashicorp/raft-boltdb does.
 func reference(t testing.TB, l *raft.Log, newTime bool) []byte {
 	t.Helper()
 	h := codec.MsgpackHandle{}
@@ -208,7 +208,7 @@ func appendEntry(b []byte, l *raft.Log, newTime bool) []byte {
 	return (*logentry.Entry[raft.LogType])(l).Append(b, newTime)
 }
 
-// FuzzEncode holds the encoding against go-msgpack's, byte for byte.
+// FuzzEncode checks that the encoding of an entry equals that of go-msgpack, byte for byte.
 func FuzzEncode(f *testing.F) {
 	f.Add(uint64(1), uint64(1), uint8(0), []byte("data"), []byte(nil), int64(1715949296), int64(789012345), 7200, false)
 	f.Add(uint64(1<<63), uint64(65536), uint8(200), []byte{}, make([]byte, 65536), int64(-62135596800), int64(0), 0, true)
@@ -229,14 +229,14 @@ func FuzzEncode(f *testing.F) {
 				t.Fatalf("%+v:\n%x, want\n%x", l, b, want)
 			}
 			if got, err := decodeEntry(b); err != nil || !same(got, l) {
-				t.Fatalf("%+v became %+v, %v", l, got, err)
+				t.Fatalf("a round trip changed %+v to %+v, %v", l, got, err)
 			}
 		}
 	})
 }
 
-// FuzzDecode: what go-msgpack reads as an entry is read, as the same entry. Whatever is
-// read can be written and read again, and takes no more memory than is there.
+// FuzzDecode checks that decodeEntry returns the same entry as go-msgpack for any input that go-msgpack accepts. A decoded
+// entry must survive another round trip, and decoding must not allocate much more than the size of the input.
 func FuzzDecode(f *testing.F) {
 	for _, newTime := range []bool{false, true} {
 		f.Add(appendEntry(nil, &raft.Log{Index: 300, Term: 2, Type: 5, Data: []byte("d"), AppendedAt: time.Unix(1, 2)}, newTime))
@@ -252,7 +252,7 @@ func FuzzDecode(f *testing.F) {
 		checkAllocation(t, len(b), func() { got, err = decodeEntry(b) })
 		for _, newTime := range []bool{false, true} {
 			if again, againErr := decodeEntry(appendEntry(nil, &got, newTime)); err == nil && (againErr != nil || !same(again, got)) {
-				t.Fatalf("%+v became %+v, %v", got, again, againErr)
+				t.Fatalf("a round trip changed %+v to %+v, %v", got, again, againErr)
 			}
 		}
 		var want raft.Log
@@ -260,7 +260,7 @@ func FuzzDecode(f *testing.F) {
 		if wantErr != nil {
 			return
 		}
-		if errors.Is(err, logentry.ErrWrongSum) { // go-msgpack does not look at what follows
+		if errors.Is(err, logentry.ErrWrongSum) { // go-msgpack ignores the bytes after the entry
 			got, err = decodeEntry(b[:read])
 		}
 		if err != nil || !same(got, want) {
@@ -282,9 +282,8 @@ func addGolden(f *testing.F) {
 	}
 }
 
-// checkAllocation runs f, which decodes size bytes, and fails the test if that takes
-// more memory than a few copies of them. What others allocate meanwhile is not held
-// against f: it gets several attempts.
+// checkAllocation runs f, which decodes size bytes, and fails the test if f allocates more than a few copies of those
+// bytes. Other goroutines may allocate meanwhile, so f gets several attempts.
 func checkAllocation(t *testing.T, size int, f func()) {
 	t.Helper()
 	limit := 64<<10 + 4*uint64(size)

@@ -13,21 +13,23 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/reserve"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/storetest"
 	"go.etcd.io/bbolt"
 )
 
 // This file tests what a store does after a write, a flush or a read of its file has failed.
 
-// A flush that fails ends the use of the file, whatever the number of its error: nothing is written to it any more, Close
-// included. What was acknowledged is there when it is opened again, whatever the disk has made of the rest.
+// After a failed flush, with any errno, every call fails and nothing more is written to the file, not even by Close. The
+// reopened store has all acknowledged data, whichever pages of the failed write have reached the disk.
 func TestFlushFails(t *testing.T) {
 	for name, number := range map[string]syscall.Errno{"EIO": syscall.EIO, "a bad block": syscall.Errno(61), "a device without room": syscall.ENOSPC} {
 		for kind, write := range map[string]func(*BoltStore) error{
 			"entries":    func(s *BoltStore) error { return s.StoreLogs(entries(6, 9, 1)) },
 			"vote":       func(s *BoltStore) error { return s.SetUint64([]byte("CurrentTerm"), 8) },
 			"compaction": func(s *BoltStore) error { return s.DeleteRange(1, 3) },
-			"growth": func(s *BoltStore) error { // where bbolt hides the error in a text
+			"growth": func(s *BoltStore) error { // here bbolt returns only the text of the error
 				return s.StoreLog(&raft.Log{Index: 6, Term: 1, Data: make([]byte, growStep)})
 			},
 		} {
@@ -45,7 +47,7 @@ func TestFlushFails(t *testing.T) {
 					_, errRead := s.LastIndex()
 					for what, err := range map[string]error{"a vote": s.SetUint64([]byte("CurrentTerm"), 9), "an entry": s.StoreLogs(entries(6, 6, 9)), "Sync": s.Sync(), "LastIndex": errRead} {
 						if !errors.Is(err, syscall.EIO) {
-							t.Errorf("%s after the failure: %v", what, err)
+							t.Errorf("%s after the failure returned %v, want EIO", what, err)
 						}
 					}
 					must(t, s.Close())
@@ -64,7 +66,7 @@ func TestFlushFails(t *testing.T) {
 					for at := 0; at < len(before); at += pageSize {
 						if old := before[at : at+pageSize]; !bytes.Equal(old, after[at:at+pageSize]) {
 							if page := lost(at); at < 2*pageSize && disk == "zeros for new pages" {
-								copy(b[at:], old) // it was written long before
+								copy(b[at:], old) // a meta page was allocated long before, so it keeps its old content
 							} else {
 								copy(b[at:], page)
 							}
@@ -79,7 +81,7 @@ func TestFlushFails(t *testing.T) {
 					term, err := s.GetUint64([]byte("CurrentTerm"))
 					last, err2 := s.LastIndex()
 					if errors.Join(err, err2) != nil || term < 7 || last < 5 {
-						t.Errorf("%s: term %d, last index %d, %v", disk, term, last, errors.Join(err, err2))
+						t.Errorf("%s: the store has term %d and last index %d, %v; want at least 7 and 5", disk, term, last, errors.Join(err, err2))
 					}
 					must(t, s.Close())
 				}
@@ -88,7 +90,7 @@ func TestFlushFails(t *testing.T) {
 	}
 }
 
-// Opening a file asks what has become of earlier writes to it, though nothing is written: their pages may be in memory alone.
+// Opening a store flushes its file and reports a failure, because pages of earlier writes may exist only in the cache.
 func TestOpeningFlushes(t *testing.T) {
 	crashtest.InChild(t, func(dir string) {
 		path := filepath.Join(dir, "raft.db")
@@ -97,7 +99,7 @@ func TestOpeningFlushes(t *testing.T) {
 		syncDir = func(string) error { return nil }
 		crashtest.FailFlushes(t, syscall.EIO)
 		if _, err := NewBoltStore(path); !errors.Is(err, syscall.EIO) {
-			t.Errorf("got %v", err)
+			t.Errorf("opening with a failing flush returned %v, want EIO", err)
 		}
 	})
 }
@@ -109,7 +111,7 @@ func fileBytes(t *testing.T, path string) []byte {
 	return b
 }
 
-// A file that was written to and lacks its buckets has lost everything. It is not taken for a new one.
+// A used file that lacks its buckets is refused as damaged, and is not treated as a new store.
 func TestLostBuckets(t *testing.T) {
 	source := openNew(t)
 	must(t, source.StoreLogs(entries(1, 200, 1)), source.SetUint64([]byte("CurrentTerm"), 7))
@@ -129,16 +131,16 @@ func TestLostBuckets(t *testing.T) {
 			before := fileBytes(t, path)
 			for range 2 {
 				if _, err := NewBoltStore(path); err == nil || !strings.Contains(err.Error(), remedy) {
-					t.Errorf("got %v", err)
+					t.Errorf("opening returned %v, want an error with the remedy", err)
 				}
 			}
 			if !bytes.Equal(before, fileBytes(t, path)) {
-				t.Error("it was written to")
+				t.Error("the refused file was modified")
 			}
 		})
 	}
 
-	// What the newest root page of a file is if an earlier transaction's is still there, as in a copy of a file in use.
+	// Put a leaf page in the place of the newest root page. A copy of a file that was in use can look like this.
 	b := fileBytes(t, path)
 	m, err := newestMeta(bytes.NewReader(b), pageSize)
 	must(t, err)
@@ -152,16 +154,17 @@ func TestLostBuckets(t *testing.T) {
 	}
 	must(t, os.WriteFile(path, b, fileMode))
 	if _, err := NewBoltStore(path); err == nil || !strings.Contains(err.Error(), remedy) {
-		t.Errorf("an older root page: %v", err)
+		t.Errorf("opening a file with a stale root page returned %v, want an error with the remedy", err)
 	}
 }
 
-// Files that others have just made are no damaged ones: bbolt's own, and those of a first start that a crash ended.
+// A new bbolt file without buckets opens as an empty store. A crash during the first start of raft-boltdb leaves such a
+// file.
 func TestFirstStart(t *testing.T) {
 	for name, options := range map[string]*bbolt.Options{"raft-boltdb": nil, "without a free list": {NoFreelistSync: true}} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "raft.db")
-			for range 2 { // it may take two starts
+			for range 2 { // the first start may be interrupted twice
 				db, err := bbolt.Open(path, fileMode, options)
 				must(t, err, db.Close())
 			}
@@ -171,10 +174,10 @@ func TestFirstStart(t *testing.T) {
 	}
 }
 
-// A page that the disk can't read is an error, not the end of the process.
+// An unreadable page makes the call return EIO instead of crashing the process, and the store refuses later writes.
 func TestReadFails(t *testing.T) {
 	if runtime.GOOS == "windows" {
-		t.Skip("a file that is mapped can't be cut there")
+		t.Skip("Windows cannot truncate a mapped file")
 	}
 	for name, read := range map[string]func(*BoltStore) error{
 		"GetLog":      func(s *BoltStore) error { return s.GetLog(1000, new(raft.Log)) },
@@ -186,38 +189,39 @@ func TestReadFails(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := openNew(t)
 			must(t, s.StoreLogs(entries(1, 1000, 1)))
-			must(t, os.Truncate(s.path, 2*pageSize)) // reading what lies behind is the same signal
+			must(t, os.Truncate(s.path, 2*pageSize)) // a read beyond the end raises the same signal as an unreadable page
 			if err := read(s); !errors.Is(err, syscall.EIO) {
-				t.Errorf("got %v", err)
+				t.Errorf("the call returned %v, want EIO", err)
 			}
 			if err := s.SetUint64([]byte("CurrentTerm"), 8); !errors.Is(err, syscall.EIO) {
-				t.Errorf("the file is still written to: %v", err)
+				t.Errorf("a write after the failed read returned %v, want EIO", err)
 			}
 			must(t, s.Close())
 		})
 	}
 }
 
-// What a caller's function does wrong stays its own fault.
+// A panic in the callback of ReadLogs reaches the caller unchanged, and the store remains usable.
 func TestVisitPanics(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 2, 1)))
 	defer func() {
 		if p := recover(); fmt.Sprint(p) != "mine" {
-			t.Errorf("recovered %v", p)
+			t.Errorf("recovered %v, want the callback's own panic", p)
 		}
 		must(t, s.StoreLogs(entries(3, 3, 1)))
 	}()
 	_ = s.ReadLogs(1, 2, func(*raft.Log) bool { panic("mine") })
 }
 
-// Whoever waits for the file, of whatever version, gets the one that the other has written: opening one never replaces it.
+// A program that waits for the file's lock then sees all writes of the previous holder, because opening never replaces the
+// file.
 func TestWaitsForSameFile(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 5, 1)))
 	path := s.path
 	opened := make(chan *bbolt.DB, 1)
-	go func() { // as hashicorp/raft does
+	go func() { // open the file as hashicorp/raft-boltdb does
 		db, err := bbolt.Open(path, fileMode, nil)
 		if err != nil {
 			t.Error(err)
@@ -237,30 +241,15 @@ func TestWaitsForSameFile(t *testing.T) {
 	must(t, db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketLogs).Delete(uint64Bytes(9)) }), db.Close())
 	s = <-again
 	if last, err := s.LastIndex(); last != 8 || err != nil {
-		t.Errorf("last index %d, %v", last, err)
+		t.Errorf("the last index is %d, %v, want 8", last, err)
 	}
 	must(t, s.Close())
 }
 
-// A store without a reserve uses its free pages, and creates the reserve only when entries could use them up.
 func TestFreePagesServeAsReserve(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
-	s, err := NewBoltStore(path)
-	must(t, err)
-	store := func(index uint64, size int) error {
-		return s.StoreLog(&raft.Log{Index: index, Data: make([]byte, size)})
-	}
-	must(t, store(1, 2*reserveSize), s.DeleteRange(1, 1))
-	s.reserve.Give()
-	must(t, s.Close())
-
-	s, err = NewBoltStore(path)
-	must(t, err)
-	defer s.Close()
-	if must(t, store(2, 100)); s.reserve.IsKept() {
-		t.Error("space was reserved although the file has enough free pages")
-	}
-	if must(t, store(3, 3*reserveSize/2)); !s.reserve.IsKept() {
-		t.Error("an entry took the free pages, and no space was reserved")
-	}
+	storetest.CheckFreePagesServeAsReserve(t, reserveSize, func() (storetest.Store, *reserve.File) {
+		s := open(t, Options{Path: path})
+		return s, s.reserve
+	})
 }

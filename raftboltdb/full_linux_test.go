@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// fullDisk has no room for new files. Removing one gives the others room.
+// fullDisk is a file system on which creating a file fails with ENOSPC. Removing a file calls a function that frees space.
 type fullDisk struct {
 	vfs.FS
 	remove func()
@@ -25,11 +25,11 @@ func (d fullDisk) Remove(name string) error {
 	return d.FS.Remove(name)
 }
 
-// On a full disk what is no entry gets the room that was kept, and entries wait until some have been deleted: then there is
-// room in the file, but none to keep. The disk stays usable all the while.
+// On a full disk, stable values and deletions may use the reserved space, but entries may not. Entries are accepted again
+// once a deletion has freed pages in the file, even though the reserve cannot be recreated.
 func TestRoomForDeleting(t *testing.T) {
 	crashtest.InChild(t, func(dir string) {
-		limit := func(size uint64) { // no file may be larger, which stands for a disk without room
+		limit := func(size uint64) { // a limit on the size of files simulates a full disk
 			must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: size, Max: 1 << 30}))
 		}
 		path := filepath.Join(dir, "raft.db")
@@ -48,22 +48,22 @@ func TestRoomForDeleting(t *testing.T) {
 		for store() == nil {
 		}
 		if err := store(); !isFull(err) || !s.reserve.IsKept() {
-			t.Fatalf("storing entries returns %v, and has taken the room that is for others: %v", err, !s.reserve.IsKept())
+			t.Fatalf("storing an entry returned %v, want a full disk; the entries have used the reserve: %v", err, !s.reserve.IsKept())
 		}
 
-		must(t, s.Close()) // what follows has to work after a restart
+		must(t, s.Close()) // the rest of the test must work after a restart
 		s, err = NewBoltStore(path)
 		must(t, err)
 		if !s.reserve.IsKept() {
-			t.Fatal("the room that was kept is forgotten")
+			t.Fatal("the reopened store does not know its reserve")
 		}
-		s.reusesPages = true // also where temporary files are copied on write
+		s.reusesPages = true // the test must also work on a copy-on-write file system
 		s.reserve = reserve.New(fullDisk{vfs.OS{}, func() { limit(12 << 20) }}, path+reserved, reserveSize)
-		for i := uint64(0); s.reserve.IsKept(); i++ { // until there is no other room
+		for i := uint64(0); s.reserve.IsKept(); i++ { // write stable values until they need the reserve
 			must(t, s.Set(uint64Bytes(i+1), make([]byte, 64<<10)))
 		}
 		if err := store(); !isFull(err) || !strings.Contains(err.Error(), "no entries are stored while") {
-			t.Errorf("an entry without room to spare: %v", err)
+			t.Errorf("storing an entry without a reserve returned %v, want a refusal because the disk is full", err)
 		}
 		must(t, s.DeleteRange(1, last-10), store())
 	})

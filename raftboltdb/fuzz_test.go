@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// Whatever is under the keys that raft uses, a number is read or there is an error,
-// and no commit index is beyond the log. The file itself is bbolt's affair.
+// FuzzValues puts arbitrary bytes under the keys that the store uses. Each read must return the correct number or an
+// error, and the commit index must never exceed the last index. The structure of the bbolt file is left intact.
 func FuzzValues(f *testing.F) {
 	s, err := New(Options{Path: filepath.Join(f.TempDir(), "raft.db"), NoSync: true})
 	must(f, err)
@@ -24,7 +24,7 @@ func FuzzValues(f *testing.F) {
 	f.Add(uint64Bytes(1<<63), uint64Bytes(1<<63), uint64Bytes(0), entry)
 	f.Fuzz(func(t *testing.T, number, commit, key, entry []byte) {
 		if len(key) == 0 || len(key) > bbolt.MaxKeySize {
-			return // bbolt has no such key
+			return // bbolt refuses such keys
 		}
 		fillRaw(t, s, number, commit, key, entry)
 		checkNumber(t, s, number)
@@ -49,9 +49,9 @@ func checkNumber(t *testing.T, s *BoltStore, raw []byte) {
 	got, err := s.GetUint64([]byte("CurrentTerm"))
 	switch {
 	case len(raw) < 8 && err == nil:
-		t.Errorf("%x is the number %d", raw, got)
+		t.Errorf("GetUint64 accepted the short value %x as %d", raw, got)
 	case len(raw) >= 8 && (err != nil || got != binary.BigEndian.Uint64(raw)):
-		t.Errorf("%x is %d, %v", raw, got, err)
+		t.Errorf("GetUint64 of the value %x returned %d, %v", raw, got, err)
 	}
 }
 
@@ -59,10 +59,10 @@ func checkCommit(t *testing.T, s *BoltStore, raw, key []byte) {
 	t.Helper()
 	got, err := s.GetCommitIndex()
 	if wrong := len(raw) != 8 || len(key) != 8; wrong != (err != nil) {
-		t.Errorf("commit index %x in a log of %x: %d, %v", raw, key, got, err)
+		t.Errorf("with the stored commit index %x and the log key %x, GetCommitIndex returned %d, %v", raw, key, got, err)
 	}
 	if last, lastErr := s.LastIndex(); err == nil && (lastErr != nil || got > last) {
-		t.Errorf("commit index %d, the last is %d, %v", got, last, lastErr)
+		t.Errorf("the commit index %d exceeds the last index %d, %v", got, last, lastErr)
 	}
 }
 
@@ -71,7 +71,7 @@ func checkLog(t *testing.T, s *BoltStore, key []byte) {
 	t.Helper()
 	first, err := s.FirstIndex()
 	if (err != nil) != (len(key) != 8) || err == nil && !bytes.Equal(uint64Bytes(first), key) {
-		t.Errorf("key %x: first index %d, %v", key, first, err)
+		t.Errorf("with the log key %x, FirstIndex returned %d, %v", key, first, err)
 	}
 	if err != nil {
 		return
@@ -79,6 +79,6 @@ func checkLog(t *testing.T, s *BoltStore, key []byte) {
 	before := raft.Log{Data: []byte("before")}
 	l := before
 	if err := s.GetLog(first, &l); err == nil && l.Index != first || err != nil && !same(l, before) {
-		t.Errorf("entry %d is %+v, %v", first, l, err)
+		t.Errorf("GetLog(%d) returned the wrong entry, or changed the entry although it failed: %+v, %v", first, l, err)
 	}
 }

@@ -2,7 +2,6 @@ package raftboltdb
 
 import (
 	"bytes"
-	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -18,18 +17,19 @@ import (
 var (
 	entries  = storetest.Entries
 	contents = storetest.Contents
+	must     = storetest.Must
 )
 
 func openAny(t testing.TB) storetest.Store { return openNew(t) }
 
+func openUnsynced(t testing.TB) storetest.Store {
+	return open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), NoSync: true})
+}
+
 func TestLog(t *testing.T)             { storetest.CheckLog(t, openAny) }
 func TestGetLogAllocates(t *testing.T) { storetest.CheckGetLogAllocates(t, openAny) }
 
-func TestConcurrentUse(t *testing.T) {
-	storetest.CheckConcurrentUse(t, func(t testing.TB) storetest.Store {
-		return open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), NoSync: true})
-	})
-}
+func TestConcurrentUse(t *testing.T) { storetest.CheckConcurrentUse(t, openUnsynced) }
 
 func TestCommitIndex(t *testing.T) {
 	storetest.CheckCommitIndex(t, openAny, func(t testing.TB, s storetest.Store) storetest.Store {
@@ -37,30 +37,10 @@ func TestCommitIndex(t *testing.T) {
 	})
 }
 
-// A long log is deleted whole pages at a time, across leaves and branches, which
-// is where a cursor that deletes under itself goes wrong.
 func TestDeleteRangeOfManyPages(t *testing.T) {
 	s := openNew(t)
-	must(t, s.StoreLogs(entries(1, 5000, 1)), s.DeleteRange(2, 2), s.DeleteRange(1, 2999), s.DeleteRange(4001, 4990))
-	var want []uint64
-	for i := uint64(3000); i <= 5000; i++ {
-		if i <= 4000 || i > 4990 {
-			want = append(want, i)
-		}
-	}
-	if got := indexes(t, s); !slices.Equal(got, want) {
-		t.Errorf("%d entries are left, want %d", len(got), len(want))
-	}
-	must(t, s.DeleteRange(0, math.MaxUint64))
-	if got := indexes(t, s); len(got) != 0 {
-		t.Errorf("%d entries are left, want none", len(got))
-	}
-	must(t, s.db.View(func(tx *bbolt.Tx) error {
-		for err := range tx.Check() {
-			t.Error(err)
-		}
-		return nil
-	}))
+	storetest.CheckDeleteRangeOfManyPages(t, s, func() []uint64 { return indexes(t, s) })
+	must(t, checkPages(s))
 }
 
 func indexes(t testing.TB, s *BoltStore) (all []uint64) {
@@ -75,8 +55,7 @@ func indexes(t testing.TB, s *BoltStore) (all []uint64) {
 	return all
 }
 
-// Entries of a failed or earlier batch must not show in a later one, whose
-// encoding lies in the same buffer.
+// StoreLogs encodes every batch into the same buffer. The bytes of an earlier batch must not appear in a later batch.
 func TestStoreLogsReusesItsBuffer(t *testing.T) {
 	s := openNew(t)
 	for i := uint64(1); i < 200; i += 10 {
@@ -90,46 +69,15 @@ func TestStoreLogsReusesItsBuffer(t *testing.T) {
 }
 
 func TestCorruptEntry(t *testing.T) {
-	good := appendEntry(nil, &raft.Log{Index: 5, Term: 1, Data: []byte("x")}, false)
-	for _, tt := range []struct {
-		name string
-		val  []byte
-		want string
-	}{
-		{"empty", []byte{}, "raftboltdb: entry 5 is corrupt: "},
-		{"cut off", good[:len(good)-1], "raftboltdb: entry 5 is corrupt: "},
-		{"no map", []byte("garbage"), "raftboltdb: entry 5 is corrupt: "},
-		{"another's", appendEntry(nil, &raft.Log{Index: 6}, false), "raftboltdb: entry 5 is corrupt: the stored entry has index 6"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			s := openNew(t)
-			putRaw(t, s, uint64Bytes(5), tt.val)
-			l := raft.Log{Index: 77}
-			if err := s.GetLog(5, &l); err == nil || !strings.HasPrefix(err.Error(), tt.want) {
-				t.Errorf("got %v, want %s", err, tt.want)
-			}
-			if l.Index != 77 {
-				t.Errorf("the caller's entry became %+v", l)
-			}
-		})
-	}
+	storetest.CheckCorruptEntry(t, openAny, putRaw, "raftboltdb", func(l *raft.Log) []byte { return appendEntry(nil, l, false) })
 }
 
-func putRaw(t testing.TB, s *BoltStore, key, val []byte) {
+func putRaw(t testing.TB, s storetest.Store, key, val []byte) {
 	t.Helper()
-	must(t, s.db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketLogs).Put(key, val) }))
+	must(t, s.(*BoltStore).db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketLogs).Put(key, val) }))
 }
 
-func TestCorruptKey(t *testing.T) {
-	s := openNew(t)
-	putRaw(t, s, []byte("key"), nil)
-	_, errFirst := s.FirstIndex()
-	for _, err := range []error{errFirst, s.DeleteRange(0, math.MaxUint64)} {
-		if err == nil {
-			t.Error("a key that is no index is no error")
-		}
-	}
-}
+func TestCorruptKey(t *testing.T) { storetest.CheckCorruptKey(t, openAny, putRaw) }
 
 func TestStoreLogsIsAtomic(t *testing.T) {
 	s := openNew(t)
@@ -144,13 +92,12 @@ func TestStoreLogsIsAtomic(t *testing.T) {
 	}
 	for i := uint64(3); i <= 6; i++ {
 		if err := s.GetLog(i, new(raft.Log)); err != raft.ErrLogNotFound {
-			t.Errorf("entry %d: %v", i, err)
+			t.Errorf("GetLog of entry %d of the failed batch returned %v, want ErrLogNotFound", i, err)
 		}
 	}
 }
 
-// A commit index belongs to the StoreLogs it was staged for and to no later one:
-// that may store other entries.
+// A staged commit index is dropped when its StoreLogs fails, because a later StoreLogs may store different entries.
 func TestCommitIndexOfFailedBatch(t *testing.T) {
 	s := openNew(t)
 	must(t, s.db.Update(func(tx *bbolt.Tx) error {
@@ -159,15 +106,15 @@ func TestCommitIndexOfFailedBatch(t *testing.T) {
 	}))
 	must(t, s.StageCommitIndex(5))
 	if err := s.StoreLogs(entries(5, 5, 1)); err == nil {
-		t.Fatal("no error")
+		t.Fatal("StoreLogs succeeded although a bucket is in the entry's place")
 	}
 	must(t, s.StoreLogs(entries(6, 6, 1)))
 	if got, err := s.GetCommitIndex(); got != 0 || err != nil {
-		t.Errorf("got %d, %v, want 0", got, err)
+		t.Errorf("the commit index is %d, %v, want 0", got, err)
 	}
 }
 
-// The file of a node that does not track commits is that of hashicorp/raft.
+// The file has only the buckets of hashicorp/raft-boltdb until a commit index is stored.
 func TestNoBucketWithoutNeed(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 3, 1)), s.SetUint64([]byte("k"), 1))
@@ -189,13 +136,12 @@ func TestNoBucketWithoutNeed(t *testing.T) {
 	}
 }
 
-// A file must survive any change of settings from one opening to the next, as when
-// hashicorp/raft opens it in between.
+// A file stays intact when each opening uses different bbolt options, as when raft-boltdb opens it in between.
 func TestReopenWithOtherOptions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	all := []*bbolt.Options{
 		nil,
-		bbolt.DefaultOptions, // what raft-boltdb opens with
+		bbolt.DefaultOptions, // the options of raft-boltdb
 		{NoFreelistSync: true, FreelistType: bbolt.FreelistArrayType},
 		nil,
 		{FreelistType: bbolt.FreelistMapType},
@@ -207,12 +153,7 @@ func TestReopenWithOtherOptions(t *testing.T) {
 		s := open(t, Options{Path: path, BoltOptions: o})
 		first := uint64(i * 100)
 		must(t, s.StoreLogs(entries(first+1, first+100, 1)), s.DeleteRange(first+1, first+50))
-		must(t, s.db.View(func(tx *bbolt.Tx) error {
-			for err := range tx.Check() {
-				t.Error(err)
-			}
-			return nil
-		}))
+		must(t, checkPages(s))
 		if got, want := len(indexes(t, s)), 50*(i+1); got != want {
 			t.Errorf("opening %d: %d entries, want %d", i, got, want)
 		}
@@ -220,8 +161,8 @@ func TestReopenWithOtherOptions(t *testing.T) {
 	}
 }
 
-// What a call has acknowledged is in the file, whatever happens to the process:
-// a copy of the file made then has it all, and is sound.
+// Every acknowledged call is in the file, and so survives a kill of the process. A copy of the file after each call must
+// open and have the same content as the store.
 func TestAcknowledgedIsInTheFile(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	s := openNew(t)
@@ -235,7 +176,7 @@ func TestAcknowledgedIsInTheFile(t *testing.T) {
 		case n < 30 && last > first+5: // compact
 			must(t, s.DeleteRange(first, first+4))
 			first += 5
-		case n < 35 && last > first+5: // truncate what is not committed
+		case n < 35 && last > first+5: // truncate the uncommitted entries
 			from := max(commit+1, first)
 			must(t, s.DeleteRange(from, last))
 			last = from - 1
@@ -264,17 +205,17 @@ func TestAcknowledgedIsInTheFile(t *testing.T) {
 	}
 }
 
-// A batch that was large once does not keep its memory.
+// The store releases its encoding buffer after a large batch.
 func TestLargeBufferIsNotKept(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 2*maxBatch)}))
 	if cap(s.batch) > maxBatch {
-		t.Errorf("%d MiB are kept", cap(s.batch)>>20)
+		t.Errorf("the store keeps a buffer of %d MiB", cap(s.batch)>>20)
 	}
 }
 
-// A closed file has the list of its free pages, which the store does without: boltdb/bolt, on which raft-boltdb v1 is built,
-// can't open it otherwise.
+// Close writes the list of free pages into the file. This store does not need the list, but boltdb/bolt, on which raft-
+// boltdb v1 is built, cannot open a file without it.
 func TestClosedFileHasItsFreelist(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := open(t, Options{Path: path})
@@ -283,6 +224,6 @@ func TestClosedFileHasItsFreelist(t *testing.T) {
 	must(t, err)
 	defer f.Close()
 	if m, err := newestMeta(f, int64(os.Getpagesize())); err != nil || m.freelist == noFreelist {
-		t.Errorf("the list is in page %x, error %v", m.freelist, err)
+		t.Errorf("the closed file has no free list: its page is %x, error %v", m.freelist, err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// record returns the intervals of a sink that gets all metrics from now on.
+// record returns a sink that receives all metrics until the test ends.
 func record(t *testing.T) *metrics.InmemSink {
 	t.Helper()
 	sink := metrics.NewInmemSink(time.Hour, time.Hour)
@@ -38,7 +38,7 @@ func TestMetricsOfCalls(t *testing.T) {
 		}
 	}
 	if batch, size := samples["raft.boltdb.logBatchSize"], samples["raft.boltdb.logSize"]; batch.Sum != size.Sum || batch.Sum == 0 {
-		t.Errorf("a batch of %v bytes has entries of %v", batch.Sum, size.Sum)
+		t.Errorf("logBatchSize is %v bytes, but logSize adds up to %v", batch.Sum, size.Sum)
 	}
 	if n := samples["raft.boltdb.logsPerBatch"].Sum; n != 3 {
 		t.Errorf("a batch of %v entries, want 3", n)
@@ -50,7 +50,7 @@ func TestRunMetrics(t *testing.T) {
 	sink := record(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	s.RunMetrics(ctx, 0) // reports once all the same
+	s.RunMetrics(ctx, 0) // RunMetrics reports once even if its context has ended
 	data := sink.Data()[0]
 	for _, tt := range []struct {
 		got  []string
@@ -71,11 +71,11 @@ func TestRunMetrics(t *testing.T) {
 	}
 }
 
-// A counter gets what happened since the last report.
+// Each report adds to a counter only the events since the previous report.
 func TestReportsAreDeltas(t *testing.T) {
 	s := openNew(t)
 	sink := record(t)
-	_, err := s.FirstIndex() // of the first report
+	_, err := s.FirstIndex() // the first report counts this transaction
 	must(t, err)
 	var r statsReport
 	r.emit(s.db.Stats())

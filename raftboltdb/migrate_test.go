@@ -21,7 +21,7 @@ func TestMigrateToV2(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if n, err := dst.GetUint64([]byte("CurrentTerm")); n != 2 || err != nil {
-		t.Errorf("term %d, %v", n, err)
+		t.Errorf("the migrated term is %d, %v, want 2", n, err)
 	}
 	must(t, dst.StoreLogs(entries(301, 301, 2)))
 }
@@ -56,6 +56,6 @@ func TestMigrateToV2Fails(t *testing.T) {
 		})
 	}
 	if b, _ := os.ReadFile(exists); string(b) != "mine" {
-		t.Errorf("the file in the way became %q", b)
+		t.Errorf("the existing destination was changed to %q", b)
 	}
 }

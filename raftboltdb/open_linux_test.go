@@ -9,7 +9,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// On SMB the lock of a file keeps every other descriptor out. Here the descriptor's name does, which leads nowhere.
+// A store must use only bbolt's descriptor of its file, because on SMB the file's lock blocks every other descriptor. The
+// test gives the descriptor a name that does not exist, so that a second opening by name fails.
 func TestOpeningUsesOneDescriptor(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s, err := NewBoltStore(path)

@@ -27,7 +27,7 @@ type nodeStore interface {
 	io.Closer
 }
 
-// kinds are all stores of this repository that have files. The one behind the last is the first.
+// kinds lists all stores of this repository that keep files.
 var kinds = []struct {
 	name string
 	open func(dir string) (nodeStore, error)
@@ -41,7 +41,7 @@ var kinds = []struct {
 	{"mdb", func(dir string) (nodeStore, error) { return open(dir, 1, false) }},
 }
 
-// A cluster whose servers have different stores lives through every fault.
+// A cluster whose servers use different stores stays correct under every kind of fault.
 func TestMixedStores(t *testing.T) {
 	var made atomic.Int64
 	rafttest.Simulate(t, rafttest.SimulateOptions{
@@ -57,7 +57,7 @@ func TestMixedStores(t *testing.T) {
 	})
 }
 
-// server is one of a cluster, and the place of its store in kinds.
+// server is a member of a test cluster. The field kind is the index of its store in kinds.
 type server struct {
 	id      raft.ServerID
 	network *rafttest.Network
@@ -91,7 +91,7 @@ func (s *server) stop(t *testing.T) {
 	must(t, s.raft.Load().Shutdown().Error(), s.store.Close())
 }
 
-// move takes a server that runs to another kind of store.
+// move stops a server, copies its data to another kind of store, and starts the server on that store.
 func (s *server) move(t *testing.T, kind int) {
 	t.Helper()
 	s.stop(t)
@@ -103,7 +103,7 @@ func (s *server) move(t *testing.T, kind int) {
 	s.start(t, nil)
 }
 
-// While clients write, servers are moved from each kind of store to each other. Nothing is lost.
+// No acknowledged command is lost when servers move between all kinds of stores while a client writes.
 func TestMoveUnderLoad(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		network := rafttest.NewNetwork(1)
@@ -140,7 +140,7 @@ func TestMoveUnderLoad(t *testing.T) {
 				}
 			}
 			if len(left) > 0 {
-				t.Errorf("%s lacks %s, or has it in another place", s.id, left[0])
+				t.Errorf("%s lacks %s, or has applied it out of order", s.id, left[0])
 			}
 		}
 		for _, s := range servers {
@@ -149,7 +149,7 @@ func TestMoveUnderLoad(t *testing.T) {
 	})
 }
 
-// write writes to whichever server leads until stop is closed, and returns what was acknowledged.
+// write sends commands to the current leader until stop is closed, and returns the acknowledged commands.
 func write(servers []*server, stop chan struct{}) (acknowledged []string) {
 	for i := 0; ; i++ {
 		select {
@@ -163,7 +163,7 @@ func write(servers []*server, stop chan struct{}) (acknowledged []string) {
 				acknowledged = append(acknowledged, command)
 				break
 			} else if !errors.Is(err, raft.ErrNotLeader) {
-				break // it may be applied, and must not be twice
+				break // the command may have been applied, so a retry could apply it twice
 			}
 		}
 	}

@@ -5,123 +5,66 @@ package raftmdb
 import (
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
-// This file tests that a crash of the machine, whatever its disk makes of what was being written, leaves a store
-// that opens and has all that was acknowledged, and of the last call everything or nothing.
+// This file tests crashes of the machine. Whichever of the unsynced writes survive, the store must open, keep every
+// acknowledged call, and keep either all or none of the interrupted call.
 
-// few is how many states are tried of each call, and of each kind, by default.
+// few is the default number of crash states that are tried for each call and each kind of crash.
 const few = 2
 
 func (s *MDBStore) base() string { return filepath.Dir(s.dir.path) }
 
-// stateOf is all that can be read from a store, in words.
+// stateOf formats the log and the stable values of a store.
 func stateOf(s *MDBStore) (string, error) {
-	first, err1 := s.FirstIndex()
-	last, err2 := s.LastIndex()
-	commit, err3 := s.GetCommitIndex()
-	if err := errors.Join(err1, err2, err3); err != nil {
+	state, err := storetest.LogState(s)
+	if err != nil {
 		return "", err
 	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "log %d..%d commit %d:", first, last, commit)
-	for i := first; i <= last && last > 0; i++ {
-		var l raft.Log
-		if err := s.GetLog(i, &l); err == raft.ErrLogNotFound {
-			continue
-		} else if err != nil {
-			return "", err
-		}
-		fmt.Fprintf(&b, " %d@%d/%x", l.Index, l.Term, crc32.ChecksumIEEE(fmt.Append(l.Data, l.Extensions, l.AppendedAt.UnixNano())))
-	}
-	err := s.read(func(tx txn) error {
-		return tx.each(s.conf, func(k, v []byte) { fmt.Fprintf(&b, " %s=%x", k, v) })
+	err = s.read(func(tx txn) error {
+		return tx.each(s.conf, func(k, v []byte) { state += fmt.Sprintf(" %s=%x", k, v) })
 	})
-	return b.String(), err
+	return state, err
 }
 
-// explorer opens what crashes leave.
-type explorer struct {
-	base  string
-	tally crashtest.Tally
-}
-
-// try opens every crash and returns what is wrong: a store that does not open, or has none of the states
-// allowed.
-func (x *explorer) try(crashes []crashtest.Crash, allowed ...string) (wrong []error) {
-	for _, c := range crashes {
-		if c.Kind == "torn meta page" {
-			continue // what it says of the file is in one sector, and LMDB relies on that being written whole
-		}
-		x.tally[c.Kind]++
-		if err := x.open(c.Image, allowed); err != nil {
-			wrong = append(wrong, fmt.Errorf("%s: %w", c.Kind, err))
-		}
-	}
-	return wrong
-}
-
-func (x *explorer) open(i crashtest.Image, allowed []string) error {
-	if err := errors.Join(os.MkdirAll(filepath.Join(x.base, "mdb"), dirMode), i.WriteFile(filepath.Join(x.base, "mdb", dataFile))); err != nil {
-		return err
-	}
-	s, err := open(x.base, 0, false)
-	if err != nil {
-		return err
-	}
-	state, err := stateOf(s)
-	if err == nil && !slices.Contains(allowed, state) {
-		err = fmt.Errorf("has\n%s, not one of\n%s", state, strings.Join(allowed, "\n"))
-	}
-	return errors.Join(err, s.Close(), verify(s.dir.data()))
-}
-
-// position is what a store has, and its file.
-func position(t *testing.T, s *MDBStore) (string, crashtest.Image) {
-	t.Helper()
-	state, err1 := stateOf(s)
-	image, err2 := crashtest.ReadImage(s.dir.data())
-	must(t, err1, err2)
-	return state, image
-}
-
-// A crash during a call leaves all of it or nothing, and everything before it. The order of LMDB's writes is
-// that of bbolt: pages, a flush, and one of two pages that describe the file.
+// A crash during a call keeps either all of that call or none of it, and keeps all earlier calls. LMDB writes in the same
+// order as bbolt: first the data pages, then a flush, and then one of two meta pages.
 func TestCrash(t *testing.T) {
-	x := &explorer{t.TempDir(), crashtest.Tally{}}
+	base := t.TempDir()
+	must(t, os.Mkdir(filepath.Join(base, "mdb"), dirMode))
+	x := &storetest.Explorer{
+		Tally: crashtest.Tally{},
+		Skip:  "torn meta page", // LMDB's metadata fits into one sector, and LMDB relies on atomic writes of sectors
+		Load: func(image crashtest.Image) (string, error) {
+			must(t, image.WriteFile(filepath.Join(base, "mdb", dataFile)))
+			s, err := open(base, 0, false)
+			if err != nil {
+				return "", err
+			}
+			state, err := stateOf(s)
+			return state, errors.Join(err, s.Close(), verify(s.dir.data()))
+		},
+	}
 	for seed := range uint64(crashtest.Limit(few)+few-1) / few {
 		s := openNew(t)
-		w := &storetest.Workload{Rand: rand.New(rand.NewPCG(seed, 7)), Store: s, Term: 1}
-		state, image := position(t, s)
-		for step := range uint64(15) {
-			before, beforeImage := state, image
-			call, err := w.Step()
-			must(t, err)
-			state, image = position(t, s)
-			crashes := crashtest.BoltCrashes(beforeImage, image, crashtest.Limit(few), step)
-			wrong := x.try(crashes, before, state)
-			wrong = append(wrong, x.try(crashes[:1], before)...)
-			wrong = append(wrong, x.try(crashes[len(crashes)-1:], state)...) // it was acknowledged
-			if len(wrong) > 0 {
-				t.Fatalf("seed %d, step %d, %s: %v, and %d more", seed, step, call, wrong[0], len(wrong)-1)
-			}
-		}
+		x.CheckSteps(t, s, seed, 15, crashtest.Limit(few), func() (string, crashtest.Image) {
+			state, err1 := stateOf(s)
+			image, err2 := crashtest.ReadImage(s.dir.data())
+			must(t, err1, err2)
+			return state, image
+		})
 	}
-	t.Log("crash states:", x.tally)
+	t.Log("crash states:", x.Tally)
 }
 
-// A long life of a store leaves no page that is not what verify expects.
+// The function verify accepts the file of a healthy store after each of many random calls.
 func TestVerifyAcceptsWhatIsWritten(t *testing.T) {
 	s := openNew(t)
 	w := &storetest.Workload{Rand: rand.New(rand.NewPCG(1, 2)), Store: s, Term: 1}

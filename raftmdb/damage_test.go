@@ -7,87 +7,47 @@ import (
 	"encoding/binary"
 	"errors"
 	"flag"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
 var damages = flag.Int("damages", 100, "how many times a file is damaged at random")
 
-const pageSize = 4096
+const pageSize = storetest.PageSize
 
-// damage returns a copy of a file that is damaged somewhere.
-func damage(whole []byte, rng *rand.Rand) (what string, b []byte) {
-	b = bytes.Clone(whole)
-	at := rng.IntN(len(b))
-	switch rng.IntN(8) {
-	case 0:
-		return "cut", b[:at]
-	case 1:
-		clear(b[at&^511:][:512])
-		return "a sector is empty", b
-	case 2:
-		copy(b[at&^(pageSize-1):][:pageSize], b[rng.IntN(len(b))&^(pageSize-1):])
-		return "a page is another's", b
-	case 3:
-		at = at&pageSize + at%(pageHead+metaSize) // what the first two pages say
-	case 4:
-		at = at&^(pageSize-1) + at%100 // the head of a page, and the places of its nodes
-	}
-	b[at] ^= 1 << rng.IntN(8)
-	return "a flipped bit", b
-}
-
-// Whatever happens to a file that was closed, it is refused with the remedy, or has all that was stored and
-// can be used.
+// A file that is damaged after Close is either refused with advice, or still has all stored data and accepts writes.
 func TestDamage(t *testing.T) {
 	s := openNew(t)
-	must(t, s.SetAll([]raft.StableValue{{Key: []byte("CurrentTerm"), Number: 7}, {Key: []byte("LastVoteCand"), Bytes: []byte("127.0.0.1:7001")}, {Key: []byte("LastVoteTerm"), Number: 7}}))
-	for i := range uint64(300) {
-		must(t, s.StageCommitIndex(i), s.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: bytes.Repeat([]byte{byte(i)}, int(i%17*20+i/299*9000))}))
-	}
-	must(t, s.DeleteRange(1, 100))
+	storetest.Fill(t, s)
 	want, err := stateOf(s)
 	must(t, err, s.Close())
 	path := s.dir.data()
 	whole, err := os.ReadFile(path)
 	must(t, err)
 
-	counts := map[string]int{}
-	for seed := range *damages {
-		what, b := damage(whole, rand.New(rand.NewPCG(uint64(seed), 0)))
+	file := storetest.ClosedFile{Bytes: whole, MetaBytes: pageHead + metaSize, State: want, Remedy: remedy}
+	file.CheckDamage(t, *damages, func(b []byte) (string, error) {
 		must(t, os.WriteFile(path, b, fileMode))
-		got := ""
 		s, err := open(s.base(), 0, false)
+		if err != nil {
+			return "", err
+		}
+		got, err := stateOf(s)
 		if err == nil {
-			if got, err = stateOf(s); err == nil {
-				must(t, s.StoreLogs(entries(301, 400, 2)), s.DeleteRange(101, 350), s.StoreLogs(entries(401, 500, 2)))
-			}
-			must(t, s.Close())
+			must(t, s.StoreLogs(entries(301, 400, 2)), s.DeleteRange(101, 350), s.StoreLogs(entries(401, 500, 2)))
 		}
-		switch {
-		case err != nil && !strings.Contains(err.Error(), remedy):
-			t.Errorf("seed %d, %s: %v", seed, what, err)
-		case err != nil:
-			counts[what+": refused"]++
-		case got == want:
-			counts[what+": nothing lost"]++
-		default:
-			i := 0
-			for i < min(len(got), len(want)) && got[i] == want[i] {
-				i++
-			}
-			t.Errorf("seed %d, %s: it has %.80s, not %.80s", seed, what, got[i:], want[i:])
-		}
-	}
-	t.Log(counts)
+		must(t, s.Close())
+		return got, err
+	})
 }
 
-// Term and vote have no checksum of their own: Close leaves one, which counts until somebody writes.
+// Close stores a checksum over term and vote, the seal, by which the next opening detects damage. The seal is ignored if
+// another program has written to the file since.
 func TestSeal(t *testing.T) {
 	s := openNew(t)
 	must(t, s.Set([]byte("LastVoteCand"), []byte("127.0.0.1:7001")), s.Close())
@@ -96,24 +56,24 @@ func TestSeal(t *testing.T) {
 	must(t, err, os.WriteFile(path, bytes.ReplaceAll(whole, []byte(":7001"), []byte(":7002")), fileMode))
 	if s, err := open(s.base(), 0, false); err == nil {
 		s.Close()
-		t.Error("a vote for another is not noticed")
+		t.Error("the store opened although its stored vote was changed")
 	} else if !strings.Contains(err.Error(), "has changed since the file was closed") || !strings.Contains(err.Error(), remedy) {
 		t.Error(err)
 	}
 
 	must(t, os.WriteFile(path, whole, fileMode))
 	e, err := openEnv(s.dir.path, 1<<20, false)
-	must(t, err, e.write(func(tx txn) error { // as raft-mdb, which leaves the seal as it is
+	must(t, err, e.write(func(tx txn) error { // write as raft-mdb does, without updating the seal
 		conf, err := tx.open("conf", false)
 		return errors.Join(err, tx.put(conf, []byte("LastVoteCand"), []byte("127.0.0.1:7003")))
 	}))
 	e.close()
 	if vote, err := openIn(t, s.base()).Get([]byte("LastVoteCand")); string(vote) != "127.0.0.1:7003" || err != nil {
-		t.Errorf("got %s, %v", vote, err)
+		t.Errorf("the vote is %s, %v, want the vote that raft-mdb wrote", vote, err)
 	}
 }
 
-// What is no environment of this package is refused, and stays as it is.
+// The store refuses a data file that is damaged or belongs to another program, and does not change the file.
 func TestOtherFiles(t *testing.T) {
 	other := func(t *testing.T, steps ...func(txn) error) []byte {
 		dir := t.TempDir()
@@ -161,7 +121,7 @@ func TestOtherFiles(t *testing.T) {
 				_, err := tx.open("logs", true)
 				return err
 			})
-			b[pageSize+pageHead+24+dbSize+32]++ // how many entries the newest first page says that there are
+			b[pageSize+pageHead+24+dbSize+32]++ // change the count of entries in the newest meta page
 			return b
 		}(), "has 1 entries, not 2"},
 		"first pages of an empty file": {append(other(t, func(txn) error { return nil }), make([]byte, 20*pageSize)...), "describe an empty file"},
@@ -177,7 +137,7 @@ func TestOtherFiles(t *testing.T) {
 			s, err := NewMDBStore(base)
 			if err == nil {
 				s.Close()
-				t.Fatal("opened")
+				t.Fatal("the store opened the file")
 			}
 			if !strings.Contains(err.Error(), tt.want) || !strings.Contains(err.Error(), remedy) {
 				t.Error(err)
@@ -189,8 +149,8 @@ func TestOtherFiles(t *testing.T) {
 	}
 }
 
-// A crash during the first transaction of raft-mdb leaves an environment without databases, and perhaps some of their pages.
-// Nothing has ever been acknowledged of it.
+// A crash during the first transaction of raft-mdb leaves a file without databases, but perhaps with some of their pages.
+// No write was ever acknowledged, so the file opens as an empty store.
 func TestFirstStartCutOff(t *testing.T) {
 	for _, more := range []int{0, 3 * pageSize} {
 		base := t.TempDir()
@@ -208,7 +168,7 @@ func TestFirstStartCutOff(t *testing.T) {
 	}
 }
 
-// The file of the locks has nothing that is needed.
+// The store opens with all its data when its lock file is missing or damaged.
 func TestLockFileLost(t *testing.T) {
 	for name, damage := range map[string]func(path string) error{
 		"deleted": os.Remove,

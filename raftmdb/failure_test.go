@@ -14,11 +14,12 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/reserve"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/storetest"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// After a flush has failed, whatever the number of its error, every call says so, and nothing is written any more, by
-// Close neither. What was acknowledged before is there when the store is opened again.
+// After a failed flush, with any errno, every call reports the failure and nothing more is written to the file, not even
+// by Close. The reopened store has all acknowledged data.
 func TestFailedFlush(t *testing.T) {
 	for _, number := range []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.ENODATA} {
 		t.Run(number.Error(), func(t *testing.T) {
@@ -33,7 +34,7 @@ func TestFailedFlush(t *testing.T) {
 				errs = append(errs, s.SetUint64([]byte("CurrentTerm"), 5), s.DeleteRange(1, 2), s.StoreLogs(entries(4, 4, 2)), lastErr)
 				for i, err := range errs {
 					if !vfs.IsBroken(err) || !errors.Is(err, number) || !strings.Contains(err.Error(), "open the store again") {
-						t.Errorf("call %d: %v", i, err)
+						t.Errorf("call %d returned %v, want a disk failure with the errno and the advice to reopen", i, err)
 					}
 				}
 				must(t, s.Close())
@@ -51,8 +52,8 @@ func TestFailedFlush(t *testing.T) {
 	}
 }
 
-// The kernel shows what a failed flush has not written until it forgets it. A store that is opened reads nothing before that,
-// and what it stores then belongs to what the disk holds.
+// After a failed flush the page cache may hold data that the disk lacks. Opening a store therefore reloads the file under
+// its lock before the first read, so that later writes build on the content of the disk.
 func TestOpenReadsTheDisk(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 3, 1)))
@@ -62,7 +63,7 @@ func TestOpenReadsTheDisk(t *testing.T) {
 	defer func(f func(string) error) { reload = f }(reload)
 	reload = func(name string) error {
 		if _, err := NewMDBStore(s.base()); !errors.Is(err, ErrLocked) {
-			t.Errorf("others could write meanwhile: %v", err)
+			t.Errorf("a second opening during the reload returned %v, want ErrLocked", err)
 		}
 		return os.WriteFile(name, disk, fileMode)
 	}
@@ -77,9 +78,9 @@ func TestOpenReadsTheDisk(t *testing.T) {
 	}
 }
 
-// A page of an entry that the disk can't read is an error of the call that wants it.
+// An unreadable page of an entry fails only the calls that read this entry.
 func TestReadError(t *testing.T) {
-	crashtest.InChild(t, func(base string) { // it would end the process
+	crashtest.InChild(t, func(base string) { // an unhandled fault would end the process
 		s := openIn(t, base)
 		for i := range uint64(9) { // leaves free pages for all but the large entry
 			must(t, s.StoreLogs(entries(i+1, i+1, 1)))
@@ -95,7 +96,8 @@ func TestReadError(t *testing.T) {
 	})
 }
 
-// limitedFiles is a disk on which files may have some size. Removing one gives others room.
+// limitedFiles is a file system that can refuse new files with ENOSPC. Removing a file raises the limit on the size of
+// files.
 type limitedFiles struct {
 	vfs.FS
 	limit func(size uint64)
@@ -114,8 +116,8 @@ func (l *limitedFiles) Remove(name string) error {
 	return l.FS.Remove(name)
 }
 
-// On a full disk what is no entry gets the room that was kept, and entries wait until some have been deleted: then there is
-// room in the file, but none to keep.
+// On a full disk, stable values and deletions may use the reserved space, but entries may not. Entries are accepted again
+// once a deletion has freed pages in the file, even though the reserve cannot be recreated.
 func TestRoomForDeleting(t *testing.T) {
 	var none syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &none))
@@ -139,10 +141,10 @@ func TestRoomForDeleting(t *testing.T) {
 	for store() == nil {
 	}
 	if !s.reserve.IsKept() {
-		t.Fatal("storing entries has taken the room that is for others")
+		t.Fatal("the entries have used the reserved space")
 	}
 	files.full = true
-	for i := uint64(0); s.reserve.IsKept() && i < 100; i++ { // until there is no other room
+	for i := uint64(0); s.reserve.IsKept() && i < 100; i++ { // write stable values until they need the reserve
 		must(t, s.DeleteRange(i, i), s.Set(uint64Bytes(i+1), make([]byte, 64<<10)))
 	}
 	if err := store(); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "no entries are stored while") {
@@ -151,25 +153,11 @@ func TestRoomForDeleting(t *testing.T) {
 	must(t, s.DeleteRange(1, last-10), store())
 }
 
-// A store without a reserve uses its free pages, and creates the reserve only when entries could use them up.
 func TestFreePagesServeAsReserve(t *testing.T) {
-	path := t.TempDir()
-	s, err := NewMDBStore(path)
-	must(t, err)
-	store := func(index uint64, size int) error {
-		return s.StoreLog(&raft.Log{Index: index, Data: make([]byte, size)})
-	}
-	must(t, store(1, 2*reserveSize), s.DeleteRange(1, 1))
-	s.reserve.Give()
-	must(t, s.Close())
-
-	s, err = NewMDBStore(path)
-	must(t, err)
-	defer s.Close()
-	if must(t, store(2, 100)); s.reserve.IsKept() {
-		t.Error("space was reserved although the file has enough free pages")
-	}
-	if must(t, store(3, 3*reserveSize/2)); !s.reserve.IsKept() {
-		t.Error("an entry took the free pages, and no space was reserved")
-	}
+	base := t.TempDir()
+	storetest.CheckFreePagesServeAsReserve(t, reserveSize, func() (storetest.Store, *reserve.File) {
+		s, err := NewMDBStore(base)
+		must(t, err)
+		return s, s.reserve
+	})
 }

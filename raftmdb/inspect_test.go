@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -17,11 +16,12 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/storetest"
 	"github.com/hashicorp/raft/raftadmin"
 )
 
-// serverFiles writes the files of n1, one of two voters, and returns their directory. The log has the entries
-// after deleted up to 100. There is a snapshot unless its index is 0.
+// serverFiles writes the files of n1, one of two voters, and returns their directory. The log has the entries from
+// deleted+1 to 100. The argument snapshot is the index of the server's snapshot, or 0 for no snapshot.
 func serverFiles(t *testing.T, snapshot, deleted uint64) string {
 	t.Helper()
 	var members raft.Configuration
@@ -88,7 +88,7 @@ func expectInspect(t *testing.T, path string, wantExit int, want string) {
 		t.Errorf("exit status %d, want %d and %q:\n%.1000s", exit, wantExit, want, text)
 	}
 	if !maps.Equal(before, filesIn(t, path)) {
-		t.Error("the files have changed")
+		t.Error("raftctl inspect has changed the files")
 	}
 }
 
@@ -117,7 +117,8 @@ func TestInspectHealthy(t *testing.T) {
 	}
 }
 
-// The files of raft-mdb lack the database "meta", and all databases if its first start was interrupted.
+// raftctl inspect accepts the files of raft-mdb. They lack the database "meta", and lack all databases if the first start
+// was interrupted.
 func TestInspectRaftMDB(t *testing.T) {
 	base := t.TempDir()
 	dir := filepath.Join(base, "mdb")
@@ -187,7 +188,8 @@ func TestInspectDamaged(t *testing.T) {
 	}
 }
 
-// Random damage never ends the process. It is reported, unless it has changed nothing that is read.
+// raftctl inspect never crashes on a randomly damaged file. It reports the damage, or prints the same as for the intact
+// file.
 func TestInspectRandomDamage(t *testing.T) {
 	base := serverFiles(t, 50, 30)
 	_, want := raftctl(t, "inspect", "-log", base)
@@ -195,7 +197,7 @@ func TestInspectRandomDamage(t *testing.T) {
 	whole, err := os.ReadFile(path)
 	must(t, err)
 	for seed := range *damages {
-		what, b := damage(whole, rand.New(rand.NewPCG(uint64(seed), 0)))
+		what, b := storetest.Damage(whole, pageHead+metaSize, seed)
 		must(t, os.Remove(path), os.WriteFile(path, b, fileMode))
 		if exit, text := raftctl(t, "inspect", "-log", base); exit != 1 && text != want {
 			t.Errorf("seed %d, %s: exit status %d:\n%.1000s", seed, what, exit, text)

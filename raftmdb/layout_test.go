@@ -16,16 +16,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file plays raft-mdb: its calls of the C library, and the entries of the version of raft that it is for.
+// This file imitates hashicorp/raft-mdb: it makes the same calls of the C library, and writes entries in the same old
+// format.
 
-// oldLog is an entry of that version.
+// oldLog is a log entry with the fields that raft-mdb stores.
 type oldLog struct {
 	Index, Term uint64
 	Type        uint8
 	Data        []byte
 }
 
-// oldStore is what raft-mdb has.
+// oldStore is the content of a directory of raft-mdb.
 type oldStore struct {
 	logs []oldLog
 	conf map[string]string
@@ -59,7 +60,7 @@ func readOld(t *testing.T, base string) (o oldStore) {
 	e, err := openEnv(filepath.Join(base, "mdb"), 128<<20, true)
 	must(t, err)
 	defer e.close()
-	must(t, e.write(func(tx txn) error { // also handles of databases come from one that writes
+	must(t, e.write(func(tx txn) error { // raft-mdb opens its databases in a write transaction
 		logs, err1 := tx.open("logs", false)
 		conf, err2 := tx.open("conf", false)
 		must(t, err1, err2)
@@ -77,7 +78,7 @@ func readOld(t *testing.T, base string) (o oldStore) {
 	return o
 }
 
-// A directory of raft-mdb opens, and raft-mdb can read and write it afterwards, in turn.
+// This store and raft-mdb can take turns on one directory, and each reads the writes of the other.
 func TestInTurnWithRaftMDB(t *testing.T) {
 	base := t.TempDir()
 	want := oldStore{conf: map[string]string{"CurrentTerm": "\x00\x00\x00\x00\x00\x00\x00\x03", "LastVoteCand": "10.0.0.1:8300"}}
@@ -112,6 +113,6 @@ func TestInTurnWithRaftMDB(t *testing.T) {
 		if got := readOld(t, base); fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Fatalf("turn %d: raft-mdb reads\n%.300v, want\n%.300v", turn, got, want)
 		}
-		add(last + 25) // by raft-mdb
+		add(last + 25) // raft-mdb writes these entries in the next turn
 	}
 }

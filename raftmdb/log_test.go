@@ -6,8 +6,6 @@ import (
 	"bytes"
 	"errors"
 	"math"
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -18,6 +16,7 @@ import (
 var (
 	entries  = storetest.Entries
 	contents = storetest.Contents
+	must     = storetest.Must
 )
 
 func openAny(t testing.TB) storetest.Store { return openNew(t) }
@@ -32,53 +31,23 @@ func TestCommitIndex(t *testing.T) {
 	})
 }
 
-// stored is what the database has of an entry.
+// stored returns an entry in the encoding that the database holds.
 func stored(l *raft.Log) []byte { return (*logentry.Entry[raft.LogType])(l).AppendStored(nil, false) }
 
-func TestCorruptEntry(t *testing.T) {
-	good := stored(&raft.Log{Index: 5, Term: 1, Data: []byte("x")})
-	for _, tt := range []struct {
-		name string
-		val  []byte
-		want string
-	}{
-		{"empty", []byte{}, "raftmdb: entry 5 is corrupt: "},
-		{"cut off", good[:len(good)-1], "raftmdb: entry 5 is corrupt: "},
-		{"no map", []byte("garbage"), "raftmdb: entry 5 is corrupt: "},
-		{"another's", stored(&raft.Log{Index: 6}), "raftmdb: entry 5 is corrupt: the stored entry has index 6"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			s := openNew(t)
-			must(t, s.write(func(tx txn) error { return tx.put(s.logs, uint64Bytes(5), tt.val) }))
-			l := raft.Log{Index: 77}
-			if err := s.GetLog(5, &l); err == nil || !strings.HasPrefix(err.Error(), tt.want) {
-				t.Errorf("got %v, want %s", err, tt.want)
-			}
-			if l.Index != 77 {
-				t.Errorf("the caller's entry became %+v", l)
-			}
-		})
-	}
+func putRaw(t testing.TB, store storetest.Store, key, val []byte) {
+	t.Helper()
+	s := store.(*MDBStore)
+	must(t, s.write(func(tx txn) error { return tx.put(s.logs, key, val) }))
 }
 
-// A long log is deleted whole pages at a time, across leaves and branches, which is where a cursor that
-// deletes under itself goes wrong.
+func TestCorruptEntry(t *testing.T) {
+	storetest.CheckCorruptEntry(t, openAny, putRaw, "raftmdb", stored)
+}
+func TestCorruptKey(t *testing.T) { storetest.CheckCorruptKey(t, openAny, putRaw) }
+
 func TestDeleteRangeOfManyPages(t *testing.T) {
 	s := openNew(t)
-	must(t, s.StoreLogs(entries(1, 5000, 1)), s.DeleteRange(2, 2), s.DeleteRange(1, 2999), s.DeleteRange(4001, 4990))
-	var want []uint64
-	for i := uint64(3000); i <= 5000; i++ {
-		if i <= 4000 || i > 4990 {
-			want = append(want, i)
-		}
-	}
-	if got := indexes(t, s); !slices.Equal(got, want) {
-		t.Errorf("%d entries are left, want %d", len(got), len(want))
-	}
-	must(t, s.DeleteRange(0, math.MaxUint64))
-	if got := indexes(t, s); len(got) != 0 {
-		t.Errorf("%d entries are left, want none", len(got))
-	}
+	storetest.CheckDeleteRangeOfManyPages(t, s, func() []uint64 { return indexes(t, s) })
 	must(t, verify(s.dir.data()))
 }
 
@@ -94,18 +63,7 @@ func indexes(t testing.TB, s *MDBStore) (all []uint64) {
 	return all
 }
 
-func TestCorruptKey(t *testing.T) {
-	s := openNew(t)
-	must(t, s.write(func(tx txn) error { return tx.put(s.logs, []byte("key"), nil) }))
-	_, errFirst := s.FirstIndex()
-	for _, err := range []error{errFirst, s.DeleteRange(0, math.MaxUint64)} {
-		if err == nil {
-			t.Error("a key that is no index is no error")
-		}
-	}
-}
-
-// Ranges are read in pieces, between which the log may change, and the store may be used meanwhile.
+// ReadLogs visits a long range in order, stops at a gap, and lets its callback call the store.
 func TestReadLogs(t *testing.T) {
 	s := openNew(t)
 	var logs []*raft.Log
@@ -137,12 +95,12 @@ func TestReadLogs(t *testing.T) {
 			return l.Index != tt.stop
 		})
 		if count != tt.want || err != tt.err {
-			t.Errorf("%+v: %d entries, %v", tt, count, err)
+			t.Errorf("%+v: ReadLogs visited %d entries and returned %v", tt, count, err)
 		}
 	}
 }
 
-// None of a batch is stored if one entry can't be, nor the commit index that came with it.
+// A write transaction that fails stores none of its entries.
 func TestStoreLogsIsAtomic(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 2, 1)), s.StageCommitIndex(2))

@@ -14,9 +14,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file tests a map that is too small, and a disk.
+// This file tests the growth of LMDB's memory map, and a full disk.
 
-// The map grows under a writer while others read, and nothing is lost.
+// The memory map grows during writes while other goroutines read, and no entry is lost.
 func TestMapGrows(t *testing.T) {
 	s, err := open(t.TempDir(), 1, false)
 	must(t, err)
@@ -32,7 +32,7 @@ func TestMapGrows(t *testing.T) {
 				if err == nil {
 					err = s.ReadLogs(last, last, func(l *raft.Log) bool {
 						if !bytes.Equal(l.Data, entries(l.Index, l.Index, 1)[0].Data) {
-							t.Errorf("entry %d is not what was stored", l.Index)
+							t.Errorf("entry %d differs from the stored entry", l.Index)
 						}
 						return true
 					})
@@ -50,12 +50,12 @@ func TestMapGrows(t *testing.T) {
 	done.Store(true)
 	wg.Wait()
 	if size := s.env.mapSize(); size < 8*begin {
-		t.Errorf("the map has %d bytes, and had %d", size, begin)
+		t.Errorf("the map has %d bytes, want at least 8 times its initial %d", size, begin)
 	}
 	must(t, s.Close(), verify(s.dir.data()))
 }
 
-// LMDB has room for so many who read at a time. Who comes then waits.
+// When all of LMDB's reader slots are taken, further readers wait instead of failing.
 func TestManyReaders(t *testing.T) {
 	s := openNew(t)
 	var reading, ended sync.WaitGroup
@@ -79,19 +79,19 @@ func TestManyReaders(t *testing.T) {
 	for range 10 {
 		read(func(txn) error { return nil })
 	}
-	must(t, s.StoreLogs(entries(1, 3, 1))) // writing does not wait for them
+	must(t, s.StoreLogs(entries(1, 3, 1))) // a write does not wait for the readers
 	close(release)
 	ended.Wait()
 }
 
-// LMDB can't go on after some errors: a node has to stop, and its store to be opened again.
+// A fatal error of LMDB matches EIO, so that the node stops and the store gets reopened. A full map does not match EIO.
 func TestPanicOfLMDB(t *testing.T) {
 	if !errors.Is(errPanic, syscall.EIO) || errors.Is(errMapFull, syscall.EIO) {
 		t.Errorf("%v does not stop a node, or %v does", errPanic, errMapFull)
 	}
 }
 
-// An entry that is larger than the map makes it grow as often as it takes.
+// The memory map grows repeatedly until an entry that is larger than the map fits.
 func TestLargeEntry(t *testing.T) {
 	s, err := open(t.TempDir(), 1, false)
 	must(t, err)
@@ -100,11 +100,12 @@ func TestLargeEntry(t *testing.T) {
 	must(t, s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: data}))
 	var l raft.Log
 	if err := s.GetLog(1, &l); err != nil || !bytes.Equal(l.Data, data) {
-		t.Errorf("read %d bytes, %v", len(l.Data), err)
+		t.Errorf("GetLog of the large entry returned %d bytes, %v", len(l.Data), err)
 	}
 }
 
-// Another process, which our lock has not kept out, has written beyond the map.
+// The store can read an entry that another writer, which ignores the store's lock, has put beyond the end of the store's
+// map.
 func TestMapOfAnotherProcess(t *testing.T) {
 	s, err := open(t.TempDir(), 1, false)
 	must(t, err)
@@ -117,11 +118,11 @@ func TestMapOfAnotherProcess(t *testing.T) {
 	defer other.close()
 	var l raft.Log
 	if err := s.GetLog(1, &l); err != nil || len(l.Data) != 2<<20 {
-		t.Errorf("read %d bytes, %v", len(l.Data), err)
+		t.Errorf("GetLog of the large entry returned %d bytes, %v", len(l.Data), err)
 	}
 }
 
-// Where there is no room to map more, a write fails and the store goes on.
+// When the memory map cannot grow, the attempt fails with ENOMEM and the store remains usable.
 func TestNoRoomToMap(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 3, 1)))
@@ -138,15 +139,15 @@ func TestNoRoomToMap(t *testing.T) {
 	}
 }
 
-// A full disk is an error that says so, nothing is stored of what did not fit, and the store goes on when there is
-// room. A limit on the size of files cuts writes short as a full disk does.
+// On a full disk StoreLogs returns the system's error and stores nothing, and it succeeds again once there is space. A
+// limit on the size of files simulates the full disk.
 func TestFullDisk(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 100, 1)))
 	before := contents(t, s)
 	var none syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &none))
-	const room = 4 << 20 // more than what package testing may have written by now, which the limit is for, too
+	const room = 4 << 20 // the limit also applies to the files of package testing, so it must exceed their size
 	more := entries(101, 2000, 1)
 	for _, e := range more {
 		e.Data = make([]byte, 4<<10)
@@ -168,7 +169,7 @@ func TestFullDisk(t *testing.T) {
 	must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &none))
 	must(t, s.StoreLogs(more))
 	if got := len(indexes(t, s)); got != 1950 {
-		t.Errorf("%d entries, want 1950", got)
+		t.Errorf("the log has %d entries, want 1950", got)
 	}
 	must(t, s.Close(), verify(s.dir.data()))
 }

@@ -3,7 +3,6 @@
 package raftmdb
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -12,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/storetest"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -33,88 +33,37 @@ func reopen(t testing.TB, s *MDBStore) *MDBStore {
 	return openIn(t, filepath.Dir(s.dir.path))
 }
 
-func must(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestValues(t *testing.T) {
 	s := openNew(t)
-	must(t,
-		s.Set([]byte("bytes"), []byte("v")),
-		s.Set([]byte("empty"), []byte{}),
-		s.Set([]byte("nil"), nil),
-		s.SetUint64([]byte("number"), 1<<40),
-		s.Set([]byte("short"), []byte("1234567")))
-	for _, tt := range []struct {
-		key     string
-		want    []byte
-		wantErr error
-	}{
-		{"bytes", []byte("v"), nil},
-		{"empty", nil, nil},
-		{"nil", nil, nil},
-		{"number", []byte("\x00\x00\x01\x00\x00\x00\x00\x00"), nil},
-		{"missing", nil, ErrKeyNotFound},
-		{"", nil, ErrKeyNotFound},
-	} {
-		got, err := s.Get([]byte(tt.key))
-		if !reflect.DeepEqual(got, tt.want) || err != tt.wantErr {
-			t.Errorf("Get(%s): %#v, %v, want %#v, %v", tt.key, got, err, tt.want, tt.wantErr)
-		}
-	}
-	if n, err := s.GetUint64([]byte("number")); n != 1<<40 || err != nil {
-		t.Errorf("got %d, %v", n, err)
-	}
-	if _, err := s.GetUint64([]byte("short")); err == nil || !strings.Contains(err.Error(), "7 bytes instead of 8") {
-		t.Error(err)
-	}
+	storetest.CheckValues(t, s, ErrKeyNotFound)
 	for _, size := range []int{0, 512} {
 		if err := s.Set(make([]byte, size), []byte("v")); err == nil || !strings.Contains(err.Error(), "must have 1 to 511") {
-			t.Errorf("Set of a key of %d bytes: %v", size, err)
+			t.Errorf("Set with a key of %d bytes returned %v, want an error that names the limits", size, err)
 		}
 	}
 }
 
 func TestSetAll(t *testing.T) {
-	s := openNew(t)
-	must(t, s.SetAll([]raft.StableValue{{Key: []byte("n"), Number: 5}, {Key: []byte("b"), Bytes: []byte("v")}}))
-	// One value that cannot be stored: none is.
-	if err := s.SetAll([]raft.StableValue{{Key: []byte("n"), Number: 6}, {Key: nil, Number: 7}}); err == nil {
-		t.Error("an empty key is no error")
-	}
-	n, err1 := s.GetUint64([]byte("n"))
-	b, err2 := s.Get([]byte("b"))
-	if must(t, err1, err2); n != 5 || string(b) != "v" {
-		t.Errorf("got %d, %q", n, b)
+	if storetest.CheckSetAll(t, openNew(t)) == nil {
+		t.Error("SetAll accepted an empty key")
 	}
 }
 
 func TestClosed(t *testing.T) {
-	s := openNew(t)
-	must(t, s.Close(), s.Close())
-	_, errGet := s.Get([]byte("k"))
-	_, errFirst := s.FirstIndex()
-	_, errCommit := s.GetCommitIndex()
-	for _, err := range []error{
-		errGet, errFirst, errCommit, s.Set([]byte("k"), nil), s.SetAll(nil),
-		s.GetLog(1, new(raft.Log)), s.StoreLogs(nil), s.DeleteRange(1, 2), s.ReadLogs(1, 2, nil),
-	} {
+	for i, err := range storetest.CallClosed(t, openNew(t)) {
 		if err != ErrClosed {
-			t.Errorf("got %v, want %v", err, ErrClosed)
+			t.Errorf("call %d of a closed store returned %v, want ErrClosed", i, err)
 		}
 	}
 }
 
-// A caller that recovers from its own mistake finds the store as it was.
+// A store remains usable and unchanged after StoreLogs has panicked on a nil entry.
 func TestPanic(t *testing.T) {
 	s := openNew(t)
 	func() {
 		defer func() {
 			if recover() == nil {
-				t.Error("nil is an entry")
+				t.Error("StoreLogs did not panic on a nil entry")
 			}
 		}()
 		_ = s.StoreLogs([]*raft.Log{{Index: 1}, nil})
@@ -125,8 +74,8 @@ func TestPanic(t *testing.T) {
 	}
 }
 
-// What is acknowledged is on disk, and so are the names of the files before their store is used: a crash would
-// take everything that was acknowledged since.
+// A store flushes its transactions, and syncs its directories when it opens. Otherwise a crash could lose the names of the
+// files, and with them all acknowledged writes.
 func TestSyncs(t *testing.T) {
 	var synced []string
 	defer func(f func(string) error) { syncDir = f }(syncDir)
@@ -150,7 +99,7 @@ func TestSyncs(t *testing.T) {
 	}
 }
 
-// The files are those of raft-mdb and the room that is kept, and nothing else is left.
+// A store creates only the two files of raft-mdb and the reserve file.
 func TestFiles(t *testing.T) {
 	base := filepath.Join(t.TempDir(), "a", "b")
 	s, err := NewMDBStore(base)
@@ -158,9 +107,9 @@ func TestFiles(t *testing.T) {
 	names, err := filepath.Glob(base + "/*/*")
 	must(t, err)
 	if want := []string{s.dir.data(), filepath.Join(base, "mdb", "lock.mdb"), filepath.Join(base, "mdb", "reserve.tmp")}; !reflect.DeepEqual(names, want) {
-		t.Errorf("there are %q, want %q", names, want)
+		t.Errorf("the files are %q, want %q", names, want)
 	}
 	if info, err := os.Stat(s.dir.data()); err != nil || info.Mode().Perm() != fileMode || info.Size() > 1<<20 {
-		t.Errorf("%v, %v", info, err)
+		t.Errorf("the data file is %v, %v; want at most 1 MiB and the mode %v", info, err, os.FileMode(fileMode))
 	}
 }

@@ -15,17 +15,19 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// This file tests what concerns several processes: locks, and one that is killed.
+// This file tests the locks between processes, and a store whose process is killed.
 
 // childRole is the environment variable that makes the test binary a process with a store.
 const childRole = "RAFTMDB_CHILD"
 
-// beChild uses the store in a directory until standard input ends, and prints what it has done.
+// beChild is the main function of a child process. It uses the store in a directory according to its role, and prints the
+// results.
 func beChild(role, base string) {
 	switch role {
-	case "store": // writes, and says which entries are durable
+	case "store": // write entries, and print the index of the last durable entry
 		s, err := NewMDBStoreWithSize(base, 1)
 		if err != nil {
 			fmt.Println(err)
@@ -38,12 +40,12 @@ func beChild(role, base string) {
 			}
 			fmt.Println(i + 2)
 		}
-	case "raft-mdb": // has the environment open as raft-mdb has
+	case "raft-mdb": // keep the LMDB environment open, as raft-mdb does
 		e, err := openEnv(filepath.Join(base, "mdb"), 1<<20, true)
 		fmt.Println("open:", err)
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		e.close()
-	case "try": // takes the lock for which raft-mdb would wait
+	case "try": // try to take the lock for which raft-mdb would wait
 		f, err := os.OpenFile(filepath.Join(base, "mdb", lockFile), os.O_RDWR, 0)
 		if err == nil {
 			err = syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_RDLCK, Len: 1})
@@ -52,28 +54,29 @@ func beChild(role, base string) {
 	}
 }
 
-// startChild starts a process that ends with the test, and returns what it prints.
-func startChild(t *testing.T, role, base string) (*exec.Cmd, *bufio.Scanner) {
+// startChild starts a process that ends with the test, and returns a scanner of its standard output. The output remains
+// readable after the process has ended.
+func startChild(t *testing.T, role, base string) (*child.Child, *bufio.Scanner) {
 	t.Helper()
+	r, w, err := os.Pipe()
+	must(t, err)
+	defer w.Close()
+	t.Cleanup(func() { r.Close() })
 	cmd := exec.Command(os.Args[0], base)
 	cmd.Env = append(os.Environ(), childRole+"="+role)
-	cmd.Stderr = os.Stderr
-	_, err1 := cmd.StdinPipe()
-	out, err2 := cmd.StdoutPipe()
-	must(t, err1, err2, cmd.Start())
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
-	return cmd, bufio.NewScanner(out)
+	cmd.Stdout, cmd.Stderr = w, os.Stderr
+	c, err := child.Start(cmd)
+	must(t, err)
+	t.Cleanup(c.Kill)
+	return c, bufio.NewScanner(r)
 }
 
-// A process that is killed at any moment leaves all that it was told is durable, and no lock.
+// After a process is killed at any moment, its store opens with all acknowledged writes and is no longer locked.
 func TestKilled(t *testing.T) {
 	base := t.TempDir()
 	for run := range 3 {
 		must(t, os.RemoveAll(filepath.Join(base, "mdb")))
-		cmd, out := startChild(t, "store", base)
+		writer, out := startChild(t, "store", base)
 		var said uint64
 		for range 20 * (run + 1) {
 			if _, err := fmt.Sscan(scan(t, out), &said); err != nil {
@@ -85,17 +88,16 @@ func TestKilled(t *testing.T) {
 				t.Errorf("the directory is in use, and opening it returns %v", err)
 			}
 		}
-		must(t, cmd.Process.Kill())
+		writer.Kill()
 		for out.Scan() {
 			_, _ = fmt.Sscan(out.Text(), &said)
 		}
-		_ = cmd.Wait()
 		s := openIn(t, base)
 		last, err1 := s.LastIndex()
 		noted, err2 := s.GetUint64([]byte("last"))
 		must(t, err1, err2)
 		if last < said || noted < said || noted > last {
-			t.Errorf("%d entries were acknowledged, there are %d, and %d are noted", said, last, noted)
+			t.Errorf("%d entries were acknowledged, but the log has %d and the stable value says %d", said, last, noted)
 		}
 		must(t, s.ReadLogs(1, last, func(l *raft.Log) bool { return true }), s.Close())
 	}
@@ -109,7 +111,8 @@ func scan(t *testing.T, out *bufio.Scanner) string {
 	return out.Text()
 }
 
-// raft-mdb does not know our lock on the folder. It is kept out all the same, and keeps us out.
+// This store and raft-mdb lock each other out of a directory, although raft-mdb does not know this store's lock on the
+// folder.
 func TestLockedByRaftMDB(t *testing.T) {
 	s := openNew(t)
 	expectLocked(t, s)
@@ -132,7 +135,8 @@ func expectLocked(t *testing.T, s *MDBStore) {
 	}
 }
 
-// LMDB can't have a directory open twice in one process: it would lose its locks.
+// A second opening of a directory in the same process fails with ErrLocked, because LMDB would otherwise lose its file
+// locks.
 func TestOpenTwice(t *testing.T) {
 	s := openNew(t)
 	link := filepath.Join(t.TempDir(), "link")
@@ -143,5 +147,5 @@ func TestOpenTwice(t *testing.T) {
 		}
 	}
 	must(t, s.StoreLogs(entries(1, 3, 1)))
-	expectLocked(t, s) // the attempts have not cost the store its own
+	expectLocked(t, s) // the failed attempts have not released the store's lock
 }

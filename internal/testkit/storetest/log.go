@@ -1,5 +1,5 @@
-// Package storetest has the test code that raftboltdb and raftmdb share: sample entries, checks of a log's
-// content, and a workload like a node's.
+// Package storetest has the test code that raftboltdb and raftmdb share: sample entries, a workload like a node's,
+// benchmarks, and checks of logs, stable values, crashes and damaged files.
 package storetest
 
 import (
@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -21,13 +22,15 @@ type Store interface {
 	raft.CommitTrackingLogStore
 	raft.StableStore
 	raft.BatchStableStore
+	raft.RangeLogStore
 	io.Closer
 }
 
 // Open opens a new store, which is closed at the end of the test.
 type Open func(t testing.TB) Store
 
-func must(t testing.TB, errs ...error) {
+// Must ends the test if any of the errors is not nil.
+func Must(t testing.TB, errs ...error) {
 	t.Helper()
 	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)
@@ -52,7 +55,7 @@ func Contents(t testing.TB, s Store) string {
 	t.Helper()
 	first, err1 := s.FirstIndex()
 	last, err2 := s.LastIndex()
-	must(t, err1, err2)
+	Must(t, err1, err2)
 	var ids []string
 	for i := first; i <= last && last > 0; i++ {
 		var l raft.Log
@@ -60,9 +63,9 @@ func Contents(t testing.TB, s Store) string {
 		if err == raft.ErrLogNotFound {
 			continue
 		}
-		must(t, err)
+		Must(t, err)
 		if want := Entries(i, i, l.Term)[0]; !bytes.Equal(l.Data, want.Data) || !l.AppendedAt.Equal(want.AppendedAt) || l.Index != i {
-			t.Fatalf("entry %d is %+v", i, l)
+			t.Fatalf("entry %d differs from the stored entry: %+v", i, l)
 		}
 		ids = append(ids, fmt.Sprintf("%d@%d", i, l.Term))
 	}
@@ -106,18 +109,37 @@ func CheckLog(t *testing.T, open Open) {
 		{"a deleted suffix again", func(s Store) error {
 			return errors.Join(s.StoreLogs(Entries(1, 5, 1)), s.DeleteRange(3, 5), s.StoreLogs(Entries(3, 4, 2)))
 		}, "1..4: 1@1 2@1 3@2 4@2"},
-		{"the last index there is", func(s Store) error {
+		{"the highest possible index", func(s Store) error {
 			l := &raft.Log{Index: math.MaxUint64}
 			return errors.Join(s.StoreLogs(Entries(1, 1, 1)), s.StoreLog(l), s.DeleteRange(math.MaxUint64, math.MaxUint64))
 		}, "1..1: 1@1"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := open(t)
-			must(t, tt.do(s))
+			Must(t, tt.do(s))
 			if got := Contents(t, s); got != tt.want {
-				t.Errorf("got %s, want %s", got, tt.want)
+				t.Errorf("the log is %s, want %s", got, tt.want)
 			}
 		})
+	}
+}
+
+// CheckDeleteRangeOfManyPages deletes ranges that span many leaf and branch pages. A cursor that deletes entries while it
+// iterates is most likely to skip some at the borders of pages. The function indexes lists the keys of the store's log.
+func CheckDeleteRangeOfManyPages(t *testing.T, s Store, indexes func() []uint64) {
+	Must(t, s.StoreLogs(Entries(1, 5000, 1)), s.DeleteRange(2, 2), s.DeleteRange(1, 2999), s.DeleteRange(4001, 4990))
+	var want []uint64
+	for i := uint64(3000); i <= 5000; i++ {
+		if i <= 4000 || i > 4990 {
+			want = append(want, i)
+		}
+	}
+	if got := indexes(); !slices.Equal(got, want) {
+		t.Errorf("%d entries are left, want %d", len(got), len(want))
+	}
+	Must(t, s.DeleteRange(0, math.MaxUint64))
+	if got := indexes(); len(got) != 0 {
+		t.Errorf("%d entries are left, want none", len(got))
 	}
 }
 
@@ -125,22 +147,22 @@ func CheckLog(t *testing.T, open Open) {
 // Log before.
 func CheckGetLogAllocates(t *testing.T, open Open) {
 	s := open(t)
-	must(t, s.StoreLogs([]*raft.Log{
+	Must(t, s.StoreLogs([]*raft.Log{
 		{Index: 1, Data: []byte("first"), Extensions: []byte("ext-1")},
 		{Index: 2, Data: []byte("other"), Extensions: []byte("ext-2")},
 		{Index: 3},
 	}))
 	var l raft.Log
-	must(t, s.GetLog(1, &l))
+	Must(t, s.GetLog(1, &l))
 	kept := l
-	must(t, s.GetLog(2, &l), s.GetLog(3, &l))
+	Must(t, s.GetLog(2, &l), s.GetLog(3, &l))
 	if string(kept.Data) != "first" || string(kept.Extensions) != "ext-1" {
-		t.Errorf("entry 1 became %s, %s", kept.Data, kept.Extensions)
+		t.Errorf("later reads changed the bytes of entry 1 to %s, %s", kept.Data, kept.Extensions)
 	}
 	if l.Data != nil || l.Extensions != nil {
-		t.Errorf("entry 3 has %q, %q of another", l.Data, l.Extensions)
+		t.Errorf("entry 3 is empty, but was read with the bytes %q, %q of another entry", l.Data, l.Extensions)
 	}
-	must(t, s.Close()) // unmaps the file
+	Must(t, s.Close()) // unmaps the file
 	kept.Data[0] = 'F'
 }
 
@@ -181,9 +203,9 @@ func CheckCommitIndex(t *testing.T, open Open, reopen func(testing.TB, Store) St
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := open(t)
-			must(t, tt.do(s))
+			Must(t, tt.do(s))
 			if got, err := reopen(t, s).GetCommitIndex(); got != tt.want || err != nil {
-				t.Errorf("got %d, %v, want %d", got, err, tt.want)
+				t.Errorf("the commit index is %d, %v, want %d", got, err, tt.want)
 			}
 		})
 	}
@@ -198,7 +220,7 @@ func CheckConcurrentUse(t *testing.T, open Open) {
 			for i := g*1000 + 1; i <= g*1000+100; i++ {
 				var l raft.Log
 				if err := errors.Join(s.StoreLogs(Entries(i, i, g+1)), s.GetLog(i, &l)); err != nil || l.Term != g+1 {
-					t.Errorf("entry %d: %v, %v", i, l, err)
+					t.Errorf("entry %d was read back as %v, %v", i, l, err)
 				}
 				if i%10 == 0 {
 					if err := s.DeleteRange(i-9, i-5); err != nil {
@@ -210,6 +232,6 @@ func CheckConcurrentUse(t *testing.T, open Open) {
 	}
 	wg.Wait()
 	if got := strings.Count(Contents(t, s), "@"); got != 200 {
-		t.Errorf("%d entries, want 200", got)
+		t.Errorf("the log has %d entries, want 200", got)
 	}
 }

@@ -1,0 +1,31 @@
+package storetest
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/reserve"
+)
+
+// This file checks the disk space that a store reserves for term and vote.
+
+// CheckFreePagesServeAsReserve checks that a store without a reserve file relies on its free pages, and creates the file
+// only when entries could use up those pages. Each call of open opens the same store. size is the size of its reserve.
+func CheckFreePagesServeAsReserve(t *testing.T, size int, open func() (Store, *reserve.File)) {
+	s, reserved := open()
+	store := func(index uint64, size int) error {
+		return s.StoreLog(&raft.Log{Index: index, Data: make([]byte, size)})
+	}
+	Must(t, store(1, 2*size), s.DeleteRange(1, 1))
+	reserved.Give()
+	Must(t, s.Close())
+
+	s, reserved = open()
+	defer s.Close()
+	if Must(t, store(2, 100)); reserved.IsKept() {
+		t.Error("space was reserved although the file has enough free pages")
+	}
+	if Must(t, store(3, 3*size/2)); !reserved.IsKept() {
+		t.Error("an entry took the free pages, and no space was reserved")
+	}
+}
