@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
@@ -31,30 +32,16 @@ func (w write) String() string {
 
 type writeID struct{ client, seq uint32 }
 
-// faults collects up to maxFaults errors. The limit exists because one cause often has
-// thousands of effects.
-type faults []error
-
-const maxFaults = 20
-
-func (f *faults) add(format string, args ...any) {
-	if len(*f) < maxFaults {
-		*f = append(*f, fmt.Errorf(format, args...))
-	}
-}
-
-func (f faults) err() error { return errors.Join(f...) }
-
 // checkHistory compares the clients' results with the applied commands. An acknowledged write
 // must be at its reported index, a refused write must be absent, and no write may appear
 // twice. A write that was sent after another was acknowledged must come after it.
 func checkHistory(writes []write, applied []control.Record) error {
-	var wrong faults
+	var wrong suite.Findings
 	at := map[writeID]control.Record{}
 	for _, rec := range applied {
 		id := writeID{rec.Client, rec.Seq}
 		if first, twice := at[id]; twice {
-			wrong.add("applied twice: %+v and %+v", first, rec)
+			wrong.Add("applied twice: %+v and %+v", first, rec)
 		}
 		at[id] = rec
 	}
@@ -64,27 +51,27 @@ func checkHistory(writes []write, applied []control.Record) error {
 		delete(at, id)
 		switch {
 		case w.Outcome == control.Acked && w.Error != "":
-			wrong.add("odd success: %v", w)
+			wrong.Add("odd success: %v", w)
 		case w.Outcome == control.Acked && !found:
-			wrong.add("acknowledged and lost: %v", w)
+			wrong.Add("acknowledged and lost: %v", w)
 		case w.Outcome == control.Acked && (rec.Index != w.Index || rec.Term != w.Term):
-			wrong.add("acknowledged elsewhere: %v, applied as %+v", w, rec)
+			wrong.Add("acknowledged elsewhere: %v, applied as %+v", w, rec)
 		case w.Outcome == control.Refused && found:
-			wrong.add("refused and applied: %v, applied as %+v", w, rec)
+			wrong.Add("refused and applied: %v, applied as %+v", w, rec)
 		case found && rec.Sum != w.Sum:
-			wrong.add("changed on the way: %v, applied as %+v, sent %x", w, rec, w.Sum)
+			wrong.Add("changed on the way: %v, applied as %+v, sent %x", w, rec, w.Sum)
 		}
 	}
 	for _, rec := range at {
-		wrong.add("applied and never sent: %+v", rec)
+		wrong.Add("applied and never sent: %+v", rec)
 	}
 	checkRealTime(&wrong, writes, applied)
-	return wrong.err()
+	return wrong.Err()
 }
 
 // checkRealTime checks that a write has a larger index than every write that was acknowledged
 // before it was sent.
-func checkRealTime(wrong *faults, writes []write, applied []control.Record) {
+func checkRealTime(wrong *suite.Findings, writes []write, applied []control.Record) {
 	at := map[writeID]uint64{}
 	for _, rec := range applied {
 		at[writeID{rec.Client, rec.Seq}] = rec.Index
@@ -107,7 +94,7 @@ func checkRealTime(wrong *faults, writes []write, applied []control.Record) {
 			acked = acked[1:]
 		}
 		if index, found := at[writeID{w.Client, w.Seq}]; found && index <= before.Index {
-			wrong.add("order: %v has index %d, after %v", w, index, before)
+			wrong.Add("order: %v has index %d, after %v", w, index, before)
 		}
 	}
 }
@@ -154,7 +141,7 @@ type dump struct {
 // and returned as dead: hashicorp/raft keeps its old entries when it installs a snapshot, even
 // ones that were never committed.
 func checkLogs(a, b dump) (dead int, err error) {
-	var wrong faults
+	var wrong suite.Findings
 	at := map[uint64]control.Entry{}
 	for _, e := range a.entries {
 		at[e.Index] = e
@@ -166,10 +153,10 @@ func checkLogs(a, b dump) (dead int, err error) {
 		case e.Index <= max(a.snapshot, b.snapshot):
 			dead++
 		default:
-			wrong.add("%s and %s differ at index %d: %+v and %+v", a.node, b.node, e.Index, other, e)
+			wrong.Add("%s and %s differ at index %d: %+v and %+v", a.node, b.node, e.Index, other, e)
 		}
 	}
-	return dead, wrong.err()
+	return dead, wrong.Err()
 }
 
 // leaders records the leader of each term and the term of each node, from the statuses seen so

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
 // clients is a set of clients and the history of their operations. Each client makes one
@@ -32,7 +33,7 @@ type clients struct {
 	mu      sync.Mutex
 	history []op
 	puts    int
-	wrong   faults
+	wrong   suite.Findings
 }
 
 const (
@@ -144,7 +145,7 @@ func (c *clients) attempt(n *node, o op) op {
 	if errors.Is(err, errWrong) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.wrong.add("%v", o)
+		c.wrong.Add("%v", o)
 	}
 	return o
 }
@@ -231,7 +232,7 @@ func (o *op) understand(status int, text []byte) error {
 func (c *clients) snapshot() (history []op, wrong error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.history[:len(c.history):len(c.history)], c.wrong.err()
+	return c.history[:len(c.history):len(c.history)], c.wrong.Err()
 }
 
 // keys are the keys in use. A key is retired after maxTaken operations, or after maxUnknown

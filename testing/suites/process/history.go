@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
 // The checks in this file are pure functions of the clients' history, so that tests can show
@@ -54,20 +55,6 @@ func (o op) String() string {
 }
 
 func (o op) writes() bool { return o.Kind == put || o.Kind == remove }
-
-// faults collects up to maxFaults errors. The limit exists because one cause often has
-// thousands of effects.
-type faults []error
-
-const maxFaults = 20
-
-func (f *faults) add(format string, args ...any) {
-	if len(*f) < maxFaults {
-		*f = append(*f, fmt.Errorf(format, args...))
-	}
-}
-
-func (f faults) err() error { return errors.Join(f...) }
 
 // byKey groups the operations of a history by key.
 func byKey(history []op) map[string][]op {
@@ -146,7 +133,7 @@ func checkLinearizable(key string, history []op, dir string) error {
 // than any acknowledged write. It is weaker than checkLinearizable, but its message names the
 // lost write.
 func checkFinal(history []op) error {
-	var wrong faults
+	var wrong suite.Findings
 	byValue := map[string]op{}
 	for _, o := range history {
 		if o.Kind == put {
@@ -162,11 +149,11 @@ func checkFinal(history []op) error {
 			lost := w.Kind == put && w.Outcome == done && w.End < last.Start &&
 				w.Value != last.Value && !overwritten(w, source, known, history)
 			if lost {
-				wrong.add("acknowledged and lost: %v; %v", w, last)
+				wrong.Add("acknowledged and lost: %v; %v", w, last)
 			}
 		}
 	}
-	return wrong.err()
+	return wrong.Err()
 }
 
 // overwritten reports whether the acknowledged put w may have been replaced by the key's final
@@ -184,7 +171,7 @@ func overwritten(w, source op, known bool, history []op) bool {
 // have a larger index than every operation that was answered before it began, a read must have
 // at least that index, and no two writes may share an index.
 func checkOrder(history []op) error {
-	var wrong faults
+	var wrong suite.Findings
 	var told []op
 	writer := map[uint64]op{}
 	for _, o := range history {
@@ -192,10 +179,10 @@ func checkOrder(history []op) error {
 			continue
 		}
 		if o.writes() && o.Index == 0 { // only a read may have index 0, before the first write
-			wrong.add("no index: %v", o)
+			wrong.Add("no index: %v", o)
 		}
 		if other, twice := writer[o.Index]; twice && o.writes() {
-			wrong.add("one index twice: %v and %v", other, o)
+			wrong.Add("one index twice: %v and %v", other, o)
 		}
 		if o.writes() {
 			writer[o.Index] = o
@@ -213,8 +200,8 @@ func checkOrder(history []op) error {
 			told = told[1:]
 		}
 		if o.Index < before.Index || o.writes() && o.Index == before.Index {
-			wrong.add("order: %v after %v", o, before)
+			wrong.Add("order: %v after %v", o, before)
 		}
 	}
-	return wrong.err()
+	return wrong.Err()
 }

@@ -7,6 +7,8 @@ import (
 	"io"
 	"os"
 	"strings"
+
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
 // logSays reports whether the node's log contains text after the byte offset.
@@ -21,17 +23,17 @@ var alarms = []string{"panic:", "panic serving", "fatal error:", "DATA RACE", "u
 
 // checkLog looks for alarms in a log.
 func checkLog(name string, log io.Reader) error {
-	var wrong faults
+	var wrong suite.Findings
 	lines := bufio.NewReader(log)
 	for no := 1; ; no++ {
 		line, err := lines.ReadString('\n')
 		for _, a := range alarms {
 			if strings.Contains(line, a) {
-				wrong.add("%s:%d: %s", name, no, strings.TrimSpace(line))
+				wrong.Add("%s:%d: %s", name, no, strings.TrimSpace(line))
 			}
 		}
 		if errors.Is(err, io.EOF) {
-			return wrong.err()
+			return wrong.Err()
 		} else if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
 // front is a list of attacks, with the kind of cluster that they run against.
@@ -86,7 +88,7 @@ func standSieges(ctx context.Context, o options, dir string) error {
 	if len(sieges) == 0 {
 		return fmt.Errorf("no attack has a name that matches %q", o.faults)
 	}
-	var wrong faults
+	var wrong suite.Findings
 	for i, g := range sieges {
 		g.dir = filepath.Join(dir, fmt.Sprint("front", i+1))
 		g.end = time.Now()
@@ -94,10 +96,10 @@ func standSieges(ctx context.Context, o options, dir string) error {
 			g.end = g.end.Add(o.duration / time.Duration(trials))
 		}
 		if err := g.run(ctx); err != nil {
-			wrong.add("%s: %w", g.front.name, err)
+			wrong.Add("%s: %w", g.front.name, err)
 		}
 	}
-	return wrong.err()
+	return wrong.Err()
 }
 
 // run tries every attack once, and repeats them until the time is up. A successful attack is
@@ -107,10 +109,10 @@ func (g *siege) run(ctx context.Context) error {
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return err
 	}
-	var wrong faults
+	var wrong suite.Findings
 	for next := g.next(); len(next) > 0; next = g.next() {
 		if err := g.besiege(ctx, next); err != nil {
-			wrong.add("%w", err)
+			wrong.Add("%w", err)
 		}
 		if !slices.ContainsFunc(next, func(b *besieger) bool { return b.gaveWay != nil }) {
 			break // the time was up, or the failure was not caused by an attack
@@ -118,11 +120,11 @@ func (g *siege) run(ctx context.Context) error {
 	}
 	for _, b := range g.attacks {
 		if b.gaveWay != nil && !g.front.believed {
-			wrong.add("the attack %q has succeeded: %w", b.name, b.gaveWay)
+			wrong.Add("the attack %q has succeeded: %w", b.name, b.gaveWay)
 		}
 	}
 	g.summary()
-	return wrong.err()
+	return wrong.Err()
 }
 
 // next returns the attacks for a new cluster: all that have not succeeded if time remains, and

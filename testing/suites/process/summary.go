@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
 // tally counts operations by kind and outcome.
@@ -30,25 +31,25 @@ func tally(history []op) map[kind]map[outcome]int {
 // exercised returns an error if the run has proved nothing: a kind of fault or of
 // operation did not happen, or nothing was checked.
 func (s *session) exercised() error {
-	var idle faults
+	var idle suite.Findings
 	if len(s.faults) == 0 {
-		idle.add("no fault has a name that matches %q", s.o.faults)
+		idle.Add("no fault has a name that matches %q", s.o.faults)
 	}
 	for _, f := range s.faults {
 		if s.felt[f.name] == 0 {
-			idle.add("fault %q did not happen", f.name)
+			idle.Add("fault %q did not happen", f.name)
 		}
 	}
 	history, _ := s.clients.snapshot()
 	for k, by := range tally(history) {
 		if by[done] == 0 {
-			idle.add("no %s was done", k)
+			idle.Add("no %s was done", k)
 		}
 	}
 	if s.judged == 0 {
-		idle.add("no key was checked")
+		idle.Add("no key was checked")
 	}
-	return idle.err()
+	return idle.Err()
 }
 
 func (s *session) setDoing(what string) {

@@ -1,5 +1,6 @@
-// Package suite builds the cases of testing/suites/safety or testing/suites/seams with either Raft library, and runs each case in
-// a process of its own, so that a library may hang or panic.
+// Package suite has code that several suites share. A [Program] holds the cases of the suite safety or seams, built with
+// either Raft library, and runs each case in a process of its own, so that a library may hang or panic. [Findings]
+// collects the errors of a check.
 package suite
 
 import (
