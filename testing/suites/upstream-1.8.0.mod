@@ -3,6 +3,7 @@ module github.com/hashicorp/raft/testing/suites
 go 1.25.0
 
 require (
+	github.com/hashicorp/go-hclog v1.6.3
 	github.com/hashicorp/raft v1.8.0
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 )
@@ -11,7 +12,6 @@ require (
 	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/boltdb/bolt v1.3.1 // indirect
 	github.com/fatih/color v1.13.0 // indirect
-	github.com/hashicorp/go-hclog v1.6.3 // indirect
 	github.com/hashicorp/go-immutable-radix v1.3.1 // indirect
 	github.com/hashicorp/go-metrics v0.7.0 // indirect
 	github.com/hashicorp/go-msgpack/v2 v2.1.5 // indirect
@@ -22,7 +22,5 @@ require (
 	golang.org/x/sys v0.47.0 // indirect
 )
 
-replace (
-	// raft v1.8.0 and raft-boltdb v2.3.1 do not build together with v0.7.0.
-	github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
-)
+// raft v1.8.0 and raft-boltdb v2.3.1 do not build together with v0.7.0.
+replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1

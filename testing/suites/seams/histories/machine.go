@@ -61,6 +61,7 @@ func (m *machine) asksRaft(l *raft.Log) {
 	if !m.service.asksFromFSM || r == nil {
 		return
 	}
+	//lint:ignore SA1019 services written for hashicorp/raft still call Leader
 	_, _, _ = r.State(), r.Leader(), r.Stats()
 	_ = r.GetConfiguration().Error()
 	_ = r.ReloadConfig(r.ReloadableConfig())
