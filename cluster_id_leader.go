@@ -9,14 +9,14 @@ import (
 // This file is the leader's part in agreeing on the cluster ID (R38). It gathers the facts for package clusterid,
 // which decides.
 
-// beginAgreement chooses the tag of a new leader's messages.
+// beginAgreement chooses the cluster ID tag that a new leader puts on its messages.
 func (l *leadership) beginAgreement() {
 	l.agreement = clusterid.Begin(l.cluster.record.Tag, l.log.last.index <= 1, l.cluster.draw)
 	l.announceTag()
 }
 
-// announceTag puts the leader's tag on its messages, and has each peer sent a request with it. A leader that still
-// asks keeps the ID that it has stored.
+// announceTag puts the leader's tag on its messages, and schedules a request with it for each peer. A leader that
+// is still asking its peers for their IDs keeps its stored ID.
 func (l *leadership) announceTag() {
 	if l.agreement.Tag.ID() != 0 {
 		l.cluster.set(l.agreement.Tag, l.term)
@@ -27,7 +27,8 @@ func (l *leadership) announceTag() {
 	}
 }
 
-// advanceAgreement offers an ID, lets it bind, or takes that back, as the peers' answers allow.
+// advanceAgreement moves the agreement on the cluster ID forward, as far as the peers' responses allow: the leader offers
+// an ID, makes the ID binding, or makes it an offer again.
 func (l *leadership) advanceAgreement() {
 	tag := l.agreement.Tag
 	census := clusterid.Census{IsCommitted: l.commit >= l.start}
@@ -48,7 +49,7 @@ func (l *leadership) advanceAgreement() {
 	}
 }
 
-// hearAcknowledgedTag notes the tag in a peer's acknowledgement of a request that fits its log.
+// hearAcknowledgedTag records the cluster ID tag in a peer's successful response to AppendEntries.
 func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
 	tag := clusterid.Tag(e.resp.Cluster)
 	if p.cluster.Hear(tag); e.req.match() >= l.start {
@@ -56,8 +57,8 @@ func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
 	}
 }
 
-// hearHeartbeatTag notes the tag in a peer's answer to a heartbeat. If the peer lacks the leader's tag, the commit
-// index is sent again, in a request that fits the peer's log.
+// hearHeartbeatTag records the cluster ID tag in a peer's heartbeat response. If the peer lacks the leader's tag, the
+// commit index is sent again, in a request that fits the peer's log.
 func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
 	p.cluster.Hear(clusterid.Tag(field))
 	p.recall = notRecalled
@@ -66,7 +67,7 @@ func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
 	}
 }
 
-// expectedTag returns the tag that a batched heartbeat expects of a peer, or 0 if either server does without IDs.
+// expectedTag returns the tag that a batched heartbeat expects of a peer, or 0 if either server uses no cluster IDs.
 func (l *leadership) expectedTag(p *peer) clusterid.Tag {
 	if l.agreement.Tag == clusterid.Absent {
 		return clusterid.Absent
@@ -74,9 +75,9 @@ func (l *leadership) expectedTag(p *peer) clusterid.Tag {
 	return p.cluster.Last
 }
 
-// recall is a recovered server's attempt to take back a server from before the recovery, which an operator has added by
-// AddVoter or AddNonvoter (rule 7). After a refusal the next heartbeat offers the former ID. That unbinds a server which
-// has this ID and no other, and the server then accepts the new one.
+// recall is the state of a recovered leader's attempt to take back a member from before the recovery, which an operator
+// has added with AddVoter or AddNonvoter (rule 7). If the member refuses the new cluster ID, the next heartbeat offers
+// the former ID. A server with exactly that ID then stops being bound by it, and accepts the new ID.
 type recall uint8
 
 const (
@@ -85,7 +86,8 @@ const (
 	withFormerID
 )
 
-// beginRecall starts to recall the server that a membership change has added, if it may have the former ID.
+// beginRecall starts to take back the server that a membership change has added, if that server may still have the
+// cluster ID from before a recovery.
 func (l *leadership) beginRecall(c membershipChange) {
 	p := l.peer(c.server)
 	if p != nil && !p.answered && (c.command == AddVoter || c.command == AddNonvoter) && l.cluster.record.Recovery.Former != 0 {
@@ -93,7 +95,8 @@ func (l *leadership) beginRecall(c membershipChange) {
 	}
 }
 
-// failed changes the ID in the heartbeats to a recalled server, if the server has refused the last one.
+// failed switches between the new and the former cluster ID in the heartbeats to a returning server, after a heartbeat
+// to that server has failed.
 func (r *recall) failed(err error) {
 	switch {
 	case *r == withOwnID && isOtherCluster(err):

@@ -13,7 +13,8 @@ import (
 	"github.com/hashicorp/raft/internal/compare"
 )
 
-// This file compares the state machines of a cluster. compare_mark.go says when that happens, and what follows from it.
+// This file compares the state machines of a cluster. compare_mark.go schedules the comparisons and acts on their
+// results.
 //
 // The leader appends a no-op with a random tag in its Extensions. Each server captures its state when its FSM has
 // applied all entries before that one, so lag causes no alarm. The leader then collects the digests, and sends the
@@ -37,13 +38,14 @@ type Comparison struct {
 	Index uint64    `json:"index"`
 	Time  time.Time `json:"time"`
 
-	// Equal has the sets of members with equal states, that with the most voters first. Two sets mean divergence.
+	// Equal groups the members by equal states, with the group that has the most voters first. More than one group means
+	// that the states have diverged.
 	Equal [][]ServerID `json:"equal"`
 
-	// Missing has the members that were not compared, and why.
+	// Missing maps each member that was not compared to the reason.
 	Missing map[ServerID]string `json:"missing,omitempty"`
 
-	// Diverged has the members that differ from a majority of all voters. Without such a majority it is empty.
+	// Diverged lists the members that differ from a majority of all voters. Without such a majority it is empty.
 	Diverged []ServerID `json:"diverged,omitempty"`
 }
 
@@ -59,10 +61,11 @@ func (c *Comparison) clone() *Comparison {
 }
 
 // CompareStates compares the states of all members at one log index; see [ComparableFSM]. It works on every server, and
-// waits for a leader and for the digests. Members that have none shortly before the deadline of ctx count as missing.
+// waits for a leader and for the digests. A member that has sent no digest shortly before the deadline of ctx counts as
+// missing.
 //
-// A difference is no error: see the result. The error matches [errors.ErrUnsupported] if the leader runs hashicorp/raft
-// or an earlier release of this library.
+// Differing states are reported in the result, not as an error. The error matches [errors.ErrUnsupported] if the leader
+// runs hashicorp/raft or an earlier release of this library.
 func (r *Raft) CompareStates(ctx context.Context) (c Comparison, err error) {
 	result, err := r.callLeader(ctx, ForwardCompare, 0)
 	if err == nil {
@@ -71,7 +74,7 @@ func (r *Raft) CompareStates(ctx context.Context) (c Comparison, err error) {
 	return c, err
 }
 
-// AskToCompare has the member at target call [Raft.CompareStates]. It is meant for operators' tools, like [AskToAdd].
+// AskToCompare asks the member at target to call [Raft.CompareStates]. It is meant for operators' tools, like [AskToAdd].
 func AskToCompare(ctx context.Context, trans Transport, target ServerAddress) (c Comparison, err error) {
 	resp, err := ask(ctx, trans, "", "", target, &ForwardRequest{Kind: ForwardCompare, Session: timeLeft(ctx)})
 	if err == nil {
@@ -80,8 +83,8 @@ func AskToCompare(ctx context.Context, trans Transport, target ServerAddress) (c
 	return c, unsupportedIfUnknown(err)
 }
 
-// compareOnRequest runs a caller's comparison on the leader. An automatic one gives way, since it may wait long for a
-// digest that hangs.
+// compareOnRequest runs a caller's comparison on the leader. It cancels a running automatic comparison, which
+// may be waiting for a digest that hangs.
 func (r *Raft) compareOnRequest(ctx context.Context) ([]byte, error) {
 	if cancel := r.comparisons.cancelAutomatic.Load(); cancel != nil {
 		(*cancel)()
@@ -98,7 +101,7 @@ func (r *Raft) compareOnRequest(ctx context.Context) ([]byte, error) {
 	return json.Marshal(c)
 }
 
-// compareInTurn runs one comparison on the leader, and then gives the turn back.
+// compareInTurn runs one comparison on the leader, and then lets the next comparison start.
 func (r *Raft) compareInTurn(ctx context.Context) (*Comparison, error) {
 	defer r.comparisons.endTurn()
 	if len(r.status().latest.config.Servers) == 1 { // a further entry could prevent a merge (R24)
@@ -160,7 +163,7 @@ func (r *Raft) announce(ctx context.Context, members Configuration, v *judgement
 	wg.Wait()
 }
 
-// askMember sends a member, or this server itself, a request of a comparison.
+// askMember sends a digest request or a verdict to a member, which may be this server itself.
 func (r *Raft) askMember(ctx context.Context, s Server, kind ForwardKind, number uint64, data []byte) (*ForwardResponse, error) {
 	req := r.forwardRequest(kind)
 	req.Number, req.Commands = number, [][]byte{data}
@@ -181,12 +184,12 @@ func (c *Config) answerTime() time.Duration {
 	return min(max(c.ElectionTimeout, time.Second), time.Minute)
 }
 
-const notComparable = "its FSM is no ComparableFSM"
+const notComparable = "the server's FSM does not implement ComparableFSM"
 
 // serveComparison answers the leader's request for a digest, or takes its verdict.
 func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *ForwardResponse, err error) {
 	if len(req.Commands) != 1 {
-		return nil, errors.New("a request of a comparison needs one command")
+		return nil, errors.New("a digest or verdict request must have exactly one command")
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.config.Load().answerTime())
 	defer cancel()
@@ -198,7 +201,7 @@ func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *
 	switch {
 	case r.fsm.digests == nil:
 	case r.WaitApplied(ctx, req.Number) != nil:
-		a = compare.Answer{Missing: fmt.Sprintf("its FSM is at entry %d, and has not reached %d", r.applied(), req.Number), Wait: compare.ForEntry}
+		a = compare.Answer{Missing: fmt.Sprintf("the server's FSM is at entry %d, and has not reached %d", r.applied(), req.Number), Wait: compare.ForEntry}
 	default:
 		a = r.fsm.digests.Answer(ctx, req.Commands[0])
 	}
@@ -209,8 +212,8 @@ func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *
 // untilComparison returns how many of the next entries the FSM may get at once: those before the next comparison. If
 // the first entry is a comparison, it captures the state.
 //
-// A comparison is passed over if its leader is gone, or if the log had it at the start. An FSM with
-// NoSnapshotRestoreOnStart is ahead of such an entry.
+// The runner skips a comparison whose leader is gone, or whose entry was already in the log at the start. An FSM with
+// NoSnapshotRestoreOnStart may be ahead of such an entry.
 func (f *fsmRunner) untilComparison(entries []*Log) int {
 	for i, e := range entries {
 		switch {

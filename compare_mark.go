@@ -16,15 +16,16 @@ import (
 
 // This file schedules the comparisons of states, and marks a server whose state has diverged.
 //
-// R41: A server is marked if its digest differs from that of a majority of all voters, until a later one agrees with such
-// a majority. It takes a verdict only on its own latest digest. A marked server keeps its state to itself: it leads only
-// if no better server can (R25), makes no backup, and sends no snapshot while a voter that agreed responds. Nothing is
-// stopped or repaired, because the majority may be the side that is wrong.
+// R41: A server is marked if its digest differs from that of a majority of all voters, until a later digest agrees with
+// such a majority. A server accepts a verdict only on its latest digest. A marked server does not spread its state: it
+// leads only if no better server can (R25), makes no backup, and sends no snapshot while a voter that agreed responds.
+// Nothing is stopped or repaired, because the majority may be the side that is wrong.
 //
-// A state that has been restored or digested, and has no verdict yet, says so in the answers to heartbeats. So a
-// comparison follows each restart and snapshot, and is repeated if it dies with its leader.
+// A server whose state has been restored or digested, and has no verdict yet, reports that in its heartbeat responses.
+// So a comparison follows each restart and snapshot, and is repeated if its leader dies before the verdict.
 
-// comparisons holds a server's side of R41. Any goroutine may use it, except where a field says otherwise.
+// comparisons holds the results and the schedule of a server's state comparisons (R41). Any goroutine may use it,
+// except where a field says otherwise.
 type comparisons struct {
 	last atomic.Pointer[Comparison] // the latest verdict; nil if there was none
 	mark atomic.Pointer[Comparison] // the verdict that has marked this server; nil if it is not marked
@@ -34,8 +35,8 @@ type comparisons struct {
 	cancelAutomatic atomic.Pointer[context.CancelFunc]
 
 	// Owned by the main goroutine.
-	keepsMark bool          // the StableStore keeps the key of the mark
-	repeats   again.Backoff // grows while one comparison after another is asked for
+	keepsMark bool          // the StableStore accepts the key that records a diverged state
+	repeats   again.Backoff // the pause between comparisons, which grows while servers keep asking for more
 }
 
 // judgement is the message by which the leader tells the members the result of a comparison.
@@ -45,16 +46,17 @@ type judgement struct {
 	HasMajority bool   `json:"has_majority"`
 }
 
-// verdictEvent brings the main goroutine a verdict.
+// verdictEvent passes the result of a state comparison to the main goroutine.
 type verdictEvent struct {
 	judgement
 	stored chan error // capacity 1
 }
 
-// defaultCompareInterval is the meaning of a Config.CompareInterval of 0.
+// defaultCompareInterval applies if Config.CompareInterval is 0.
 const defaultCompareInterval = time.Hour
 
-// loadComparisons prepares a new node for comparisons. Only a node with a ComparableFSM reads its mark.
+// loadComparisons prepares a new node for comparisons. Only a node with a ComparableFSM loads whether its
+// state has diverged.
 func loadComparisons(n *node) error {
 	c := &n.comparisons
 	c.turn = make(chan struct{}, 1)
@@ -98,10 +100,11 @@ func (c *comparisons) endTurn() {
 
 func (s *shared) isDiverged() bool { return s.comparisons.mark.Load() != nil }
 
-// errDiverged is the reason for which a marked server does not pass its state on.
+// errDiverged is the reason why a server with a diverged state makes no backup and sends no snapshot.
 var errDiverged = errors.New("this server's state differs from that of a majority of the voters")
 
-// stateCapabilities returns the flags by which a follower tells its leader of its mark, and asks for a comparison.
+// stateCapabilities returns the flags by which a follower tells its leader that its state has diverged, or needs
+// a comparison.
 func (s *shared) stateCapabilities() (c Capabilities) {
 	if s.isDiverged() {
 		c |= StateDiverged
@@ -127,11 +130,12 @@ func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 	}
 }
 
-// handleVerdict keeps the result of a comparison for Status, and sets or ends this server's mark.
+// handleVerdict keeps the result of a comparison for Status, and records whether this server's state has diverged.
 func (c *comparisons) handleVerdict(n *node, e verdictEvent) {
 	c.noteEnd(n.now)
 	isOwn := n.fsm.digests.Judged(e.Tag)
-	// A server that has no digests keeps only an alarm, since no later comparison may come to replace the result.
+	// A server without a ComparableFSM keeps a first result only if the states differ, because a later comparison may
+	// never replace that result.
 	if last := c.last.Load(); isOwn || (last == nil || e.Index > last.Index) && (n.fsm.digests != nil || last != nil || len(e.Equal) > 1) {
 		c.last.Store(&e.Comparison)
 	}
@@ -148,7 +152,7 @@ func (c *comparisons) handleVerdict(n *node, e verdictEvent) {
 	n.writer.whenHardSynced(func(err error) { e.stored <- err })
 }
 
-// setMark marks this server by a verdict, or ends the mark if that is nil.
+// setMark records the comparison that has found this server's state diverged, or clears the record if by is nil.
 func (c *comparisons) setMark(n *node, by *Comparison) {
 	switch old := c.mark.Swap(by); {
 	case old == nil && by == nil:
@@ -164,7 +168,8 @@ func (c *comparisons) setMark(n *node, by *Comparison) {
 	}
 }
 
-// dueAfter returns the pause after the last comparison that an automatic one needs, or longest if none is wanted.
+// dueAfter returns how long after the last comparison the next automatic one is due, or the longest possible duration
+// if none is needed.
 func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	interval := l.conf().CompareInterval
 	if interval == 0 {
@@ -196,7 +201,8 @@ func (c *comparisons) isDue(l *leadership) bool {
 		l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
 }
 
-// advance starts a comparison if one is due. A cluster of one has nobody to differ from, and loses its mark.
+// advance starts a comparison if one is due. The only server of a cluster cannot differ from others, so it stops
+// counting as diverged.
 func (c *comparisons) advance(l *leadership) {
 	if len(l.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
 		c.setMark(l.node, nil)
@@ -207,7 +213,7 @@ func (c *comparisons) advance(l *leadership) {
 	select {
 	case c.turn <- struct{}{}:
 	default:
-		return // a caller was quicker
+		return // a call of CompareStates has just started a comparison
 	}
 	if l.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*l.conf().answerTime(), defaultCompareInterval) {
 		c.repeats.Reset()
@@ -220,13 +226,14 @@ func (c *comparisons) advance(l *leadership) {
 	l.spawn(func() {
 		defer cancel()
 		if _, err := r.compareInTurn(ctx); err != nil {
-			r.logger.Debug("a comparison of states was given up", "error", err)
+			r.logger.Debug("an automatic comparison of states has failed", "error", err)
 		}
 	})
 }
 
-// withholdsSnapshot reports whether a leader must not send its state: a receiver would then share it, and it could become
-// that of the majority. A restore is not the leader's own state.
+// withholdsSnapshot reports whether a leader with a diverged state must not send a snapshot. The receiver would share
+// that state, which could then become the majority's. A snapshot from Restore is not the leader's own state, and is
+// sent.
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	mark := c.mark.Load()
 	return mark != nil && len(mark.Equal) > 0 && !l.forks.isTentative && len(l.own.others(func(p *peer) bool {

@@ -160,19 +160,19 @@ func checkNames(s Server) error {
 
 // checkNewConfiguration validates a configuration supplied by the user, including the lengths of its names.
 func checkNewConfiguration(c Configuration) error {
-	_, err := firstWrong(c, true)
+	_, err := findInvalidServer(c, true)
 	return err
 }
 
 // checkConfiguration returns an error if a configuration has an empty or duplicate ID or address, too many servers, or no voter.
 func checkConfiguration(c Configuration) error {
-	_, err := firstWrong(c, false)
+	_, err := findInvalidServer(c, false)
 	return err
 }
 
-// firstWrong validates a configuration, and with isNew the lengths of its names. With an error it returns the position of the
-// server that is to blame, or the number of servers if none is.
-func firstWrong(c Configuration, isNew bool) (int, error) {
+// findInvalidServer validates a configuration, and also the lengths of its names if isNew is set. With an error it
+// returns the position of the invalid server, or the number of servers if the error concerns the whole configuration.
+func findInvalidServer(c Configuration, isNew bool) (int, error) {
 	if err := serverlist.CheckCount(len(c.Servers)); err != nil {
 		return len(c.Servers), err
 	}

@@ -492,7 +492,7 @@ func TestOnlyAFormerLeaderHurries(t *testing.T) {
 		n.crash()
 		must(t, n.start())
 		due := n.raft.election.at
-		n.raft.answerLost(voteQuestion{last: entryID{1, 1}})
+		n.raft.campaignIfFormerLeader(voteQuestion{last: entryID{1, 1}})
 		if hurries := n.raft.election.at.Before(due); hurries != want {
 			t.Errorf("%s campaigns early: %t", id, hurries)
 		}

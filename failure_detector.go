@@ -32,7 +32,7 @@ type connectionsLostEvent struct{ from ServerID }
 type failureDetector struct {
 	*environment
 	candidacy
-	election *electionTimer // the owner of this detector, which is cleared there when it ends
+	election *electionTimer // the timer that owns this detector; the detector removes itself from the timer when it ends
 
 	leader serverRef // the leader being probed
 	term   uint64    // the leader's term; any term change ends the detector
@@ -256,10 +256,10 @@ func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 	return ""
 }
 
-// answerLost makes a former leader (restarted or stepped down) campaign early when a follower that has lost it
-// requests a pre-vote with an older log. That follower cannot get this node's vote, and the others are ready to
+// campaignIfFormerLeader makes a former leader (restarted or stepped down) campaign early when a follower that has lost
+// it requests a pre-vote with an older log. That follower cannot get this node's vote, and the others are ready to
 // vote. Other nodes keep their timers, since the candidate that they voted for may be about to win.
-func (n *node) answerLost(q voteQuestion) {
+func (n *node) campaignIfFormerLeader(q voteQuestion) {
 	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hard.vote.is(serverRef{n.localID, n.localAddr})
 	soon := n.now.Add(firstQuestionWait)
 	if hasLed && !q.last.atLeast(n.log.last) && soon.Before(n.election.at) {

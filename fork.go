@@ -5,15 +5,17 @@ import (
 	"fmt"
 )
 
-// This file decides what a server may show of its state, and what it may give up when a leader contradicts it. Restore
-// and RecoverCluster fork the history on purpose. So does a majority that loses data.
+// This file decides which state a server may show to readers, and which state it may give up when a leader contradicts
+// it. The history forks on purpose in Restore and RecoverCluster, and by accident when a majority loses data.
+//
+// The base is the snapshot that the server's log continues. Snapshots sort by term, and then by index.
 //
 // R39: A server shows only committed state, and gives up only state that is not committed.
 //
 //  1. A base snapshot whose last entry was never in this server's log is tentative. It may come from a Restore or a
 //     recovery that no majority has, and counts in elections like an uncommitted entry.
-//  2. A leader's commit index confirms it: one above the base, or one equal to it if the log ends there. A leader
-//     with a tentative base announces the commit index 0.
+//  2. A leader's commit index confirms the base if it is above the base, or equal to it while the log ends there. A
+//     leader with a tentative base announces the commit index 0.
 //  3. Until then no read completes, and no snapshot is taken.
 //  4. A tentative base gives way to the snapshot of a leader that contradicts it. Committed entries give way only by
 //     an operator's choice: if they have no command (R24), or the leader's term shows a later RecoverCluster.
@@ -26,7 +28,7 @@ import (
 // A server votes with its base's index and term, so Raft's argument for elections applies: once an entry after the
 // base is committed, every later leader has the base, and a leader without it proves that it was not committed.
 
-// forks holds a server's side of R39 on the main goroutine.
+// forks tracks, on the main goroutine, whether a server's state is tentative or disputed (R39).
 type forks struct {
 	*node
 	marks forkMarks
@@ -40,13 +42,14 @@ type forks struct {
 	switchover  *switchover
 }
 
-// forkMarks are the facts of R39 that survive a restart. They are stored with the unrestored snapshots.
+// forkMarks are the facts about a forked history that must survive a restart (R39). They are stored with the unrestored
+// snapshots.
 type forkMarks struct {
 	confirmed entryID // an entry that is committed, although the LogStore may not say so: the base, or the last one at a shutdown
 	disputed  entryID // the last committed entry, if a leader contradicts it
 
-	// A switchover replaces the base from by the snapshot to, which sorts below it. While voidIn is not 0, the stored log
-	// is the unfinished copy from the leader of that term.
+	// During a switchover, from is the base that is being replaced, and to is the leader's snapshot, which sorts below
+	// that base. While voidIn is not 0, the stored log is an unfinished copy from the leader of that term.
 	from, to entryID
 	voidIn   uint64
 }
@@ -66,7 +69,8 @@ func (f *forks) mark(m forkMarks) {
 	}
 }
 
-// load resumes after a restart. isJoined says that the LogStore has the base's last entry, and stored is its commit index.
+// load finds out at the start whether the log's base is tentative or disputed. isJoined says that the LogStore has the
+// base's last entry, and stored is the commit index in the LogStore.
 func (f *forks) load(isJoined bool, stored uint64) {
 	base := f.log.snap
 	if f.log.contains(f.marks.confirmed) {
@@ -90,7 +94,7 @@ func (f *forks) rememberCommit() {
 	f.spawn(func() {
 		if record, err := loadUnrestored(f.stable); err == nil {
 			record.marks.confirmed = last
-			_ = record.save(f.stable) // the commit index of the LogStore is true as well
+			_ = record.save(f.stable) // best effort: the LogStore's older commit index stays valid
 		}
 	})
 }
@@ -116,8 +120,8 @@ func (f *forks) needsSnapshot() bool { return f.yields() || f.work.broken }
 
 var errTentative = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
 
-// checkSnapshot returns why no snapshot of the FSM may be taken now, or nil. isBrief says that a leader is about to
-// change that.
+// checkSnapshot returns why no snapshot of the FSM may be taken now, or nil. isBrief says that the obstacle will
+// end soon, because a leader is about to confirm the state.
 func (f *forks) checkSnapshot() (isBrief bool, err error) {
 	applied, _ := f.log.term(f.applied())
 	switch {
@@ -130,13 +134,13 @@ func (f *forks) checkSnapshot() (isBrief bool, err error) {
 	}
 }
 
-// confirm notes that the base is committed.
+// confirm records that the log's base snapshot is committed.
 func (f *forks) confirm() {
 	f.isTentative = false
 	f.markConfirmed()
 }
 
-// markConfirmed tells the next start that the base is committed, unless it is tentative.
+// markConfirmed records for the next start that the base snapshot is committed, unless that snapshot is tentative.
 func (f *forks) markConfirmed() {
 	if m := f.marks; !f.isTentative {
 		m.confirmed = f.log.snap
@@ -144,7 +148,7 @@ func (f *forks) markConfirmed() {
 	}
 }
 
-// agree notes that the leader, which may be this server, has all that is committed here.
+// agree records that the leader, which may be this server, has every entry that is committed here. That ends a dispute.
 func (f *forks) agree() {
 	f.yieldsIn = 0
 	if m := f.marks; f.dispute != nil {
@@ -154,7 +158,7 @@ func (f *forks) agree() {
 	}
 }
 
-// committed is called when the commit index has risen, and so has passed the base.
+// committed confirms a tentative base snapshot after the commit index has risen, since the index is then above the base.
 func (f *forks) committed() {
 	if f.isTentative {
 		f.confirm()
@@ -164,7 +168,7 @@ func (f *forks) committed() {
 	}
 }
 
-// planAppend decides how a follower obeys an AppendEntries request. An error is the answer to the request.
+// planAppend decides how a follower obeys an AppendEntries request. A returned error is the response to the request.
 func (f *forks) planAppend(req *AppendEntriesRequest, from serverRef) (appendPlan, error) {
 	commit := max(f.commit, f.lastCommit)
 	plan := planAppend(&f.log, commit, req)
@@ -216,8 +220,8 @@ func (f *forks) mayYield() bool {
 	return f.isTentative || f.log.snap.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
 }
 
-// isRecoveredSince reports whether the cluster was recovered after it had the given entry. Only a recovery makes the
-// term leap that far.
+// isRecoveredSince reports whether the cluster was recovered after it had the given entry. Only a recovery raises the
+// term by as much as recoveryStep.
 func (f *forks) isRecoveredSince(id entryID) bool { return f.hard.term >= id.term+recoveryStep }
 
 func (f *forks) yield() {
@@ -225,7 +229,8 @@ func (f *forks) yield() {
 	f.yieldsIn = f.hard.term
 }
 
-// judgeSnapshot applies rules 4 to 6 to a leader's snapshot that ends at id. If isDecided is false, R11 decides.
+// judgeSnapshot decides whether to install a leader's snapshot that ends at id, if the history has forked (rules 4 to 6).
+// If isDecided is false, the ordinary rule for snapshots applies (R11).
 func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 	base := f.log.snap
 	switch {
@@ -234,7 +239,7 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 	case id == base:
 		return false, false
 	case f.marks.from.index > 0 && !id.atLeast(f.marks.from):
-		return false, true // a store would sort it below the former base
+		return false, true // a store would sort this snapshot below the former base
 	case f.yields():
 		return id.atLeast(base) || f.maySwitch(), true
 	default:
@@ -242,7 +247,8 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 	}
 }
 
-// hearSnapshot is called when the current leader offers a snapshot that ends at id. An error is the answer to it.
+// hearSnapshot checks a snapshot from the current leader, which ends at id, for a forked history. A returned error is the
+// response to the leader.
 //
 // A snapshot alone begins no dispute: hashicorp/raft may send one from a history that it has abandoned.
 func (f *forks) hearSnapshot(id entryID) error {
@@ -261,15 +267,15 @@ func (f *forks) hearSnapshot(id entryID) error {
 	return nil
 }
 
-// leaveBase is called before a snapshot that sorts after the base is stored. A start that chooses that snapshot must not
-// find the entries after a tentative base, which neither continue it nor end below it.
+// leaveBase discards the entries after a tentative base, before a leader's newer snapshot is stored. A start that chooses
+// the new snapshot must not find those entries, because they neither continue that snapshot nor end below it.
 func (f *forks) leaveBase() {
 	if f.yields() && f.isTentative {
 		f.discardLog()
 	}
 }
 
-// discardLog deletes all stored entries, and leaves the base.
+// discardLog deletes all stored entries, and keeps the base snapshot.
 func (f *forks) discardLog() {
 	f.log.reset(f.log.snap)
 	f.configs.truncate(f.log.snap.index + 1)
@@ -291,7 +297,7 @@ func (f *forks) rebase(id entryID) {
 	f.agree()
 }
 
-// flush advances a switchover, and forgets it once no start can choose the former base by mistake.
+// flush advances a switchover, and clears its marks once no start can choose the former base by mistake.
 func (f *forks) flush() {
 	switch m := f.marks; {
 	case f.switchover != nil:

@@ -8,19 +8,20 @@ import (
 
 // switchover replaces a tentative base by a leader's snapshot that sorts below it (R39, rule 5).
 //
-// A leader that can commit takes a snapshot in its own term, which needs none of this. A leader that needs this server
-// for its majority cannot, and its older snapshot lacks entries that this server has acknowledged. The base stands for
-// those until the log has an entry of a later term, which follows all of them. So the log is replaced first:
+// A leader that can commit takes a snapshot in its own term, and then no switchover is needed. A leader that needs this
+// server for its majority cannot do that, and its older snapshot lacks entries that this server has acknowledged. The
+// base must represent those entries until the log has an entry of a later term. So the log is replaced first:
 //
 //	copying ──► an entry of a later term is durable ──► restoring ──► done
 //	   └──► returning ◄───────────────────────────────────┘
 //
 // While it copies, the server keeps the snapshot's sink open, so the store and the FSM still have the base. It applies
 // nothing, votes with the base, and returns to it after a crash, a new term or a silent leader. Its acknowledgements
-// commit nothing, being of older terms (R5). The first one of a later term waits until the FSM has the snapshot.
+// commit nothing, because they are for entries of older terms (R5). The first acknowledgement of a later term waits
+// until the FSM has the snapshot.
 //
-// The store need not remove the base: the marks make a start pass over it. A store that keeps only the snapshots that
-// sort highest drops the leader's at once, so the switchover fails there, and the leader needs another voter.
+// The store need not remove the base: the marks make a start skip it. A store that keeps only the snapshots that
+// sort highest drops the leader's snapshot at once, so the switchover fails there, and the leader needs another voter.
 type switchover struct {
 	*forks
 	stage switchoverStage
@@ -43,7 +44,7 @@ const (
 	discarding // the write that discards it is under way
 )
 
-var errSwitchover = errors.New("this server returns to its own snapshot, since the leader's could not replace it")
+var errSwitchover = errors.New("this server is returning to its own snapshot, because it could not switch to the leader's older snapshot")
 
 // maySwitch reports whether this server can take the current leader's snapshot although it sorts below the base.
 func (f *forks) maySwitch() bool {
@@ -64,7 +65,8 @@ func (f *forks) prefersNewer(id entryID) bool {
 // beginSwitchover makes the log continue a received snapshot, whose sink stays open.
 func (f *forks) beginSwitchover(id entryID, config configEntry, sink SnapshotSink) {
 	f.logger.Info("copying the leader's log before its older snapshot replaces the unconfirmed one",
-		"snapshot", id.String(), "unconfirmed", f.log.snap.String())
+		"snapshot", id.String(), "unconfirmed", f.log.snap.String(),
+		"hint", "this server's snapshot comes from a restore or recovery that no majority has confirmed")
 	f.switchover = &switchover{forks: f, term: f.hard.term, former: f.configs.at(f.log.snap.index), config: config, sink: sink}
 	m := f.marks
 	m.from, m.to, m.voidIn = f.log.snap, id, f.hard.term
@@ -80,7 +82,7 @@ func (f *forks) startLogAt(id entryID, config configEntry) {
 	f.discardLog()
 }
 
-// isComplete reports whether the log has an entry that follows all that the former base stands for.
+// isComplete reports whether the log has an entry of a later term than the former base, and so no longer needs that base.
 func (s *switchover) isComplete() bool { return s.log.last.term > s.marks.from.term }
 
 // advance takes the next step of a switchover, at the end of a step of the main loop.
@@ -105,7 +107,7 @@ func (s *switchover) advance() {
 	}
 }
 
-// restore stores the leader's snapshot and has the FSM restore it.
+// restore stores the leader's snapshot and schedules the FSM's restore from it.
 func (s *switchover) restore() {
 	sink, m := s.sink, s.marks
 	s.stage, s.sink, m.voidIn = restoring, nil, 0
@@ -148,7 +150,7 @@ func (s *switchover) fail(err error) {
 	}
 	s.stage, s.sink, s.waiting = returning, nil, nil
 	if s.state == Shutdown {
-		return // the marks tell the next start what to do
+		return // the next start returns to the former base, by the stored marks
 	}
 	s.logger.Warn("returning to the unconfirmed snapshot", "snapshot", s.marks.from.String(), "error", err)
 	m := s.marks

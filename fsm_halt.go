@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft/internal/halt"
 )
 
-// This file handles a state machine that cannot go on: one that halts, and one that panics.
+// This file handles a state machine that cannot continue, because it has returned Halt or has panicked.
 
 // Halt returns the response by which Apply or ApplyBatch reports that it could not apply an entry, for instance because
 // its database has failed. The entry must have had no effect, and the FSM must apply no later one. The node then stops,
@@ -20,7 +20,7 @@ import (
 // The entry is committed, so its caller gets an error that matches [ErrRaftShutdown] and not [ErrNoEffect]. For a command
 // that every server rejects alike, return an ordinary response: a Halt would stop them all.
 func Halt(cause error) any {
-	return &halt.Response{Cause: cmp.Or(cause, errors.New("the FSM has given no cause"))}
+	return &halt.Response{Cause: cmp.Or(cause, errors.New("the FSM has called Halt with a nil cause"))}
 }
 
 // haltError says at which entry the FSM has halted.
@@ -43,8 +43,8 @@ func checkHalt(response any, index uint64) error {
 	return nil
 }
 
-// errorForCallers returns the error for the futures of a task that has failed with err. It hides the cause of a Halt,
-// which may match anything, ErrNoEffect too.
+// errorForCallers returns the error for the futures of a task that has failed with err. It does not wrap the cause
+// of a Halt, because that cause could match any sentinel, even ErrNoEffect.
 func errorForCallers(err error) error {
 	if h, ok := err.(*haltError); ok {
 		return fmt.Errorf("%w: the command may take effect on other servers, but here %s", ErrRaftShutdown, h.Error())

@@ -296,7 +296,7 @@ func diskOf(t *testing.T, snap, log string, voters ...ServerID) *simDisk {
 // A node starts correctly, or refuses to start, with every combination of DurableFSM, snapshot and log that a crash, a
 // lost disk or an operator can leave (R27). The result "at 7" means that the FSM continues with entry 8.
 func TestDurableFSMAtStart(t *testing.T) {
-	const nobodyElse, ofAnother = "remove this one from the cluster", "empty the FSM's directory"
+	const nobodyElse, ofAnother = "remove this server from the cluster", "empty the FSM's directory"
 	for _, tt := range []struct {
 		name      string
 		fsm, snap string

@@ -22,7 +22,8 @@ const (
 	failedWithEffect                           // the error does not match ErrNoEffect
 )
 
-// callLeader has the leader serve a request of a kind, and returns the encoded result. It waits while there is no leader.
+// callLeader sends a request of the given kind to the leader, and returns the encoded result. It waits while there is
+// no leader.
 func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, number uint64) (result []byte, err error) {
 	if r.shared == nil {
 		return nil, errNotStarted
@@ -47,7 +48,7 @@ func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, number uint64) 
 	}
 }
 
-// repeatableError is a failure that ends with the leadership or the connection that has caused it.
+// repeatableError is a failure caused by one leader or one connection, so that a retry may succeed.
 type repeatableError struct{ error }
 
 func (e *repeatableError) Unwrap() error { return e.error }
@@ -60,7 +61,7 @@ func (r *Raft) tryLeader(ctx context.Context, kind ForwardKind, number uint64) (
 		resp := r.serveAsLeader(ctx, req)
 		return resp, resp.callError()
 	}
-	_, err := r.ReadIndex(ctx) // waits for a leader, and fails if that takes no calls
+	_, err := r.ReadIndex(ctx) // waits for a leader, and fails if the leader accepts no forwarded calls
 	leader, resp := r.status().leader, new(ForwardResponse)
 	switch {
 	case r.forwarder != nil && errors.Is(err, ErrNotLeader):
@@ -94,7 +95,8 @@ func timeLeft(ctx context.Context) uint64 {
 	return 0
 }
 
-// serveAsLeader executes a request of callLeader, or of AskToCompare, which a follower passes on.
+// serveAsLeader executes a RequireVersion or CompareStates request on the leader. A follower forwards a request from
+// AskToCompare to its leader, and rejects all others.
 func (r *Raft) serveAsLeader(ctx context.Context, req *ForwardRequest) *ForwardResponse {
 	timeout := maxLeaderCall
 	if req.Session > 0 {
@@ -162,7 +164,7 @@ func (s *shared) whileRunning(ctx context.Context, timeout time.Duration) (conte
 	return ctx, cancel
 }
 
-// appendNoop has this leader append a no-op like a proposal, and returns its index once the local FSM has passed it.
+// appendNoop proposes a no-op entry on this leader, and returns the entry's index once the local FSM has reached it.
 func (s *shared) appendNoop(ctx context.Context, extensions []byte) (uint64, error) {
 	f := newLogFuture(Log{Type: LogNoop, Extensions: extensions})
 	defer context.AfterFunc(ctx, func() { f.respond(ctx.Err()) })()

@@ -43,8 +43,8 @@ func NewLogCache(capacity int, store LogStore) (*LogCache, error) {
 	}, nil
 }
 
-// IsMonotonic reports whether the underlying store forbids gaps between entries. It is false if that store is no
-// [MonotonicLogStore].
+// IsMonotonic reports whether the underlying store forbids gaps between entries. It is false if that store does not
+// implement [MonotonicLogStore].
 func (c *LogCache) IsMonotonic() bool { return c.monotonic }
 
 // FirstIndex returns the index of the oldest stored entry, or 0 if the log is empty.

@@ -134,7 +134,7 @@ func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 		t.Fatal("bad setup: the leader does not wait for n2")
 	}
 	j := newJoinCall("n2", addrOf("n2"))
-	j.anew, j.allowed = true, true
+	j.isAdmission, j.allowed = true, true
 	l.joins.calls = append(l.joins.calls, j)
 	l.takeChanges()
 	if n2, _ := l.configs.latest().config.find("n2"); n2.Suffrage != Staging {

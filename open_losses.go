@@ -41,10 +41,11 @@ func (n *node) checkTerm(meta *SnapshotMeta) error {
 	if n.hard.term == 0 || meta.Term <= n.hard.term {
 		return nil
 	}
-	return fmt.Errorf("it is of term %d, and this server has seen terms up to %d only: its metadata is damaged, or it is another server's",
+	return fmt.Errorf("the snapshot is of term %d, and this server has seen terms up to %d only: its metadata is damaged, or it belongs to another server",
 		meta.Term, n.hard.term)
 }
 
+// remedy ends the messages about lost data, and tells the operator how to repair the server.
 const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy" +
 	", or keep them and see what raftctl recover can save"
 
@@ -55,13 +56,14 @@ func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
 	switch {
 	case n.hard.term == 0 && log.last.index > 0:
 		n.logger.Error("the StableStore has forgotten this server's term and vote, and perhaps entries: there are snapshots or entries "+
-			"of an earlier life; unless the store is in memory on purpose, "+remedy, "last-index", log.last.index, "last-term", log.last.term)
+			"of an earlier life; unless the store is in memory on purpose, "+remedy, "last-index", log.last.index, "last-term", log.last.term,
+			"hint", "the StableStore is empty although the log or the snapshot store is not, so this server could vote twice in one term")
 	case p.newest == nil && p.base != "" && log.last.index == 0:
 		n.logger.Error("the SnapshotStore has lost the snapshot that stood for this server's log; unless the store is in memory on purpose, "+remedy,
 			"snapshot", p.base)
 	case p.newest == nil:
 	case !log.last.atLeast(entryID{p.newest.Index, min(p.newest.Term, n.hard.term)}):
-		return fmt.Errorf("snapshot %s can't be used, and what it has is nowhere else: the log ends at %d; %s", p.newest.ID, log.last.index, remedy)
+		return fmt.Errorf("snapshot %s can't be used, and this server has no other copy of its data: the log ends at %d; %s", p.newest.ID, log.last.index, remedy)
 	case log.stored < p.newest.Index && p.newest.ID != p.base && n.conf().TrailingLogs > 0:
 		n.logger.Error("the LogStore has lost entries: it ends before the newest snapshot; unless the store is in memory on purpose, "+
 			"or hashicorp/raft had just received that snapshot, or a recovery or a snapshot with TrailingLogs 0 has just emptied the log, "+remedy, "last-index", log.stored, "snapshot", p.newest.ID)

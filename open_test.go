@@ -176,7 +176,7 @@ func TestPartsThatReturnNothing(t *testing.T) {
 
 // A server whose snapshots show that its log or StableStore has lost data logs an error, or refuses to start.
 func TestLosses(t *testing.T) {
-	const forgotVote, forgotLog, nowhere = "forgotten this server's term and vote", "LogStore has lost entries", "what it has is nowhere else"
+	const forgotVote, forgotLog, nowhere = "forgotten this server's term and vote", "LogStore has lost entries", "has no other copy of its data"
 	for _, tt := range []struct {
 		name     string
 		term     uint64 // the term in the StableStore
@@ -196,7 +196,7 @@ func TestLosses(t *testing.T) {
 		{"the log is gone", 1, 0, "good", 5, 1, false, forgotLog, 5},
 		{"an older log", 1, 3, "good", 5, 1, false, forgotLog, 5},
 		{"a log that a received snapshot has replaced", 1, 0, "good", 5, 1, true, "", 5},
-		{"a term that this server has never seen", 1, 9, "good", 5, 2, false, "it is of term 2", 0},
+		{"a term that this server has never seen", 1, 9, "good", 5, 2, false, "the snapshot is of term 2", 0},
 		{"the same, and the log does not have it", 1, 4, "good", 5, 2, false, nowhere, 0},
 		{"a damaged snapshot, and the log does not have it", 1, 4, "damaged", 5, 1, false, nowhere, 0},
 		{"a damaged snapshot, and the log has it", 1, 9, "damaged", 5, 1, false, "", 0},

@@ -24,8 +24,8 @@ type RecoveryPlan struct {
 	LastIndex uint64
 	LastTerm  uint64
 
-	// SnapshotIndex is the last entry of the newest usable snapshot, 0 if there is
-	// none, and SnapshotID its name.
+	// SnapshotIndex is the last index of the newest usable snapshot, or 0 if there is none. SnapshotID is that
+	// snapshot's ID.
 	SnapshotIndex uint64
 	SnapshotID    string
 
@@ -41,8 +41,8 @@ type RecoveryPlan struct {
 	// Cluster is the ID of the server's cluster, as in [Status].
 	Cluster ClusterID
 
-	// RecoveryTerm is not 0 if an earlier recovery of this server has drawn that ID, and is then the term of the
-	// recovery. FormerCluster is the ID that it replaced, or 0 if there was none.
+	// RecoveryTerm is the term of the earlier recovery that gave this server its cluster ID, or 0 if no recovery did.
+	// FormerCluster is the ID that the recovery replaced, or 0 if there was none.
 	RecoveryTerm  uint64
 	FormerCluster ClusterID
 }
@@ -95,10 +95,10 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 // one as the only member and add the others again with empty stores, or recover every survivor with the same
 // configuration before starting any of them.
 //
-// Recovery forks the history. Every entry in this server's log is treated as committed, although it may not be.
-// Entries that only the lost servers had are lost, even if they were committed and acknowledged. The term leaps by some
-// millions, beyond any that the lost servers can have reached. A server that was left out and is added again sees from
-// that leap that it must give up its old state.
+// Recovery forks the history. Every entry in this server's log is treated as committed, although it may not be. Entries
+// that only the lost servers had are lost, even if they were committed and acknowledged. The term jumps by several
+// million, beyond any that the lost servers can have reached. A server that was left out and is added again sees from
+// that jump that it must give up its old state.
 //
 // RecoverCluster applies the whole log to fsm, writes a snapshot with the new configuration, and deletes the
 // log once the snapshot is durable. An earlier error leaves the stores as they were. If only the deletion
@@ -153,14 +153,14 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if err != nil {
 		return err
 	}
-	if err := leapTerm(stable, last.term); err != nil {
+	if err := jumpTerm(stable, last.term); err != nil {
 		return err
 	}
 	if lacking, err := loadUnrestored(stable); err == nil {
 		lacking.base, lacking.marks = snapshot, forkMarks{}
 		_ = lacking.save(stable) // best effort: without it the next start logs that entries were lost
 	}
-	if err := admitByHand(stable); err != nil {
+	if err := admitWithoutLeader(stable); err != nil {
 		return err
 	}
 	if len(configuration.Servers) > 1 {
@@ -183,7 +183,7 @@ const recoveryStep = termStep / 2
 // server is recovered too. After a crash the server is either unchanged or recovered.
 func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport, alone Configuration) error {
 	if len(alone.Servers) != 1 || alone.Servers[0].ID != conf.LocalID {
-		return fmt.Errorf("without an FSM the configuration must have this server alone, %s", conf.LocalID)
+		return fmt.Errorf("a recovery without an FSM needs a configuration whose only server is this one, %s", conf.LocalID)
 	}
 	plan, err := PlanRecovery(logs, stable, snaps, trans)
 	if err != nil {
@@ -201,7 +201,7 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 		return err
 	}
 	if !isCurrent && lacking.has(&SnapshotMeta{ID: plan.SnapshotID, Index: plan.LastIndex, Term: plan.LastTerm}) {
-		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might refuse it: start the server once, and stop it when it has restored that", plan.SnapshotID)
+		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might refuse it: start the server once, and stop it when the snapshot is restored", plan.SnapshotID)
 	}
 	entry, err := configurationLog(alone, conf.ProtocolVersion, trans)
 	if err != nil {
@@ -230,11 +230,11 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 			return err
 		}
 	}
-	return admitByHand(stable)
+	return admitWithoutLeader(stable)
 }
 
-// renewedClusterID returns the write that gives a server a new cluster ID as of a recovery's entry, or none if its
-// store refuses the key.
+// renewedClusterID returns the write that gives a server a new cluster ID as of a recovery's entry. It returns no
+// write if the store refuses the key.
 func renewedClusterID(stable StableStore, plan RecoveryPlan, entry entryID) ([]StableValue, error) {
 	old, err := keysOf(stable).OpenCluster()
 	if err != nil || old.Tag == clusterid.Absent {
@@ -244,8 +244,8 @@ func renewedClusterID(stable StableStore, plan RecoveryPlan, entry entryID) ([]S
 	return []StableValue{{Key: stablekeys.Cluster, Bytes: renewed.Encode()}}, nil
 }
 
-// unbindCluster turns a server's cluster ID into an offer. Servers that an operator recovers together then accept each
-// other even if their IDs differ, and their first leader has them agree.
+// unbindCluster makes a server's cluster ID provisional (an offer, in package clusterid). Servers that an operator
+// recovers together then accept each other even if their IDs differ, and their first leader makes them agree on one ID.
 func unbindCluster(stable StableStore) error {
 	r, _, err := keysOf(stable).ReadCluster()
 	if err != nil || r.Tag.Bound() == 0 {
@@ -254,8 +254,8 @@ func unbindCluster(stable StableStore) error {
 	return setAll(stable, []StableValue{{Key: stablekeys.Cluster, Bytes: clusterid.Record{Tag: r.Tag.ID().Offer()}.Encode()}})
 }
 
-// endsWith reports whether id is the last entry in the LogStore. It is not if only a snapshot contains it. An empty
-// store ends with the zero ID.
+// endsWith reports whether id is the last entry in the LogStore. The result is false if only a snapshot contains
+// that entry. An empty store ends with the zero ID.
 func endsWith(logs LogStore, id entryID) (bool, error) {
 	last, err := logs.LastIndex()
 	if err != nil || last != id.index {
@@ -326,8 +326,8 @@ func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error
 	lacking, _ := loadUnrestored(stable) // a store that rejects this key has no such record
 	list, _, _ = lacking.inForce(list, 0)
 	if newest := historyFromSnapshots(snaps, list, lacking).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
-		return fmt.Errorf("snapshot %s can't be used, and what it has is nowhere else: the log ends at %d; "+
-			"to recover without it take it out of the snapshot store", newest.ID, last.index)
+		return fmt.Errorf("snapshot %s can't be used, and this server has no other copy of its data: the log ends at %d; "+
+			"to recover without that data, remove the snapshot from the snapshot store", newest.ID, last.index)
 	}
 	return nil
 }
@@ -345,9 +345,9 @@ func raiseTerm(stable StableStore, term uint64) error {
 	return nil
 }
 
-// leapTerm makes the stored term leap beyond that of the recovery's snapshot. A server that was left out then sees that
-// an operator has replaced its history (R39), and none of its entries has the index and term of a new one.
-func leapTerm(stable StableStore, last uint64) error {
+// jumpTerm raises the stored term far beyond the term of the recovery's snapshot. A server that was left out then sees
+// that an operator has replaced its history (R39), and none of its entries has the index and term of a new one.
+func jumpTerm(stable StableStore, last uint64) error {
 	known, err := keysOf(stable).Term()
 	if err != nil {
 		return fmt.Errorf("failed to read current term: %w", err)
@@ -358,7 +358,7 @@ func leapTerm(stable StableStore, last uint64) error {
 	}
 	leaped := hardState{term: max(known, last) + recoveryStep}
 	var values []StableValue
-	if r.Tag.Bound() != 0 && r.Term >= known { // or a start would take the leap for the work of an older version (R38)
+	if r.Tag.Bound() != 0 && r.Term >= known { // otherwise a start would conclude that an older version has raised the term (R38)
 		r.Term = leaped.term
 		values = append(values, StableValue{Key: stablekeys.Cluster, Bytes: r.Encode()})
 	}

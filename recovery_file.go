@@ -41,7 +41,7 @@ func readServers[T any](path, form string, server func(T) Server) (Configuration
 		for _, s := range all {
 			c.Servers = append(c.Servers, server(s))
 		}
-		return firstWrong(c, true)
+		return findInvalidServer(c, true)
 	})
 	if err != nil {
 		return Configuration{}, err

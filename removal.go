@@ -52,10 +52,10 @@ func (s *shared) membership(of ServerID) *ForwardResponse {
 	return resp
 }
 
-// isElsewhere returns the ID and address of a request's sender, and whether the sender is a member whose
+// hasOtherAddress returns the ID and address of a request's sender, and whether the sender is a member whose
 // address differs from the configured one. The sender may not know: the configuration can hold an address that
 // it used only briefly. The leader cannot reach it then (R33).
-func (s *shared) isElsewhere(req *ForwardRequest) (asker serverRef, ok bool) {
+func (s *shared) hasOtherAddress(req *ForwardRequest) (asker serverRef, ok bool) {
 	asker = serverRef{ServerID(req.ID), s.trans.DecodePeer(req.Addr)}
 	member, ok := s.status().latest.config.find(asker.id)
 	return asker, ok && asker.addr != "" && member.Address != asker.addr

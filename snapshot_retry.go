@@ -13,13 +13,13 @@ import (
 
 // snapshotRetry is the leader's record of its attempts to give one peer a snapshot.
 type snapshotRetry struct {
-	wasted        again.Backoff // grows with each transfer that has not helped
-	needsSnapshot bool          // the peer asks for one, although it may lack no entry: its FSM has no usable state, or its history has forked
+	wasted        again.Backoff // the backoff, which grows with each failed transfer
+	needsSnapshot bool          // the peer asks for a snapshot, although it may lack no entry: its FSM has no usable state, or its history has forked
 	offerAt       time.Time     // the earliest time to interrupt replication for such a peer
 	awaitsNewer   bool          // the peer has refused a snapshot, and this leader is taking another
 }
 
-// The bounds of the pause after transfers that took no time to speak of.
+// These constants bound the backoff after a failed transfer. A slow transfer lengthens the pause further.
 const (
 	minSnapshotPause = 10 * time.Millisecond
 	maxSnapshotPause = 15 * time.Second

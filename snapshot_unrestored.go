@@ -20,7 +20,7 @@ import (
 type unrestored struct {
 	base      string    // the ID of the log's base snapshot, or empty
 	snapshots []string  // the IDs of snapshots that are not restored yet, or were refused
-	marks     forkMarks // stored here so that they change together with the base
+	marks     forkMarks // the facts about a forked history, stored here so that they change together with the base
 }
 
 // storedSnapshots is the main goroutine's knowledge of the snapshots in the store.
@@ -48,11 +48,12 @@ func (u *unrestored) has(listed *SnapshotMeta) bool {
 	return slices.Contains(u.snapshots, listed.ID) || slices.Contains(u.snapshots, closingID(entryID{listed.Index, listed.Term}))
 }
 
-// inForce returns the listed snapshots that may be the log's base, and the lines of the record for those that it leaves
-// out because the FSM has refused them. isVoid is as in forkMarks.atStart.
+// inForce returns the listed snapshots that may be the log's base, and the record's lines for the snapshots that it
+// leaves out because the FSM has refused them. isVoid says that the stored log is an unfinished copy, and must be
+// discarded.
 //
-// The log has gone on without a refused snapshot, so an FSM that accepted it now would discard acknowledged entries. It
-// stays only if a store that retains few snapshots has removed the base for it.
+// The log has continued without a refused snapshot, so an FSM that accepted that snapshot now would discard acknowledged
+// entries. A refused snapshot stays usable only if the store has removed the base to make room for it.
 func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused []string, isVoid bool) {
 	listed, isVoid = u.marks.atStart(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
@@ -66,7 +67,8 @@ func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*Sna
 	return usable, refused, isVoid
 }
 
-// checkRefused returns an error if a snapshot in force is a refused one, and the log has gone another way since.
+// checkRefused returns an error if a start would use a snapshot that the FSM has refused, although the log has since got
+// entries that conflict with that snapshot.
 func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
 	for _, meta := range usable {
 		if !slices.Contains(u.snapshots, refusedPrefix+meta.ID) {
@@ -144,7 +146,7 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 // for writing. Either may be empty.
 func (n *node) noteUnrestored(old, id string) {
 	snapshots := slices.DeleteFunc(slices.Clone(n.unrestored), func(line string) bool { return line == refusedPrefix+old })
-	if i := slices.Index(snapshots, old); i >= 0 { // only the first: two sinks with the same closingID may be closing
+	if i := slices.Index(snapshots, old); i >= 0 { // remove only the first match: two sinks with the same closingID may be closing
 		snapshots = slices.Delete(snapshots, i, i+1)
 	}
 	if id != "" && (id != old && strings.HasPrefix(id, closingPrefix) || !slices.Contains(snapshots, id)) {

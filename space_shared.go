@@ -5,8 +5,9 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file is R35 for a node that shares its disk with many others. Their host measures the disk, decides its stage,
-// and asks for snapshots. The node reads the stage whenever it needs it, so an idle one is never woken for it.
+// This file handles a filling disk (R35) for a node that shares the disk with many others. Their host measures the
+// disk, decides whether it is tight, low or full (its stage), and asks for snapshots. The node reads the stage whenever
+// it needs it, so an idle node is never woken for it.
 
 func init() {
 	snapdir.Of = func(snapshots any) *snapdir.Store { return &snapshots.(*FileSnapshotStore).files }
@@ -21,7 +22,7 @@ func (w *spaceWatch) hostDisk() vfs.SharedDisk {
 	return w.store.Watch.Shared
 }
 
-// followHost takes over the stage of a shared disk, and reports whether the disk is shared.
+// followHost copies from the host whether a shared disk is tight, low or full, and reports whether the disk is shared.
 func (w *spaceWatch) followHost() bool {
 	if w.hostStage == nil && w.hostDisk() != nil {
 		w.hostStage = w.hostDisk().Stage()
@@ -33,7 +34,7 @@ func (w *spaceWatch) followHost() bool {
 	return w.hostStage != nil
 }
 
-// flushShared tells the host what the node has appended, and on which snapshot its log stands.
+// flushShared tells the host how many bytes the node has appended, and which snapshot its log continues.
 func (w *spaceWatch) flushShared(disk vfs.SharedDisk, v storageView) {
 	if w.appended > w.spent {
 		disk.Spend(w.appended - w.spent)

@@ -21,7 +21,7 @@ type status struct {
 	commit    uint64
 	confirmed uint64 // the commit index, or 0 while it rests on a tentative snapshot (R39)
 	disputed  uint64 // the last committed entry, if the leader contradicts it; otherwise 0
-	told      uint64 // see Status.LeaderCommitIndex
+	told      uint64 // the leader's last reported commit index; see Status.LeaderCommitIndex
 	snap      entryID
 	latest    configEntry
 	pending   uint64    // committed, durable entries not yet handed to the FSM
@@ -80,8 +80,8 @@ func (n *node) publish() {
 	}
 }
 
-// leaderInfo describes the current leader, reusing the previous value if nothing changed. old is that
-// value, or nil.
+// leaderInfo describes the current leader, and returns old, the previous description, if nothing has changed. old
+// may be nil.
 func (n *node) leaderInfo(old *LeaderInfo) *LeaderInfo {
 	var term uint64
 	if n.leader != (serverRef{}) {

@@ -2,19 +2,19 @@ package raft
 
 import "slices"
 
-// This file implements Config.LeaderPriority, the last of the reasons for which a leader yields (R25).
+// This file implements Config.LeaderPriority, the weakest of the reasons for an automatic leadership transfer (R25).
 //
 // Each server announces its own priority in its answers to heartbeats, so all servers see one order, and transfers cannot
-// cycle. A server that announces none, such as one of an earlier release, is never a target.
+// cycle. A server that announces no priority, such as a server of an earlier release, is never a target.
 //
-// A leader that a caller has chosen keeps its place. TimeoutNow cannot say who has asked for a transfer, so the old leader
-// says so in a round of heartbeats before it. A leader that says nothing is taken to act for a caller.
+// A leader that a caller has chosen stays the leader. TimeoutNow has no field that marks a transfer as automatic, so the
+// old leader announces that in a round of heartbeats first. An unannounced transfer counts as a caller's choice.
 
 // priorityShift is the position of a priority within Capabilities.
 const priorityShift = 32
 
-// announcePriority returns the Capabilities that tell a leader this server's priority. They are 0 unless one of the two
-// has set a priority.
+// announcePriority returns the Capabilities that tell a leader this server's priority. They are 0 unless this server or
+// the leader has set a priority.
 func (c *Config) announcePriority(leaders Capabilities) Capabilities {
 	if c.LeaderPriority == 0 && leaders&HasPriority == 0 {
 		return 0
@@ -22,12 +22,12 @@ func (c *Config) announcePriority(leaders Capabilities) Capabilities {
 	return HasPriority | Capabilities(uint32(c.LeaderPriority))<<priorityShift
 }
 
-// ranking is what a peer's last answer to a heartbeat has said about it as a successor.
+// ranking holds the facts from a peer's last heartbeat response that rank the peer as the next leader.
 type ranking struct {
 	hasPriority bool
 	priority    int
-	isReplaying bool // its FSM is far behind its log
-	watchesDisk bool // it measures its disk space, and reports a shortage
+	isReplaying bool // the peer's FSM is far behind its log
+	watchesDisk bool // the peer measures its disk space, and would report a shortage
 }
 
 func rankingOf(c Capabilities) ranking {
@@ -80,7 +80,7 @@ func (o *autoTransfer) wantsToBalance() bool {
 		o.now.Sub(o.electedAt)/settleTimeouts >= o.conf().HeartbeatTimeout && !o.now.Before(o.election.balanceAt)
 }
 
-// balance starts a leadership transfer to the peer with the highest priority, once that has kept up for a while.
+// balance starts a leadership transfer to the peer with the highest priority, once that peer has kept up for a while.
 func (o *autoTransfer) balance() {
 	var best *peer
 	for _, p := range o.peers {

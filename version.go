@@ -27,10 +27,11 @@ import (
 // The errors of [Raft.RequireVersion], [NewRaft], [RecoverCluster] and the calls that add a server may match it.
 var ErrOldVersion = errors.New("a server is older than the required version")
 
-// versions holds a server's side of R42. Only the main goroutine changes the first three numbers.
+// versions holds a server's own version and the version that its cluster requires (R42). Only the main goroutine changes
+// the first three numbers.
 type versions struct {
-	floor    atomic.Uint64
-	required atomic.Uint64 // at most floor
+	floor    atomic.Uint64 // the lowest Config.Version with which this server may start
+	required atomic.Uint64 // the version that receivers of entries must have; never above floor
 	lacked   atomic.Uint64 // a version that the leader requires, and this server does not have
 
 	own       uint64        // the announced version: Config.Version, or 0 if the StableStore would forget the floor
@@ -68,14 +69,15 @@ func (v *versions) load(e *environment) error {
 	v.required.Store(required)
 	_, refusal, err := keysOf(e.stable).OpenAdded(stablekeys.RequiredVersion, encodeVersions(0, 0))
 	if refusal != nil {
-		e.logger.Warn("this server counts as version 0, since it could not remember a required version", "error", refusal)
+		e.logger.Warn("this server counts as version 0, because its StableStore cannot store a required version", "error", refusal)
 	} else {
 		v.own = e.conf().Version
 	}
 	return err
 }
 
-// raise queues the write of a higher floor or required version. This server must have both.
+// raise queues the write of a higher floor or required version. This server's own version must be at least as high
+// as both.
 func (v *versions) raise(w *writer, floor, required uint64) {
 	required = max(required, v.required.Load())
 	floor = max(floor, required, v.floor.Load())
@@ -86,7 +88,8 @@ func (v *versions) raise(w *writer, floor, required uint64) {
 	}
 }
 
-// hear takes the versions in a request of the leader. It returns an error if this server must not get entries.
+// hear stores the proposed and the required version from a leader's request. It returns an error if this server must
+// not get entries.
 func (v *versions) hear(n *node, proposed, required uint64) error {
 	if required > v.own {
 		err := errTooOld(n.localID, v.own, required)
@@ -102,13 +105,23 @@ func (v *versions) hear(n *node, proposed, required uint64) error {
 	return nil
 }
 
+// explainWait adds to the error of a wait for the FSM that this server gets no entries, if it is older than the required
+// version.
+func (v *versions) explainWait(self ServerID, err error) error {
+	if required := v.lacked.Load(); err != nil && err != ErrRaftShutdown && required > 0 {
+		return fmt.Errorf("%w: this server gets no entries until it is upgraded: %v", err, errTooOld(self, v.own, required))
+	}
+	return err
+}
+
 func errTooOld(id ServerID, has, needs uint64) error {
 	return fmt.Errorf("%w: %s has version %d, and needs %d", ErrOldVersion, id, has, needs)
 }
 
-// RequireVersion makes version the least Config.Version of the cluster's servers, for good. Call it before proposing a
-// command that older binaries cannot apply. From then on no older server joins or gets entries, and [NewRaft] refuses the
-// files of a member. It works on every server, waits while there is no leader, and returns at once after its first success.
+// RequireVersion permanently makes version the lowest Config.Version allowed in the cluster. Call it before proposing a
+// command that older binaries cannot apply. From then on no older server joins or gets entries, and [NewRaft] in an
+// older binary refuses a member's files. It works on every server, waits while there is no leader, and returns at once
+// after its first success.
 //
 // Every member must respond, unless the version is required already. If one does not, or is older, the error names it and
 // matches [ErrOldVersion]. It also matches [ErrNoEffect], unless a server may have stored the version, and so cannot go
@@ -136,7 +149,8 @@ func (v *versions) satisfy(version uint64) {
 	}
 }
 
-// requireAsLeader has the main goroutine take steps 1 to 3, and then takes step 4.
+// requireAsLeader executes RequireVersion on the leader. The main goroutine makes all members store the version (steps 1
+// to 3 of R42), and then this function commits a no-op (step 4).
 func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	if version <= r.versions.satisfied.Load() {
 		return nil
@@ -149,7 +163,7 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if err == nil && len(r.status().latest.config.Servers) > 1 { // alone, a further entry could prevent a merge (R24)
+	if err == nil && len(r.status().latest.config.Servers) > 1 { // on a single server, a further entry could prevent a merge (R24)
 		if _, err = r.appendNoop(ctx, nil); err != nil {
 			return fmt.Errorf("%w: %v", errNotCommitted, err)
 		}
@@ -160,18 +174,18 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	return err
 }
 
-// errNotCommitted is the error of a requirement that this server has stored, and that a leader still has to commit.
+// errNotCommitted reports a required version that this server has stored, and that a leader still has to commit.
 var errNotCommitted = errors.New("the required version is stored, but not committed")
 
-// versionCall is a call of RequireVersion on the leader, during steps 1 to 3.
+// versionCall is a call of RequireVersion on the leader, while the members announce and store the version.
 type versionCall struct {
 	ctx     context.Context
 	version uint64
 	result  chan error // capacity 1
 
-	round     uint64    // the first round of heartbeats of the present step; 0 before step 1
+	round     uint64    // the first round of heartbeats of the current step; 0 before the first
 	deadline  time.Time // when a member that has not answered that round counts as silent
-	isStoring bool      // step 2 has begun
+	isStoring bool      // all members have announced the version, and are now storing it
 }
 
 func (c *versionCall) respond(err error) { c.result <- err }
@@ -224,7 +238,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	case err != nil:
 		c.respond(err)
 		return true
-	case !isComplete || l.commit < l.start || l.configs.latest().index > l.commit: // the removal of an old server could be undone
+	case !isComplete || l.commit < l.start || l.configs.latest().index > l.commit: // an uncommitted removal of an old server could still be undone
 		return false
 	case c.isStoring:
 		l.logger.Info("requiring a version of all servers", "version", c.version)
@@ -274,8 +288,8 @@ func (c *versionCall) poll(l *leadership) (isComplete bool, err error) {
 	return isComplete, err
 }
 
-// announcedVersion is the version in a peer's last answer to a heartbeat. A failed request voids it, because the peer may
-// be another binary when it is back.
+// announcedVersion is the version in a peer's last answer to a heartbeat. A failed request invalidates it, because the
+// peer may run another binary when it is back.
 type announcedVersion struct {
 	number  uint64
 	isKnown bool
@@ -283,9 +297,9 @@ type announcedVersion struct {
 
 var unannounced announcedVersion
 
-// checkJoinerVersion returns an error if the cluster has a required version, and the server that is to be added does not
-// show that it has it. Without forwarding the question cannot be asked, and an old server is added but gets no entries.
-// The result is the version that the server has shown, for [versions.checkStillJoins].
+// checkJoinerVersion returns an error if the cluster has a required version, and the server that is to be added does
+// not show that it has that version. Without forwarding the question cannot be asked, and an old server is added but
+// gets no entries. The result is the version that the server has shown, for [versions.checkStillJoins].
 func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address ServerAddress) (shown uint64, err error) {
 	floor, st := s.versions.floor.Load(), s.status()
 	if s.forwarder == nil {
@@ -298,7 +312,7 @@ func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address Se
 	defer cancel()
 	switch joiner, err := askStatus(ctx, s.trans, s.localID, id, address); {
 	case err != nil:
-		return 0, notAdded(id, fmt.Errorf("%w, %d, or has not told its version: %v", ErrOldVersion, floor, err))
+		return 0, notAdded(id, fmt.Errorf("%w (%d), or has not reported its version: %v", ErrOldVersion, floor, err))
 	case joiner.Version < floor:
 		return 0, notAdded(id, errTooOld(id, joiner.Version, floor))
 	default:
@@ -311,5 +325,5 @@ func (v *versions) checkStillJoins(id ServerID, shown uint64, latest Configurati
 	if _, isMember := latest.find(id); isMember || shown >= v.floor.Load() {
 		return nil
 	}
-	return notAdded(id, fmt.Errorf("%w, %d, or has not been asked since that was required: repeat the call", ErrOldVersion, v.floor.Load()))
+	return notAdded(id, fmt.Errorf("%w (%d), or was checked before that version was required: repeat the call", ErrOldVersion, v.floor.Load()))
 }

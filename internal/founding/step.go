@@ -37,7 +37,8 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 	if i := slices.Index(a.Servers, self); i >= 0 {
 		own = now[i].Tag
 	}
-	// This server would refuse a successor of the cluster that has admitted it, so it must be admitted again.
+	// If the cluster that admitted this server has got a new ID since, this server would refuse it, and must be
+	// admitted again.
 	isSuccessor := func(s Introduction) bool { return s.HasLog && own.Refuses(s.Tag, false) }
 	for _, s := range now {
 		if slices.Contains(s.Founders, a.Number) && (!a.isFounder() || isSuccessor(s) && s.Former == 0) {
@@ -51,7 +52,7 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 	case a.Since > 0 || a.isFounder() && (anyHasLog || a.Servers[0] != self):
 		return Step{Wait: "the leader"}
 	case anyHasLog:
-		return Step{Wait: "most of the servers that have a log to follow one leader; if that lasts the list has servers of several clusters"}
+		return Step{Wait: "most of the servers that have a log to follow one leader; if this lasts, the list contains servers of several clusters"}
 	}
 	if obstacle := a.obstacle(now); obstacle != "" {
 		return Step{Wait: obstacle}
@@ -60,7 +61,7 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 		return Step{Wait: fmt.Sprintf("%s, the first on the list, to found the cluster", a.Servers[0])}
 	}
 	if !slices.EqualFunc(before, now, func(b, n Introduction) bool { return b.Err == nil && !b.HasLog && b.Number == n.Number }) {
-		return Step{Wait: "all servers to say once more that they have no log"}
+		return Step{Wait: "all servers to confirm in a second round that they have no log"}
 	}
 	return Step{Found: true}
 }
@@ -112,7 +113,7 @@ func (a *Admission) obstacle(now []Introduction) string {
 			note("an answer from %v", s.Err)
 			continue
 		case twice:
-			note("another ID for one of %s and %s, which both have %s", other, addr, s.ID)
+			note("another ID for one of %s and %s, which both have the ID %s", other, addr, s.ID)
 		case s.Number == 0:
 			note("%s, which was started without the list of servers, or only to join", addr)
 		case s.List != listSum(a.Servers):

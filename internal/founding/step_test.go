@@ -59,16 +59,16 @@ func TestFoundingStep(t *testing.T) {
 		since       uint64
 		want        string
 	}{
-		{1, "", "...", 0, "wait for all servers to say once more that they have no log"},
+		{1, "", "...", 0, "wait for all servers to confirm in a second round that they have no log"},
 		{1, "...", "...", 0, "found"},
 		{2, "...", "...", 0, "wait for a1, the first on the list, to found the cluster"},
-		{1, "..w", "...", 0, "wait for all servers to say once more that they have no log"}, // a3 may have voted between the rounds
-		{1, "..L", "...", 0, "wait for all servers to say once more that they have no log"},
-		{1, "..x", "...", 0, "wait for all servers to say once more that they have no log"},
+		{1, "..w", "...", 0, "wait for all servers to confirm in a second round that they have no log"}, // a3 may have voted between the rounds
+		{1, "..L", "...", 0, "wait for all servers to confirm in a second round that they have no log"},
+		{1, "..x", "...", 0, "wait for all servers to confirm in a second round that they have no log"},
 		{1, "..x", "..x", 0, "wait for an answer from a3: silence"},
 		{1, "..o", "..o", 0, "wait for a3, which was started with another list of servers than this one"},
 		{1, "..p", "..p", 0, "wait for a3, which was started without the list of servers"},
-		{1, ".1.", ".1.", 0, "wait for another ID for one of a1 and a2, which both have n1"},
+		{1, ".1.", ".1.", 0, "wait for another ID for one of a1 and a2, which both have the ID n1"},
 		{1, "..L", "..L", 0, "ask a3"}, // a3 may have the data of a cluster
 		{1, ".xL", ".xL", 0, "ask a3"},
 		{4, "SLL.", "SLL.", 0, "ask a2"},

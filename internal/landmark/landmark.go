@@ -56,11 +56,11 @@ func Parse(numbers []uint64) (marks []Mark) {
 }
 
 // ErrForeignLog reports a log with an entry that has the index and term of a local one, and other data.
-var ErrForeignLog = errors.New("its log is that of another cluster")
+var ErrForeignLog = errors.New("the server's log belongs to another cluster")
 
-// Recognize returns an error unless theirs, the indexes, terms and checksums of some of another server's
-// entries, shows that its log belongs to this cluster (R33). entry looks up the local log, last is its last
-// index, and configurations are the locally known ones.
+// Recognize returns an error unless a sample of another server's log shows that the log belongs to this cluster (R33).
+// theirs is the sample, entry reads the local log, last is the local log's last index, and configurations are the marks
+// of the locally known configurations.
 //
 // Within a cluster, index and term identify an entry, and logs that share an entry are equal up to it. The
 // first entry proves nothing, since any server can be bootstrapped the same way. If all entries that could be
@@ -80,7 +80,7 @@ func Recognize(theirs []Mark, entry func(index uint64) (m Mark, size int, ok boo
 			continue
 		}
 		if ours.Sum != mark.Sum {
-			return fmt.Errorf("%w: entry %d@%d is another one than here", ErrForeignLog, mark.Index, mark.Term)
+			return fmt.Errorf("%w: entry %d@%d differs from the local entry with that index and term", ErrForeignLog, mark.Index, mark.Term)
 		}
 		shared = shared || mark.Index > 1 || last <= 1
 	}
@@ -88,8 +88,8 @@ func Recognize(theirs []Mark, entry func(index uint64) (m Mark, size int, ok boo
 	case shared || !compared && configured && newest != 1:
 		return nil
 	case newest <= 1:
-		return errors.New("its log is empty")
+		return errors.New("the server's log is empty")
 	default:
-		return errors.New("its log has nothing in common with this cluster's, or is too old for that to be seen")
+		return errors.New("the server's log shares no entry with this cluster's, or is too old to be compared")
 	}
 }

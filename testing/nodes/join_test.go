@@ -68,11 +68,11 @@ func TestNodeAddServerRefused(t *testing.T) {
 			addr raft.ServerAddress
 			want string
 		}{
-			{"nobody answers", lead, x.id, x.addr, "was not added: it has not answered"},
+			{"nobody answers", lead, x.id, x.addr, "was not added: the server has not answered"},
 			{"another server answers", lead, x.id, alone.addr, "the address leads to another server"},
 			{"it leads another cluster", lead, alone.id, alone.addr, "empty its directory first"},
 			{"an address that is taken", lead, x.id, followers[0].addr, "has to be removed first"},
-			{"a voter elsewhere", lead, followers[0].id, x.addr, "it is a voter at " + string(followers[0].addr)},
+			{"a voter elsewhere", lead, followers[0].id, x.addr, "belongs to a voter at " + string(followers[0].addr)},
 			{"no ID", lead, "", x.addr, "empty ID"},
 			{"not on the leader", followers[0], x.id, x.addr, raft.ErrNotLeader.Error()},
 		} {
@@ -103,7 +103,7 @@ func TestNodeAddServerHalfWay(t *testing.T) {
 			time.Sleep(time.Second)
 			lead.apply("alone")
 		}
-		if err := <-joined; !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "it does not answer") {
+		if err := <-joined; !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "the server does not answer") {
 			t.Errorf("AddServer: %v", err)
 		}
 		x.start()

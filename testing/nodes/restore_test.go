@@ -132,7 +132,7 @@ func TestNodeRestoreWithUnfinishedUpload(t *testing.T) {
 			if err := lead.restoreTo("a", "b"); err != nil {
 				c.t.Error(err)
 			}
-		}, "another Restore has taken the place of this one"},
+		}, "a later call of Restore has replaced this call"},
 		{"hangs, and the leadership is handed over", func(c *cluster, lead *node, u *upload) {
 			if err := outcome(lead.LeadershipTransfer()); err == nil {
 				c.t.Error("a leader hands over while it restores a snapshot")

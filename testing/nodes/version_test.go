@@ -139,6 +139,11 @@ func TestOldMemberGetsNothing(t *testing.T) {
 				}
 				c.net.Intercept(nil)
 				c.wait("the old server to say why", func() bool { return old.Status().RequiredVersion == 2 })
+				ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+				defer cancel()
+				if _, err := old.ReadIndex(ctx); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "until it is upgraded") {
+					t.Errorf("ReadIndex on the old server returns %v, want a timeout that asks for an upgrade", err)
+				}
 				old.restartAs(2)
 				c.expect("new", "newer")
 			})
