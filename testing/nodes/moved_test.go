@@ -226,6 +226,14 @@ func TestMovesOverTCP(t *testing.T) {
 		}
 	}
 	write()
+	// A server that moves with only the bootstrap entry is not recognized (R33), so every server needs a later entry first.
+	for _, s := range servers {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := s.WaitApplied(ctx, 2); err != nil {
+			t.Fatal(err)
+		}
+	}
 	for i, s := range servers { // moves each pair of servers once, and therefore also the leader
 		next := servers[(i+1)%3]
 		stop(s)
