@@ -251,10 +251,13 @@ func TestMovesOverTCP(t *testing.T) {
 	}
 }
 
-// areKnown reports whether each server's configuration has the present addresses of all.
+// areKnown reports whether each server has stored a configuration with the current addresses of all servers.
 func areKnown(servers []*tcpServer) bool {
 	for _, s := range servers {
 		known := s.GetConfiguration().Configuration().Servers
+		if status := s.Status(); status.DurableIndex < status.LastIndex {
+			return false // a restart could lose the configuration, and with it the only address that still works
+		}
 		for _, o := range servers {
 			if !slices.Contains(known, raft.Server{ID: o.conf.LocalID, Address: o.trans.LocalAddr()}) {
 				return false
