@@ -4,12 +4,10 @@ import (
 	"bytes"
 	"compress/flate"
 	"errors"
-	"path/filepath"
 	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
-	"github.com/hashicorp/raft/internal/vfs"
 )
 
 const size = 1000
@@ -99,14 +97,13 @@ func TestNoRoom(t *testing.T) {
 	}
 }
 
-// The content of the filler file cannot be compressed, so it reserves space on a compressing file system too.
+// A plain file gets content that cannot be compressed, so it reserves space on a compressing file system too.
 func TestIsNotCompressible(t *testing.T) {
-	fsys := vfs.OS{FilePerm: 0o600, DirPerm: 0o700}
-	name := filepath.Join(t.TempDir(), "reserve")
-	if err := New(fsys, name, size).Keep(); err != nil {
+	fsys := crashtest.NewDisk()
+	if err := New(fsys, "/reserve", size).Keep(); err != nil {
 		t.Fatal(err)
 	}
-	f, err := fsys.Open(name)
+	f, err := fsys.Open("/reserve")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -58,21 +58,26 @@ func unwrittenIn(fd uintptr, s span) (unwritten []span) {
 	return unwritten
 }
 
-// WriteDivisible implements [DivisibleWriter]. btrfs frees an extent only as a whole, so there each piece is sent to the
-// disk before the next is written, which gives it an extent of its own.
-func (f osFile) WriteDivisible(b []byte, at, piece int64) error {
+// Fill implements [Filler]. ext4, xfs and tmpfs neither compress nor share blocks, so they only have to allocate them.
+// btrfs frees an extent only as a whole, so there each piece is sent to the disk before the next is written, which gives it
+// an extent of its own.
+func (f osFile) Fill(at, size, piece int64) error {
 	var s unix.Statfs_t
-	if unix.Fstatfs(int(f.Fd()), &s) != nil || uint32(s.Type) != unix.BTRFS_SUPER_MAGIC {
-		_, err := f.WriteAt(b, at)
-		return err
-	}
-	for len(b) > 0 {
-		size := min(int64(len(b)), piece-at%piece)
-		if _, err := f.WriteAt(b[:size], at); err != nil {
-			return err
+	_ = unix.Fstatfs(int(f.Fd()), &s) // after an error the type is unknown
+	switch uint32(s.Type) {
+	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.TMPFS_MAGIC:
+		if unix.Fallocate(int(f.Fd()), 0, at, size) == nil { // otherwise the write below reports the cause, or needs no support
+			return nil
 		}
-		_ = unix.SyncFileRange(int(f.Fd()), at, size, unix.SYNC_FILE_RANGE_WRITE) // a failure only makes the pieces larger
-		b, at = b[size:], at+size
+	case unix.BTRFS_SUPER_MAGIC:
+		for end := at + size; at < end; at += size {
+			size = min(end-at, piece-at%piece)
+			if err := WriteNoise(f, at, size); err != nil {
+				return err
+			}
+			_ = unix.SyncFileRange(int(f.Fd()), at, size, unix.SYNC_FILE_RANGE_WRITE) // a failure only makes the pieces larger
+		}
+		return nil
 	}
-	return nil
+	return WriteNoise(f, at, size)
 }

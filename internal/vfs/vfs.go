@@ -3,6 +3,7 @@
 package vfs
 
 import (
+	"crypto/rand"
 	"io"
 	"io/fs"
 )
@@ -67,8 +68,17 @@ type File interface {
 	Sync() error
 }
 
-// DivisibleWriter is a File on which a plain write may take space that a later Truncate frees only all at once.
-type DivisibleWriter interface {
-	// WriteDivisible writes b at an offset, so that truncating the file to a multiple of piece frees the rest.
-	WriteDivisible(b []byte, at, piece int64) error
+// Filler is a File that knows how to take space on its file system.
+type Filler interface {
+	// Fill extends the file from an offset by size bytes that take their full space. Truncating the file to a multiple of
+	// piece frees the rest.
+	Fill(at, size, piece int64) error
+}
+
+// WriteNoise writes size bytes at an offset that no file system can compress or share.
+func WriteNoise(f io.WriterAt, at, size int64) error {
+	noise := make([]byte, size)
+	_, _ = rand.Read(noise) // never fails
+	_, err := f.WriteAt(noise, at)
+	return err
 }
