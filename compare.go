@@ -18,7 +18,7 @@ import (
 //
 // The leader appends a no-op with a random tag in its Extensions. Each server captures its state when its FSM has
 // applied all entries before that one, so lag causes no alarm. The leader then collects the digests, and sends the
-// verdict to every member. All of this runs beside the main goroutine.
+// verdict to every member. All of this runs beside the main loop.
 
 // ComparableFSM is an optional extension of [FSM] by which the servers of a cluster check that their states are equal.
 // They do so every Config.CompareInterval, after a restart or a restored snapshot, and on [Raft.CompareStates].

@@ -34,7 +34,7 @@ type comparisons struct {
 	endedAt         atomic.Pointer[time.Time] // the end of the last comparison, or the server's start
 	cancelAutomatic atomic.Pointer[context.CancelFunc]
 
-	// Owned by the main goroutine.
+	// Owned by the main loop.
 	keepsMark bool          // the StableStore accepts the key that records a diverged state
 	repeats   again.Backoff // the pause between comparisons, which grows while servers keep asking for more
 }
@@ -46,7 +46,7 @@ type judgement struct {
 	HasMajority bool   `json:"has_majority"`
 }
 
-// verdictEvent passes the result of a state comparison to the main goroutine.
+// verdictEvent passes the result of a state comparison to the main loop.
 type verdictEvent struct {
 	judgement
 	stored chan error // capacity 1
@@ -115,7 +115,7 @@ func (s *shared) stateCapabilities() (c Capabilities) {
 	return c
 }
 
-// takeVerdict passes an encoded verdict to the main goroutine, and waits until a change of the mark is durable.
+// takeVerdict passes an encoded verdict to the main loop, and waits until a change of the mark is durable.
 func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 	e := verdictEvent{stored: make(chan error, 1)}
 	if err := json.Unmarshal(text, &e.judgement); err != nil {

@@ -28,7 +28,7 @@ import (
 // A server votes with its base's index and term, so Raft's argument for elections applies: once an entry after the
 // base is committed, every later leader has the base, and a leader without it proves that it was not committed.
 
-// forks tracks, on the main goroutine, whether a server's state is tentative or disputed (R39).
+// forks tracks, in the main loop, whether a server's state is tentative or disputed (R39).
 type forks struct {
 	*node
 	marks forkMarks

@@ -12,7 +12,7 @@ type appliedWaiters struct {
 	waiting  waitersByIndex
 	closed   error
 	applied  uint64
-	isHidden bool // the FSM may hold a state that no caller must see (R39); written only by the main goroutine
+	isHidden bool // the FSM may hold a state that no caller must see (R39); written only by the main loop
 
 	shown atomic.Uint64 // the applied index, or 0 while the state is hidden
 }

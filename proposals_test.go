@@ -31,7 +31,7 @@ type testQueue struct {
 }
 
 func newTestQueue() testQueue {
-	w := newWakeups()
+	w := new(wakeups)
 	return testQueue{newProposalQueue(func() { w.give(wakeForProposals) }), w}
 }
 
@@ -268,6 +268,7 @@ func TestProposalQueueClose(t *testing.T) {
 // With many concurrent callers no proposal is lost, and each caller's proposals stay in order.
 func TestProposalQueueConcurrent(t *testing.T) {
 	q := newTestQueue()
+	signal := signalOf(q.wakeups)
 	const callers, each = 8, 200
 	var wg sync.WaitGroup
 	for c := range callers {
@@ -281,7 +282,7 @@ func TestProposalQueueConcurrent(t *testing.T) {
 	}
 	next := map[uint64]uint64{}
 	for n := 0; n < callers*each; {
-		<-q.wakeups.signal
+		<-signal
 		q.wakeups.take()
 		for batch := q.take(1, 1<<20); len(batch) > 0; batch = q.take(1, 1<<20) {
 			for _, f := range batch {

@@ -371,7 +371,7 @@ func TestAbandonedReadsAreForgotten(t *testing.T) {
 
 // Reads that arrive during a round of heartbeats wake the main loop only when that round is over.
 func TestReadsWaitForTheRound(t *testing.T) {
-	w := newWakeups()
+	w := new(wakeups)
 	q := &readQueue{wake: func() { w.give(wakeForReads) }}
 	put := func() { q.put(readFunc(func(uint64, error) {})) }
 	for _, tt := range []struct {

@@ -162,6 +162,11 @@ func TestOldSnapshotBelowFloor(t *testing.T) {
 	}
 }
 
+// withoutMainLoop returns the shared state of a node whose events stay in the mailbox.
+func withoutMainLoop() *shared {
+	return &shared{events: events{takeSteps: func() {}}, stopping: make(chan struct{})}
+}
+
 // hangingTransport is a transport that delays the answer to each heartbeat by a fixed time.
 type hangingTransport struct {
 	simTransport
@@ -180,7 +185,8 @@ func (t *hangingTransport) AppendEntries(_ ServerID, _ ServerAddress, req *Appen
 func TestHungBeatsDoNotMutePeer(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		trans := &hangingTransport{hang: time.Minute, calls: make(chan time.Time, 100)}
-		r := &shared{trans: trans, events: make(chan interface{}, 100), ended: make(chan struct{}), stopping: make(chan struct{})}
+		r := withoutMainLoop()
+		r.trans = trans
 		r.config.Store(DefaultConfig())
 		b := &heartbeatMailbox{peer: &peer{metrics: new(notes).newPeerMetrics("p")}}
 		start := time.Now()
@@ -224,12 +230,15 @@ func (p closingPipeline) Close() error {
 
 // A replicator closes its pipeline only after it has stopped reading the pipeline's answers.
 func TestPipelineIsClosedLast(t *testing.T) {
-	r := &shared{events: make(chan interface{}), ended: make(chan struct{}), stopping: make(chan struct{})}
+	r := withoutMainLoop()
 	for range 1000 {
 		ln := &replicator{peer: &peer{metrics: new(notes).newPeerMetrics("p")}, reqs: make(chan *replicatorRequest, 1), done: make(chan struct{})}
 		r.workers.Go(func() { r.runPipeline(ln, closingPipeline{make(chan AppendFuture)}) })
 		close(ln.done)
 		r.workers.Wait()
+	}
+	if e := r.events.Take(); e != nil {
+		t.Errorf("a session that was closed has reported %+v", e)
 	}
 }
 
@@ -538,7 +547,7 @@ func (a *oneAnswer) Response() *AppendEntriesResponse { return a.resp }
 // replicator.
 func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	for _, order := range [][]int{{0, 1}, {1, 0}} {
-		r := &shared{events: make(chan interface{}, 3), ended: make(chan struct{}), stopping: make(chan struct{})}
+		r := withoutMainLoop()
 		ln := &replicator{peer: &peer{metrics: new(notes).newPeerMetrics("p")}, done: make(chan struct{})}
 		answers, sent := make(chan AppendFuture, 2), make(chan *replicatorRequest, 2)
 		requests := []*replicatorRequest{
@@ -554,7 +563,7 @@ func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 		}
 		close(answers)
 		r.receive(ln, answers, sent)
-		first := (<-r.events).(appendAnsweredEvent)
+		first := r.events.Take().(appendAnsweredEvent)
 		if isInOrder := order[0] == 0; isInOrder != (first.err == nil) {
 			t.Errorf("answers in the order %v gave error %v, want an error only if they are out of order", order, first.err)
 		}

@@ -23,7 +23,7 @@ type unrestored struct {
 	marks     forkMarks // the facts about a forked history, stored here so that they change together with the base
 }
 
-// storedSnapshots is the main goroutine's knowledge of the snapshots in the store.
+// storedSnapshots is the main loop's knowledge of the snapshots in the store.
 type storedSnapshots struct {
 	base       string   // the ID of the snapshot that the log continues; empty if none
 	unrestored []string // IDs of stored snapshots that the FSM has not restored
@@ -166,8 +166,8 @@ type snapshotClosedEvent struct {
 	done     func(snapshot string, err error)
 }
 
-// closeUnrestored durably records a snapshot as not restored, then closes its sink, and calls done on the main
-// goroutine with its ID. If the FSM refuses the snapshot it stays in the record, since it may stay in the
+// closeUnrestored durably records a snapshot as not restored, then closes its sink, and calls done in the main
+// loop with its ID. If the FSM refuses the snapshot it stays in the record, since it may stay in the
 // store.
 func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot string, err error)) {
 	n.noteUnrestored("", closingID(id))

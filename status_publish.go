@@ -8,10 +8,10 @@ import (
 	"github.com/hashicorp/raft/internal/progress"
 )
 
-// This file publishes the protocol state from the main goroutine, so that other goroutines can read it without waiting.
+// This file publishes the protocol state from the main loop, so that other goroutines can read it without waiting.
 
 // status is an immutable, consistent view of the protocol state for other goroutines to read. The main
-// goroutine publishes it at the end of each step, before completing the futures that depend on it.
+// loop publishes it at the end of each step, before completing the futures that depend on it.
 type status struct {
 	state     RaftState
 	term      uint64
@@ -136,7 +136,7 @@ func (l *leadership) appendStatus(to []peerStatus) []peerStatus {
 
 // view returns the last published status together with the peers' status of the same moment.
 func (s *shared) view() (*status, []peerStatus) {
-	peers := make([]peerStatus, 0, len(s.status().latest.config.Servers)) // allocate outside the lock, which the main goroutine needs
+	peers := make([]peerStatus, 0, len(s.status().latest.config.Servers)) // allocate outside the lock, which the main loop needs
 	s.published.mu.Lock()
 	defer s.published.mu.Unlock()
 	return s.published.freeze(), append(peers, s.published.peers...)

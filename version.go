@@ -27,7 +27,7 @@ import (
 // The errors of [Raft.RequireVersion], [NewRaft], [RecoverCluster] and the calls that add a server may match it.
 var ErrOldVersion = errors.New("a server is older than the required version")
 
-// versions holds a server's own version and the version that its cluster requires (R42). Only the main goroutine changes
+// versions holds a server's own version and the version that its cluster requires (R42). Only the main loop changes
 // the first three numbers.
 type versions struct {
 	floor    atomic.Uint64 // the lowest Config.Version with which this server may start
@@ -149,7 +149,7 @@ func (v *versions) satisfy(version uint64) {
 	}
 }
 
-// requireAsLeader executes RequireVersion on the leader. The main goroutine makes all members store the version (steps 1
+// requireAsLeader executes RequireVersion on the leader. The main loop makes all members store the version (steps 1
 // to 3 of R42), and then this function commits a no-op (step 4).
 func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	if version <= r.versions.satisfied.Load() {

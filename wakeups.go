@@ -2,9 +2,9 @@ package raft
 
 import "sync/atomic"
 
-// This file lets any goroutine wake the main goroutine without blocking.
+// This file lets any goroutine wake the main loop without blocking.
 
-// A wakeup is a bit set of reasons to wake the main goroutine. Unlike events, wake-ups carry no data.
+// A wakeup is a bit set of reasons to wake the main loop. Unlike events, wake-ups carry no data.
 type wakeup uint32
 
 const (
@@ -17,7 +17,7 @@ const (
 	wakeForCalls
 )
 
-// next removes one reason for waking the main goroutine from the set, which must not be empty, and returns the
+// next removes one reason for waking the main loop from the set, which must not be empty, and returns the
 // corresponding event.
 func (w *wakeup) next() interface{} {
 	reason := *w & -*w
@@ -40,25 +40,18 @@ func (w *wakeup) next() interface{} {
 	}
 }
 
-// wakeups lets any goroutine wake the main goroutine without blocking. Repeated wake-ups for the same reason
-// are merged until the main goroutine collects them.
+// wakeups lets any goroutine wake the main loop without blocking. Repeated wake-ups for the same reason
+// are merged until the main loop collects them.
 type wakeups struct {
 	given  atomic.Uint32
-	signal chan struct{} // capacity 1; signals that a reason was added
+	signal func() // is called for the first of the pending reasons; nil if tests step the node by hand
 }
-
-func newWakeups() *wakeups { return &wakeups{signal: make(chan struct{}, 1)} }
 
 func (w *wakeups) give(reason wakeup) {
-	if wakeup(w.given.Or(uint32(reason)))&reason != 0 {
-		return
-	}
-	select {
-	case w.signal <- struct{}{}:
-	default:
+	if wakeup(w.given.Load())&reason == 0 && w.given.Or(uint32(reason)) == 0 && w.signal != nil {
+		w.signal()
 	}
 }
 
-// take returns and clears the pending reasons for waking the main goroutine. The result is empty if an earlier
-// call already collected the reason that was signalled.
+// take returns and clears the pending reasons for waking the main loop.
 func (w *wakeups) take() wakeup { return wakeup(w.given.Swap(0)) }

@@ -646,12 +646,10 @@ func runWriter(r *writerRig, n int) (reports []any) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		report := func(e any) bool {
+		report := func(e any) {
 			select {
 			case c <- e:
-				return true
 			case <-stopping:
-				return false
 			}
 		}
 		for r.w.step(report, stopping) {
@@ -981,7 +979,7 @@ func TestWriterDoesNotCompactBeforeReset(t *testing.T) {
 		r := newWriterRig(t, "1@1 2@1 3@4 4@4 5@4", false)
 		stopping := make(chan struct{})
 		go func() {
-			for r.w.step(func(any) bool { return true }, stopping) {
+			for r.w.step(func(any) {}, stopping) {
 			}
 		}()
 		r.reset(entryID{3, 3})
@@ -1045,4 +1043,53 @@ func TestWriterLeavesAnEmptyStoreAlone(t *testing.T) {
 	if e := r.w.compactSome(); e == nil || e.err != nil {
 		t.Errorf("compaction of an empty store reported %+v, want success", e)
 	}
+}
+
+// String describes a batch for the traces of scripts.
+func (b *batch) String() string {
+	var parts []string
+	if b.hard != nil {
+		s := fmt.Sprintf("term=%d", b.hard.term)
+		if b.hard.vote != (serverRef{}) {
+			s += fmt.Sprintf(" vote=%s", b.hard.vote.id)
+		}
+		parts = append(parts, s)
+	}
+	if b.longest > 0 {
+		parts = append(parts, fmt.Sprintf("promise=%v", b.longest))
+	}
+	if b.unrestored != nil {
+		parts = append(parts, fmt.Sprintf("unrestored=%v", b.unrestored.snapshots))
+		if d := b.unrestored.marks.disputed; d.index > 0 {
+			parts = append(parts, fmt.Sprintf("dispute=%v", d))
+		}
+	}
+	if b.admission != nil {
+		parts = append(parts, fmt.Sprintf("admission since=%d", b.admission.Since))
+	}
+	if b.cluster != nil && len(parts)+len(b.entries) == 0 {
+		parts = append(parts, "cluster ID")
+	}
+	if b.reset != nil {
+		parts = append(parts, fmt.Sprintf("reset %v", *b.reset))
+	}
+	if b.truncate > 0 {
+		parts = append(parts, fmt.Sprintf("truncate %d", b.truncate))
+	}
+	if len(b.entries) > 0 {
+		parts = append(parts, entriesString(b.entries))
+	}
+	if b.probe != nil {
+		parts = append(parts, fmt.Sprintf("probe %v", idOf(b.probe)))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// entriesString formats entries as text, by index and term.
+func entriesString(entries []*Log) string {
+	ids := make([]string, len(entries))
+	for i, e := range entries {
+		ids[i] = idOf(e).String()
+	}
+	return "[" + strings.Join(ids, " ") + "]"
 }

@@ -47,7 +47,7 @@ func NewHub[T any](notifyCh chan<- bool) *Hub[T] {
 // LeaderCh returns the channel that holds the newest unread change of the node's leadership.
 func (h *Hub[T]) LeaderCh() <-chan bool { return h.leader }
 
-// Leadership notifies listeners that the node has gained or lost leadership. Only the main goroutine calls it.
+// Leadership notifies listeners that the node has gained or lost leadership. Only the main loop calls it.
 func (h *Hub[T]) Leadership(leads bool) {
 	select {
 	case <-h.leader: // discard an unread older value

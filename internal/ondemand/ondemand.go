@@ -2,7 +2,10 @@
 // most of what an idle Raft group would cost.
 package ondemand
 
-import "sync/atomic"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // Worker calls Step on a goroutine of its own while HasWork holds. Steps never overlap, and each step sees the writes
 // of the previous one, even on another goroutine.
@@ -13,22 +16,35 @@ type Worker struct {
 	// Step does one piece of work. If it returns false the worker ends for good.
 	Step func() bool
 
-	// Go starts a goroutine.
+	// Go has another goroutine call a function.
 	Go func(func())
 
+	// Running, unless nil, counts the worker while it runs.
+	Running *sync.WaitGroup
+
+	task      func() // w.run, made once because each method value is allocated
 	isRunning atomic.Bool
 }
 
 // Wake starts the worker's goroutine unless it runs. Call it after each addition of work, from any goroutine. On a
 // nil Worker it does nothing.
 func (w *Worker) Wake() {
-	if w != nil && !w.isRunning.Swap(true) {
-		w.Go(w.run)
+	if w == nil || w.isRunning.Swap(true) {
+		return
 	}
+	if w.task == nil {
+		w.task = w.run
+	}
+	if w.Running != nil {
+		w.Running.Add(1)
+	}
+	w.Go(w.task)
 }
 
 func (w *Worker) run() {
-	GrowStack(0)
+	if w.Running != nil {
+		defer w.Running.Done()
+	}
 	for {
 		for w.HasWork() {
 			if !w.Step() {

@@ -244,3 +244,32 @@ func TestTenThousandGroups(t *testing.T) {
 		checkLog(t, storeOf(t, l, s.group.name), 2)
 	}
 }
+
+// A write that was begun without a goroutine is reported only when it is durable. The store leaves anything but a few entries
+// that continue an idle log to StoreLogs.
+func TestBeginStoreLogs(t *testing.T) {
+	disk := &quickFS{FS: crashtest.NewDisk()}
+	s := storeOf(t, open(t, "/log", Options{FS: disk}), "g")
+	done := make(chan error, 1)
+	begin := func(index uint64, size int) bool {
+		return s.BeginStoreLogs([]*raft.Log{entry(s, index, size)}, 1, func(err error) { done <- err })
+	}
+	must(t, add(s, 10))
+	if begin(3, 10) || begin(2, maxBegun+1) {
+		t.Fatal("the store has begun a write that leaves a gap, or a large one")
+	}
+	gate := disk.hold()
+	if !begin(2, 10) || begin(2, 10) {
+		t.Fatal("the store must begin the first of two writes, and not the second")
+	}
+	if last, _ := s.LastIndex(); last != 1 || len(done) > 0 {
+		t.Errorf("before the fsync the last index is %d, and %d results are reported", last, len(done))
+	}
+	close(gate)
+	must(t, <-done)
+	if commit, _ := s.GetCommitIndex(); commit != 1 {
+		t.Errorf("the commit index is %d, want 1", commit)
+	}
+	must(t, add(s, 10))
+	checkLog(t, s, 3)
+}

@@ -41,9 +41,10 @@ func (q *Queue[T]) Next() *T {
 		return nil
 	}
 	x := q.waiting[0]
-	q.waiting[0] = nil
-	if q.waiting = q.waiting[1:]; len(q.waiting) == 0 {
-		q.waiting = nil
+	if q.waiting[0] = nil; len(q.waiting) == 1 {
+		q.waiting = q.waiting[:0:1] // a lone item after this one needs no allocation
+	} else {
+		q.waiting = q.waiting[1:]
 	}
 	return x
 }

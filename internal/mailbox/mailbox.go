@@ -1,0 +1,141 @@
+// Package mailbox queues the events of a state machine that needs no goroutine of its own while it is idle.
+package mailbox
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+// Box is a queue of events, and knows whether a goroutine is serving it. The sender that finds the box idle must have it
+// served, by calling [Box.Take] until that returns nil or by calling [Box.Leave]. So every event is taken, in the order
+// of arrival, and an idle box costs no goroutine.
+//
+// A Box has no limit. Each sender either waits ([Box.Hand]) or bounds the number of its own events.
+type Box struct {
+	// Summon has another goroutine serve the box. It must not block.
+	Summon func()
+
+	mu       sync.Mutex
+	letters  []letter
+	next     int // the position in letters of the oldest event
+	isServed bool
+	isClosed bool
+}
+
+type letter struct {
+	event any
+	taken chan Outcome // nil unless the sender waits
+}
+
+// Outcome says what has become of an event.
+type Outcome uint8
+
+const (
+	Queued  Outcome = iota // another goroutine will take the event
+	Yours                  // the event is queued, and the sender must have the box served
+	Taken                  // a goroutine has taken the event
+	Refused                // the box is closed, and the event will never be taken
+	Expired                // the sender has withdrawn the event
+)
+
+// Put queues an event, and returns Queued, Yours or Refused. It never waits.
+func (b *Box) Put(event any) Outcome { return b.put(letter{event: event}) }
+
+func (b *Box) put(l letter) Outcome {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.isClosed {
+		return Refused
+	}
+	if b.next > 0 && len(b.letters) == cap(b.letters) { // a box that is never empty must not grow for ever
+		b.letters, b.next = slices.Delete(b.letters, 0, b.next), 0
+	}
+	b.letters = append(b.letters, l)
+	if b.isServed {
+		return Queued
+	}
+	b.isServed = true
+	return Yours
+}
+
+// Post queues an event for another goroutine, and returns false if the box is closed. It never waits.
+func (b *Box) Post(event any) bool {
+	outcome := b.Put(event)
+	if outcome == Yours {
+		b.Summon()
+	}
+	return outcome != Refused
+}
+
+// Hand queues an event for another goroutine, and waits until it is Taken, Refused, or Expired. expired may be nil.
+func (b *Box) Hand(event any, expired <-chan time.Time) Outcome {
+	taken := make(chan Outcome, 1)
+	switch b.put(letter{event, taken}) {
+	case Refused:
+		return Refused
+	case Yours:
+		b.Summon()
+	}
+	select {
+	case outcome := <-taken:
+		return outcome
+	case <-expired:
+		b.withdraw(taken)
+		return <-taken
+	}
+}
+
+// withdraw removes the event of a waiting sender, unless that has an outcome already.
+func (b *Box) withdraw(taken chan Outcome) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if i := slices.IndexFunc(b.letters, func(l letter) bool { return l.taken == taken }); i >= 0 {
+		b.letters = slices.Delete(b.letters, i, i+1)
+		taken <- Expired
+	}
+}
+
+// Take removes and returns the oldest event. If there is none it returns nil, and the box is idle again.
+func (b *Box) Take() any {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.next == len(b.letters) {
+		b.letters, b.next, b.isServed = b.letters[:0], 0, false
+		return nil
+	}
+	l := b.letters[b.next]
+	b.letters[b.next] = letter{}
+	b.next++
+	if l.taken != nil {
+		l.taken <- Taken
+	}
+	return l.event
+}
+
+// Leave ends the caller's service of the box, and summons another goroutine if events are left.
+func (b *Box) Leave() {
+	b.mu.Lock()
+	hasMore := b.next < len(b.letters)
+	b.isServed = hasMore
+	b.mu.Unlock()
+	if hasMore {
+		b.Summon()
+	}
+}
+
+// Close refuses all later events, and those of waiting senders. It returns the other queued events, which the caller must
+// dispose of.
+func (b *Box) Close() (left []any) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, l := range b.letters[b.next:] {
+		if l.taken != nil {
+			l.taken <- Refused
+		} else {
+			left = append(left, l.event)
+		}
+	}
+	b.letters, b.next, b.isClosed = nil, 0, true
+	return left
+}

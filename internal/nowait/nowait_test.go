@@ -1,0 +1,64 @@
+package nowait
+
+import (
+	"bytes"
+	"io"
+	"math/rand/v2"
+	"net"
+	"testing"
+)
+
+func tcpPair(t *testing.T) (a, b net.Conn) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	if a, err = net.Dial("tcp", listener.Addr().String()); err != nil {
+		t.Fatal(err)
+	}
+	if b, err = listener.Accept(); err != nil {
+		t.Fatal(err)
+	}
+	return a, b
+}
+
+// Hurried writes return although the peer reads nothing, and the peer later gets all bytes in order.
+func TestHurriedWritesNeverBlock(t *testing.T) {
+	for name, connect := range map[string]func(*testing.T) (a, b net.Conn){
+		"TCP":  tcpPair,
+		"pipe": func(*testing.T) (a, b net.Conn) { return net.Pipe() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			conn, peer := connect(t)
+			defer peer.Close()
+			w, random := NewWriter(conn, conn), rand.NewChaCha8([32]byte{})
+			var sent bytes.Buffer
+			write := func() { io.CopyN(io.MultiWriter(w, &sent), random, 10_000) }
+			for isWritten := true; isWritten; isWritten = w.Relax() {
+				w.Hurry()
+				write()
+				write()
+			}
+			go func() {
+				defer conn.Close()
+				write()
+			}()
+			if got, err := io.ReadAll(peer); err != nil || !bytes.Equal(got, sent.Bytes()) {
+				t.Errorf("the peer has %d bytes, which are not the %d that were sent: %v", len(got), sent.Len(), err)
+			}
+		})
+	}
+}
+
+func TestDrainReportsTheErrorOfAHurriedWrite(t *testing.T) {
+	conn, peer := tcpPair(t)
+	defer peer.Close()
+	w := NewWriter(conn, conn)
+	conn.Close()
+	w.Hurry()
+	w.Write([]byte("x"))
+	if w.Relax() || w.Drain() == nil {
+		t.Error("a write to a closed connection has succeeded")
+	}
+}

@@ -1,0 +1,22 @@
+//go:build unix
+
+package nowait
+
+import (
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// isNonBlocking reports whether a socket is still in Go's non-blocking mode. A StreamLayer that calls File and Fd to set
+// options ends that mode.
+func isNonBlocking(fd uintptr) bool {
+	flags, err := unix.FcntlInt(fd, unix.F_GETFL, 0)
+	return err == nil && flags&unix.O_NONBLOCK != 0
+}
+
+// writeSome writes as much of p as fits into the buffer of a non-blocking socket, and returns the number of bytes.
+func writeSome(fd uintptr, p []byte) int {
+	n, _ := syscall.Write(int(fd), p) // the blocking write of the remainder meets a lasting error again
+	return max(n, 0)
+}

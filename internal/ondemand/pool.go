@@ -1,0 +1,67 @@
+package ondemand
+
+import "sync"
+
+// Pool runs many short tasks on few goroutines, whose stacks stay in the processor's cache. A task may still block for
+// any time without holding up another: while tasks wait, one spare goroutine is always ready to run. The Go scheduler
+// starts the spare when a processor is free, for example because a task blocks. An idle Pool has no goroutine.
+type Pool struct {
+	mu       sync.Mutex
+	tasks    []func()
+	next     int  // the position in tasks of the oldest
+	hasSpare bool // a goroutine has been started, and has not taken a task yet
+}
+
+// Go has a task run soon, on another goroutine. It never waits.
+func (p *Pool) Go(task func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.next > len(p.tasks)/2 && len(p.tasks) == cap(p.tasks) { // a pool that is never idle must not grow for ever
+		n := copy(p.tasks, p.tasks[p.next:])
+		clear(p.tasks[n:])
+		p.tasks, p.next = p.tasks[:n], 0
+	}
+	p.tasks = append(p.tasks, task)
+	p.keepSpare()
+}
+
+// GoNext is Go for a task that continues the caller's. It overtakes the waiting tasks, while its data is still in the cache.
+func (p *Pool) GoNext(task func()) {
+	p.mu.Lock()
+	if p.next == 0 {
+		p.mu.Unlock()
+		p.Go(task)
+		return
+	}
+	defer p.mu.Unlock()
+	p.next--
+	p.tasks[p.next] = task
+	p.keepSpare()
+}
+
+func (p *Pool) keepSpare() {
+	if !p.hasSpare && p.next < len(p.tasks) {
+		p.hasSpare = true
+		go p.run()
+	}
+}
+
+func (p *Pool) run() {
+	GrowStack(0)
+	for task := p.take(true); task != nil; task = p.take(false) {
+		task()
+	}
+}
+
+// take removes and returns the oldest task, or nil.
+func (p *Pool) take(isSpare bool) (task func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.hasSpare = p.hasSpare && !isSpare
+	if p.next < len(p.tasks) {
+		task, p.tasks[p.next] = p.tasks[p.next], nil
+		p.next++
+	}
+	p.keepSpare()
+	return task
+}

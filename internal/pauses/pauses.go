@@ -1,0 +1,77 @@
+// Package pauses measures the time in which a process did not run, because it was stopped or starved of processor time.
+package pauses
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// maxInterval is the longest time between two checks for a pause of the process. A starved process stops
+	// many times for moments, and a pause shows only if it is longer than this.
+	maxInterval = 100 * time.Millisecond
+
+	// maxPauses is how many pauses of the process are remembered. It bounds the delay with which a process that hardly
+	// runs replaces a silent leader.
+	maxPauses = 128
+)
+
+// Log records the periods in which the process did not run, as shown by timer ticks that came more than an
+// interval late.
+type Log struct {
+	Interval time.Duration // the time between ticks in a process that runs
+
+	mu       sync.Mutex
+	lastTick time.Time  // when the timer last fired; zero once it has stopped
+	pauses   []timeSpan // the most recent periods in which the process did not run, oldest first
+}
+
+// NewLog returns a log that begins now. Its owner must call Tick at each Interval, which is at most longest.
+func NewLog(longest time.Duration, now time.Time) *Log {
+	return &Log{Interval: min(longest, maxInterval), lastTick: now}
+}
+
+type timeSpan struct{ from, to time.Time }
+
+// after returns the length of the part of the period that lies after t.
+func (s timeSpan) after(t time.Time) time.Duration { return max(0, min(s.to.Sub(s.from), s.to.Sub(t))) }
+
+// current returns the ongoing pause of the process, if the next tick is overdue; otherwise ok is false. After a
+// pause the timers of nodes may fire before that tick.
+func (l *Log) current(now time.Time) (p timeSpan, ok bool) {
+	return timeSpan{l.lastTick.Add(l.Interval), now}, !l.lastTick.IsZero() && now.Sub(l.lastTick) > 2*l.Interval
+}
+
+// Tick records that the process runs now, and the pause before, if there was one.
+func (l *Log) Tick(now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if p, ok := l.current(now); ok {
+		l.pauses = append(l.pauses[max(0, len(l.pauses)+1-maxPauses):], p)
+	}
+	l.lastTick = now
+}
+
+// Close tells the log that no more ticks will come, so that their absence counts as no pause.
+func (l *Log) Close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lastTick = time.Time{}
+}
+
+// Between returns for how long the process did not run between two times.
+func (l *Log) Between(since, now time.Time) (sum time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if p, ok := l.current(now); ok {
+		sum = p.after(since)
+	}
+	for _, p := range slices.Backward(l.pauses) {
+		if !p.to.After(since) {
+			break
+		}
+		sum += p.after(since)
+	}
+	return sum
+}

@@ -1,0 +1,93 @@
+package raft
+
+import (
+	"io"
+	"testing"
+	"time"
+)
+
+// A read goes alone only if one voter's answer completes it.
+func TestLoneConfirmer(t *testing.T) {
+	for _, tt := range []struct {
+		name, cluster string
+		change        func(l *leadership)
+		want          ServerID
+	}{
+		{"three voters", "cluster 3", func(*leadership) {}, "n2"},
+		{"two voters", "cluster 2", func(*leadership) {}, "n2"},
+		{"four voters", "cluster 4", func(*leadership) {}, ""},
+		{"n3 is nearer", "cluster 3", func(l *leadership) { l.peer("n2").roundTrip = time.Millisecond }, "n3"},
+		{"n2 is far", "cluster 2", func(l *leadership) { l.peer("n2").roundTrip = loneReadPatience }, ""},
+		{"n2 has missed the last round", "cluster 3", func(l *leadership) { l.peer("n2").heartbeatRound-- }, "n3"},
+		{"n2 has no vote", "cluster 3", func(l *leadership) { l.peer("n2").server.Suffrage = Nonvoter }, "n3"},
+		{"n2 is removed", "cluster 3", func(l *leadership) { l.peer("n2").removal.index = 1 }, "n3"},
+		{"the leader has no vote", "cluster 3", func(l *leadership) { l.localID = "n9" }, ""},
+		{"no entry of the term is committed", "cluster 3", func(l *leadership) { l.start = l.commit + 1 }, ""},
+		{"the FSM is behind", "cluster 3", func(l *leadership) { l.commit++ }, ""},
+	} {
+		l := staged(t, tt.cluster).node("n1").raft.leading
+		tt.change(l)
+		var got ServerID
+		if p := l.loneConfirmer(); p != nil {
+			got = p.server.ID
+		}
+		if got != tt.want {
+			t.Errorf("%s: a lone reader asks %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+// Only a prompt success of the right voter in the leader's term confirms a lone read (R14, R26). Any other outcome sends
+// the read to the queue.
+func TestLoneRead(t *testing.T) {
+	listen := func() *NetworkTransport {
+		trans, err := NewTCPTransport("127.0.0.1:0", nil, 3, time.Minute, io.Discard)
+		must(t, err)
+		t.Cleanup(func() { trans.Close() })
+		return trans
+	}
+	for _, tt := range []struct {
+		name        string
+		answer      func(*node, *AppendEntriesResponse) (isSent bool)
+		isConfirmed bool
+	}{
+		{"success", func(*node, *AppendEntriesResponse) bool { return true }, true},
+		{"refusal", func(_ *node, r *AppendEntriesResponse) bool { r.Success = false; return true }, false},
+		{"later term", func(_ *node, r *AppendEntriesResponse) bool { r.Term++; return true }, false},
+		{"another member", func(_ *node, r *AppendEntriesResponse) bool { r.ID = []byte("n3"); return true }, false},
+		{"a restore begins", func(n *node, _ *AppendEntriesResponse) bool { n.fsm.waiters.hide(true); return true }, false},
+		{"silence", func(*node, *AppendEntriesResponse) bool { return false }, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			n, own, voter := staged(t, "cluster 3").node("n1").raft, listen(), listen()
+			n.trans, n.leading.peer("n2").server.Address = own, voter.LocalAddr()
+			n.readers.lone.enable(n)
+			n.readers.wake = func() { go n.readers.refuse(ErrLeadershipLost) }
+			term := n.hard.term
+			voter.SetHeartbeatHandler(func(rpc RPC) {
+				resp := &AppendEntriesResponse{RPCHeader: RPCHeader{ID: []byte("n2")}, Term: term, Success: true}
+				if rpc.Command.(*AppendEntriesRequest).Term != term || tt.answer(n, resp) {
+					rpc.Respond(resp, nil)
+				}
+			})
+			// A busy machine can make any answer late, so the test tries until a read is confirmed, or many are not.
+			for tries := 0; tries < 3 || tt.isConfirmed && tries < 1000; tries++ {
+				opener := &AppendEntriesRequest{Term: term + 1, Leader: []byte("n1")} // This call leaves an idle connection.
+				must(t, own.AppendEntries("n2", voter.LocalAddr(), opener, new(AppendEntriesResponse)))
+				n.readers.lone.isBarred.Store(false)
+				f := n.api.VerifyLeader().(*verifyFuture)
+				if n.readers.waiting() || n.readers.lone.begin() != nil {
+					t.Fatal("the first read has not gone alone, or a second one has")
+				}
+				if isConfirmed := f.Error() == nil; isConfirmed && !tt.isConfirmed {
+					t.Fatal("the read is confirmed")
+				} else if isConfirmed {
+					return
+				}
+			}
+			if tt.isConfirmed {
+				t.Error("no read was confirmed")
+			}
+		})
+	}
+}

@@ -1,0 +1,215 @@
+package raft
+
+import (
+	"time"
+
+	"github.com/hashicorp/raft/internal/mailbox"
+	"github.com/hashicorp/raft/internal/metrics"
+)
+
+// This file decides which goroutine takes a node's next step. Steps never overlap, because each holds node.mu. Together
+// they are the main loop, whichever goroutine takes them.
+//
+// Events wait in the node's mailbox, and reach it in three ways:
+//
+//   - serve: a goroutine that works for this node alone, such as its writer or the read loop of its connection, takes the
+//     step itself if the node is idle. That saves a switch of goroutines, which costs more than most steps.
+//   - post: a goroutine that callers or other groups depend on only queues its event, because a step calls the service's
+//     logger and metrics sink, which may block.
+//   - report: the sender waits until a step has taken its event. The other two do not wait, so they are only for
+//     events whose number is bounded: answers to the node's own requests, and requests that the transport has counted.
+//
+// The node's own goroutine takes all steps that no sender takes. For a group on a host the Coordinator's pool does, so
+// that a thousand busy groups need a few goroutines.
+
+// maxStepsInARow is how many steps a goroutine takes before it returns to its other duties.
+const maxStepsInARow = 8
+
+// events is a node's mailbox, and the means to serve it.
+type events struct {
+	mailbox.Box
+	takeSteps func() // serves the mailbox on the caller's goroutine
+}
+
+// sleeper holds the main loop's state between steps.
+type sleeper struct {
+	busy    metrics.Saturation
+	summons chan struct{} // capacity 1; wakes the node's own goroutine
+	timer   *time.Timer
+	timerAt time.Time // when the timer fires
+}
+
+// mainLoop has the methods that wait for a node's events and take its steps.
+type mainLoop struct{ *node }
+
+// openMailbox decides who takes the steps that no sender takes.
+func (n mainLoop) openMailbox() {
+	n.summons = make(chan struct{}, 1)
+	n.wakeups.signal = func() { n.events.Post(n.wakeups) }
+	n.events.takeSteps = func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.serveMailbox()
+	}
+	n.events.Summon = n.summon
+	if n.group != nil {
+		n.events.Summon = func() { n.group.coordinator.pool.Go(n.events.takeSteps) }
+	}
+}
+
+// serve passes an event to the main loop, and takes the step if the node is idle. The caller must hold no lock.
+func (s *shared) serve(e any) {
+	switch s.events.Put(e) {
+	case mailbox.Yours:
+		s.events.takeSteps()
+	case mailbox.Refused:
+		s.drop(e)
+	}
+}
+
+// post passes an event to the main loop without waiting for anything.
+func (s *shared) post(e any) {
+	if !s.events.Post(e) {
+		s.drop(e)
+	}
+}
+
+// report passes an event to the main loop, and waits until a step has taken it. It returns false if the node has ended.
+func (s *shared) report(e any) (taken bool) {
+	if s.events.Hand(e, nil) == mailbox.Taken {
+		return true
+	}
+	s.noteReturn(e)
+	return false
+}
+
+// drop disposes of an event whose sender does not wait, after the node has ended.
+func (s *shared) drop(e any) {
+	switch e := e.(type) {
+	case *appendRequestEvent:
+		_, reply := e.open()
+		reply.Respond(nil, ErrRaftShutdown)
+	case RPC:
+		e.Respond(nil, ErrRaftShutdown)
+	default:
+		s.noteReturn(e)
+	}
+}
+
+// run is the body of the node's own goroutine. It runs the loop of the current role until the node shuts down.
+func (n *node) run() {
+	stopTaking := takeAppends(n.shared)
+	n.mu.Lock()
+	for n.state != Shutdown {
+		switch n.state {
+		case Follower:
+			n.runFollower()
+		case Candidate:
+			n.runCandidate()
+		case Leader:
+			n.runLeader()
+		}
+	}
+	n.timer.Stop()
+	stopTaking()
+	n.mu.Unlock() // heartbeat handlers must not block while end waits for observers
+	n.end()
+}
+
+// next waits for work and takes its steps. Other goroutines take steps meanwhile, so it also returns when the role has
+// changed.
+func (n mainLoop) next() {
+	n.mu.Unlock()
+	n.wait()
+	n.mu.Lock()
+	n.serveMailbox()
+}
+
+// wait blocks until the node's own goroutine must serve the mailbox. It also moves a request from the transport's
+// Consumer to the mailbox. The next request stays with the transport until a step has taken that one.
+func (n mainLoop) wait() {
+	for {
+		select {
+		case <-n.summons:
+			return
+		case rpc, isOpen := <-n.requests:
+			if isOpen {
+				if n.events.Put(rpc) == mailbox.Queued && n.events.Put(requestTakenEvent{}) == mailbox.Queued {
+					<-n.summons
+				}
+				return
+			}
+			n.requests = nil // a transport may close the channel while the node still runs
+			n.logger.Warn("the transport gives this server no more requests: its Consumer is closed")
+		}
+	}
+}
+
+// requestTakenEvent follows a request of the Consumer in the mailbox, and wakes the node's own goroutine.
+type requestTakenEvent struct{}
+
+// summon wakes the node's own goroutine. Any goroutine may call it.
+func (s *sleeper) summon() {
+	select {
+	case s.summons <- struct{}{}:
+	default:
+	}
+}
+
+// serveMailbox takes the steps for the queued events. The caller holds n.mu.
+func (n mainLoop) serveMailbox() {
+	for range maxStepsInARow {
+		if n.state == Shutdown {
+			return // end disposes of the other events
+		}
+		switch e := n.events.Take().(type) {
+		case nil:
+			return
+		case requestTakenEvent:
+			n.summon()
+		case *wakeups:
+			for woken := e.take(); woken != 0 && n.state != Shutdown; {
+				n.stepNow(woken.next())
+			}
+		default:
+			n.stepNow(e)
+		}
+	}
+	n.events.Leave()
+}
+
+// stepNow takes a step at the present time, and arranges for the next.
+func (n mainLoop) stepNow(e any) {
+	now, role := time.Now(), n.state
+	n.busy.Waited(now)
+	n.step(e, now)
+	n.prepareWait()
+	if n.state != role {
+		n.summon() // the node's own goroutine changes to the loop of the new role
+	}
+}
+
+// prepareWait tells the queues and the timer when the node needs its next step.
+func (n mainLoop) prepareWait() {
+	enough := 1
+	if n.leading != nil {
+		enough = n.leading.enoughProposals()
+	}
+	n.proposals.wakeAt(enough)
+	n.readers.gather(n.leading != nil && n.leading.reads.underWay()) // new reads wait for the next heartbeat round
+	n.armTimer(n.now, n.nextDeadline())
+	n.busy.Wait()
+}
+
+// armTimer ensures that the main loop wakes no later than at. Most steps postpone a deadline, such as the election
+// timeout. The timer is not reset for those: an occasional early wake-up is cheaper than a reset in every step.
+func (s *sleeper) armTimer(now, at time.Time) {
+	if at.Before(s.timerAt) || !now.Before(s.timerAt) {
+		s.setTimer(at)
+	}
+}
+
+func (s *sleeper) setTimer(at time.Time) {
+	s.timerAt = at
+	s.timer.Reset(time.Until(at))
+}
