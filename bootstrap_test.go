@@ -28,7 +28,7 @@ func newOffline() *offline {
 	return d
 }
 
-// restart switches to the given files, and lets all operations succeed again.
+// restart replaces the node's disk with files, and removes the hook so that all store operations succeed again.
 func (d *offline) restart(files *crashtest.Disk) {
 	d.before = func(op string) error { return nil }
 	d.files = files
@@ -535,7 +535,8 @@ func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 	}
 }
 
-// Recovering a server that has only a term still writes a snapshot, from which followers will learn the configuration.
+// RecoverCluster writes a snapshot even for a server that has stored a term but no log, because followers will learn the
+// configuration from that snapshot.
 func TestRecoverClusterOfATerm(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 3)
@@ -767,8 +768,8 @@ func TestRecoverTwoServers(t *testing.T) {
 	}
 }
 
-// Recovery without an FSM gives the vote back to a server that was waiting for it after losing its disk. Such a
-// recovery is refused for more than one member, and if the FSM has not restored the newest snapshot.
+// RecoverCluster with a nil FSM lets a server vote again that was barred from voting after it lost its disk. The call
+// fails if the new configuration has more than one member, or if the server's FSM has not restored the newest snapshot.
 func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1, "(a b c)", "x")

@@ -11,7 +11,7 @@ import (
 // batches are simulated events.
 type coordinated struct {
 	*world
-	isCrowded func() bool // reports whether other groups take all free election turns at this tick; may be nil
+	isCrowded func() bool // reports whether other groups use up the limit on concurrent elections; may be nil
 	confirmed int         // number of batched heartbeats that followers have confirmed
 }
 
@@ -38,7 +38,8 @@ func hasCoordinator(n *simNode, c *Coordinator) bool {
 	return n.raft != nil && n.raft.group.coordinator == c
 }
 
-// on runs f in a Coordinator's process after a delay, and then steps the node for each wakeup that f has caused.
+// on runs f after the delay, as if in the Coordinator's goroutine. It then lets node n handle each wakeup that f has
+// caused.
 func (c *coordinated) on(n *simNode, coordinator *Coordinator, delay time.Duration, f func()) {
 	c.in(delay, func() {
 		if !hasCoordinator(n, coordinator) {
@@ -105,7 +106,8 @@ func (c *coordinated) sendBatch(n *simNode, sender *Coordinator, b *heartbeatBat
 	})
 }
 
-// TestSimGroups is TestSim with batched heartbeats, election turns, and clients that leave the group idle at times.
+// TestSimGroups is TestSim with batched heartbeats, a limit on concurrent elections, and clients that leave the group
+// idle at times.
 func TestSimGroups(t *testing.T) {
 	var played time.Duration
 	confirmed, seeds := 0, uint64(cmp.Or(*simSeeds, defaultSeeds()/3))

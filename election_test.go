@@ -137,14 +137,14 @@ func TestLeaderThatRemovesItselfStillCampaigns(t *testing.T) {
 	t.Error("no leader was elected in a hundred elections")
 }
 
-// A server that is downgraded to a version without pre-vote closes the connection on a pre-vote request. Once that
-// server campaigns without a pre-vote, the closed connection counts as a grant again. Otherwise no candidate that needs
-// its vote could win.
+// A server that is downgraded to a version without pre-vote closes the connection on a pre-vote request. Once that server
+// has been seen to campaign without a pre-vote, candidates count the closed connection as a granted pre-vote again.
+// Otherwise no candidate that needs that server's vote could win.
 func TestServerForgetsPreVote(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		events []string // messages from n2
-		want   bool     // closing the connection counts as a grant
+		want   bool     // whether a closed connection should count as a granted pre-vote
 	}{
 		{"nothing is known of it", nil, true},
 		{"it asks", []string{"prevote term=5 last=1@1"}, false},
@@ -363,8 +363,8 @@ func TestLoyalVoterIsAskedOnce(t *testing.T) {
 	}
 }
 
-// A follower probes a leader that has moved at its new address. The old address in the configuration refuses
-// connections, and would make the leader seem dead (R21).
+// If the leader's address has changed, a follower checks at the new address whether the leader is alive. The old address
+// in the configuration refuses connections, and would make the leader seem dead (R21).
 func TestMovedLeaderIsNotGone(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "crash n1"} {
@@ -382,7 +382,7 @@ func TestMovedLeaderIsNotGone(t *testing.T) {
 	}
 }
 
-// deserted is an outbound whose pre-votes to one address fail with "connection refused".
+// deserted wraps a node's simulated network so that pre-vote requests to addr fail with "connection refused".
 type deserted struct {
 	simOutbound
 	addr ServerAddress
@@ -396,7 +396,8 @@ func (o deserted) preVote(to Server, req *RequestPreVoteRequest, c *campaign) {
 	o.n.w.in(0, func() { o.n.step(preVoteAnsweredEvent{c, to.ID, req.Term, nil, syscall.ECONNREFUSED}) })
 }
 
-// staleConnection is an outbound whose first pre-vote to one server may fail with "connection reset".
+// staleConnection wraps a node's simulated network. If hasEnded is set, the next pre-vote request to the given server
+// fails with "connection reset".
 type staleConnection struct {
 	simOutbound
 	to       ServerID
@@ -412,8 +413,8 @@ func (o *staleConnection) preVote(to Server, req *RequestPreVoteRequest, c *camp
 	o.n.w.in(0, func() { o.n.step(preVoteAnsweredEvent{c, to.ID, req.Term, nil, syscall.ECONNRESET}) })
 }
 
-// A voter that refused a pre-vote because it still followed the dead leader gets no objection when it campaigns itself.
-// That voter may run hashicorp/raft, and is not asked a second time.
+// n3 has refused n2's pre-vote because n3 still followed the dead leader. When n3 later campaigns itself, n2 must not
+// refuse it: n3 may run hashicorp/raft, and n2 does not ask n3 a second time.
 func TestLoyalVoterMayCampaign(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1", "lost n2 n1"} {
@@ -524,8 +525,8 @@ func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 	}
 }
 
-// A voter draws a new election timeout with each vote. So if a candidate that receives no answers keeps requesting
-// votes, some voter soon campaigns first, even if all had drawn long timeouts.
+// A voter picks a new random election timeout each time it votes. So if a candidate that receives no answers keeps
+// requesting votes, some voter soon times out before that candidate, even if all voters began with long timeouts.
 func TestVoteDrawsANewTimeout(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})

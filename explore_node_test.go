@@ -16,18 +16,19 @@ import (
 	"github.com/hashicorp/raft/internal/pace"
 )
 
-// This file runs the single nodes of TestExplore. It steps a node, identifies the resulting state, and caches the step.
+// This file runs the individual nodes for TestExplore. It gives a node one event, identifies the node's resulting state,
+// and caches that transition.
 
-// move is the next event for a node. A value of 0 or more is the number of an arriving message, and the negative values
-// are the constants below.
+// move is the next event for a node. A value of 0 or more is the number that identifies an arriving message. The negative
+// values are the constants below.
 type move int32
 
 const (
 	timeOut move = -1 - iota
 	finishWrite
 	crashAndStart
-	changeMembers                              // the first planned membership change; later changes count down from here
-	clientWrites  = changeMembers - maxChanges // the first client write; later writes count down from here
+	changeMembers                              // the first planned membership change; the next is changeMembers-1, and so on
+	clientWrites  = changeMembers - maxChanges // the first client write; the next is clientWrites-1, and so on
 )
 
 // maxChanges is the largest number of membership changes that a search can plan.
@@ -50,8 +51,8 @@ func (m *message) isAnswer() bool { return m.resp != nil || m.err != nil }
 // nodeTable holds all states that one server has reached, and the steps from each state.
 type nodeTable struct {
 	states  []*nodeState
-	numbers map[string]int32        // state numbers by exploredNode.key
-	live    map[int32]*exploredNode // for some states, a node that is in that state and can step without a replay
+	numbers map[string]int32        // the number that identifies each state, keyed by the state's hash
+	live    map[int32]*exploredNode // cached nodes by state number, which save replaying a state's history
 }
 
 // nodeState is one state of a node. It records the last move of a shortest history that reaches this state.
@@ -59,7 +60,7 @@ type nodeState struct {
 	parent              int32
 	via                 move
 	summary             int32
-	isWriting, isAsking bool // A disk write is in flight; a pre-vote request is unanswered.
+	isWriting, isAsking bool // whether a disk write is in flight, and whether a pre-vote request is unanswered
 	steps               map[move]*nodeStep
 }
 
@@ -143,8 +144,8 @@ func (x *explorer) enter(n *exploredNode, parent int32, via move) int32 {
 	return at
 }
 
-// audit brings nodes into known states by histories other than those of the search, and checks that the nodes then
-// behave the same.
+// audit checks that states with the same hash are really equivalent. It brings nodes into known states by other sequences
+// of events than the search used, and checks that the nodes then behave as the search recorded.
 func (x *explorer) audit(count int) error {
 	rng := rand.New(rand.NewPCG(1, 1))
 	draw := func(s *nodeState) (move, *nodeStep) {
@@ -249,7 +250,7 @@ type exploredNode struct {
 	// The remaining fields describe the current move.
 	move      move
 	sent      []int32
-	committed int32 // the number of the node's summary when it committed entries as the leader, or -1
+	committed int32 // identifies the node's summary at the moment it committed entries as leader; -1 if it did not
 }
 
 func nodeID(i int) ServerID { return ServerID(fmt.Sprintf("n%d", i+1)) }
@@ -279,7 +280,7 @@ func (n *simNode) settle() {
 	}
 }
 
-// write lets a held disk finish the write in flight, and then holds the disk again.
+// write lets the node's blocked disk finish the write in flight, and then blocks the disk again.
 func (n *simNode) write() {
 	n.holdDisk = false
 	n.finishWrite(n.life)
@@ -387,8 +388,8 @@ func (n *exploredNode) take(m *message, id int32) {
 	}
 }
 
-// The following methods implement outbound. Heartbeats are dropped, because they carry no more information than the
-// first append.
+// The following methods implement the interface outbound, through which the node sends requests. Heartbeats are dropped,
+// because they carry no more information than the leader's first AppendEntries request.
 
 func (n *exploredNode) preVote(to Server, req *RequestPreVoteRequest, c *campaign) {
 	n.request(to.ID, req, preVoteAnsweredEvent{campaign: c, from: to.ID, term: req.Term})
@@ -449,7 +450,7 @@ func (n *exploredNode) sendEntries() (any bool) {
 	return any
 }
 
-// look checks the rules that involve only this node.
+// look checks the safety rules that involve only this node.
 func (n *exploredNode) look() {
 	v, b := n.view(), n.book
 	b.step(v)
@@ -543,7 +544,8 @@ func (w *walker) walk(v reflect.Value) {
 	case t.Kind() == reflect.Interface:
 		w.walk(v.Elem())
 	case t.Kind() == reflect.Func, t.Kind() == reflect.Chan, t.Kind() == reflect.UnsafePointer:
-		// These kinds refer only to the harness. The exception is a batch's replies, which walkPointer handles.
+		// Values of the remaining kinds refer only to the test harness, and are skipped. The exception is the reply
+		// callbacks of a write batch, which walkPointer handles.
 	default:
 		panic("walker cannot serialize a value of type " + t.String())
 	}

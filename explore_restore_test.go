@@ -12,9 +12,10 @@ import (
 )
 
 // TestExploreRestore runs one restore on three servers, and injects a fault at each step of the restore in turn. Each
-// possible majority must then commit a write while the third server is down. If that needs a switchover
-// (fork_switchover.go), a crash is injected at each of its steps too. The simulator's checker runs throughout, and all
-// three servers must agree in the end.
+// possible majority must then commit a write while the third server is down. For that, a server may have to replace the
+// uncommitted restore with the leader's older snapshot (a switchover, see fork_switchover.go); a crash is then injected
+// at each step of the switchover too. The simulator's checker runs throughout, and all three servers must agree in the
+// end.
 func TestExploreRestore(t *testing.T) {
 	for _, kind := range []string{"memory", "own state", "durable", "vault"} {
 		for _, isRefused := range []bool{false, true} {
@@ -38,7 +39,7 @@ type restoreHistory struct {
 	step      int    // The fault strikes after this many steps of the restore.
 	fault     string // a key of restoreFaults
 	absent    int    // the server that is down afterwards
-	crashAt   int    // The switching server crashes after this many steps of its switchover; 0 means never.
+	crashAt   int    // A server that is undoing the restore crashes after this many steps of doing so; 0 means never.
 }
 
 var restoreFaults = map[string]func(s *sim){
@@ -102,7 +103,7 @@ func exploreRestore(t *testing.T, h restoreHistory, counts map[string]int) {
 	}
 }
 
-// restoreOutcome has the number of steps that a restore and a switchover took.
+// restoreOutcome counts the simulation steps of a restore, and of the switchover by which a server undid that restore.
 type restoreOutcome struct{ steps, switchoverSteps int }
 
 func (h restoreHistory) play(t *testing.T) (out restoreOutcome, err error) {

@@ -18,7 +18,7 @@ import (
 // bounds limit the cluster and the histories that a search explores.
 type bounds struct {
 	nodes   int
-	spares  int    // how many of the servers, the last ones, start empty and outside the configuration
+	spares  int    // number of servers, at the end of the list, that start empty and outside the configuration
 	terms   uint64 // the highest term in which an election may happen; a cluster begins in term 1
 	writes  int    // number of client writes
 	crashes int    // number of crashes, each followed by a restart
@@ -84,8 +84,8 @@ func TestExplore(t *testing.T) {
 		searches = []bounds{
 			{nodes: 3, terms: 2},
 			{nodes: 2, terms: 3, crashes: 1, changes: "any remove n2"},
-			// In this search a sole voter commits a membership change by itself (R24), and the next leader makes
-			// another change (R5, R8).
+			// In this search a sole voter commits a membership change by itself (R24), and the next leader makes another
+			// membership change (R5, R8).
 			{nodes: 3, spares: 2, terms: 3, crashes: 1, changes: "n1 add n2, n2 add n3", prompt: true},
 		}
 		switch {
@@ -120,7 +120,7 @@ func TestExplore(t *testing.T) {
 	}
 }
 
-// The audit fails if the comparison of states leaves out a field that matters, here the leader.
+// explorer.audit must fail if the comparison of node states ignores a field that matters, here the node's known leader.
 func TestExploreAudit(t *testing.T) {
 	x := newExplorer(t, bounds{nodes: 3, terms: 2}, "leader")
 	err := x.run()
@@ -150,8 +150,8 @@ type explorer struct {
 	parents []int32
 	graph   []int32 // for each state its flags, as a negative number, and then its successor states
 	depth   int
-	judged  map[[4]int32]bool // the combinations of node summaries that check has already examined
-	late    []nodeMove        // the stale answers that the last call of follow delivered
+	judged  map[[4]int32]bool // the combinations of node states whose safety has already been checked
+	late    []nodeMove        // the outdated responses that the last call of explorer.follow delivered
 }
 
 func newExplorer(t testing.TB, b bounds, hidden string) *explorer {
@@ -259,8 +259,8 @@ func (x *explorer) moves(s []int32) (all []nodeMove) {
 	return all
 }
 
-// follow returns the cluster's state after a step, using buf for the result. Stale answers are delivered immediately,
-// which saves many states, and are recorded in x.late.
+// follow returns the cluster's state after a step, using buf for the result. Responses to requests of a past term or
+// election are delivered immediately, which saves many states, and are recorded in x.late.
 func (x *explorer) follow(buf, s []int32, m nodeMove, st *nodeStep) []int32 {
 	buf = append(append(buf[:0], s...), st.sent...)
 	buf[m.node] = st.to
@@ -453,7 +453,7 @@ func (x *explorer) checkPlanDone() error {
 	return fmt.Errorf("no history within the bounds commits all of %q; the longest is\n%s", x.changes, x.trace(int32(len(x.parents)-1)))
 }
 
-// wayTo returns the moves of a shortest path to a state, and the state itself.
+// wayTo returns the moves of a shortest path to the cluster state with the given number, and that state's encoding.
 func (x *explorer) wayTo(to int32) (moves []nodeMove, s []int32) {
 	var way []int32
 	for ; to > 0; to = x.parents[to] {

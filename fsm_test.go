@@ -36,7 +36,8 @@ func TestReadFailuresDoNotAddUp(t *testing.T) {
 	}
 }
 
-// A cancelled WaitApplied call is removed from the waiters, because its entry may never come.
+// A cancelled WaitApplied call is removed from the list of waiters, because the entry that it waits for may never be
+// applied.
 func TestCancelledWaitIsForgotten(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "1"})
@@ -162,7 +163,7 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 	n1.snapshot()
 	s.run(nil)
 	do("heal")
-	n3.raft.fsm.fsm = &flakyFSM{failures: 2} // The leader's snapshot fails, and then the rollback does.
+	n3.raft.fsm.fsm = &flakyFSM{failures: 2} // Restoring the leader's snapshot fails, and so does the rollback.
 	for !n3.raft.work.broken {
 		s.now = s.now.Add(1e7)
 		n1.step(timeoutEvent{})
@@ -537,8 +538,8 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 	}
 }
 
-// If a DurableFSM has entries beyond its log that the leader contradicts, the server reports a dispute. The FSM keeps
-// those entries, because they were committed.
+// If a DurableFSM has applied entries that the server's log lacks, and the leader has different entries at those indexes,
+// the server reports the conflict. The FSM keeps its entries, because they were committed.
 func TestStateBeyondTheLogIsDisputed(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	s.write("a")

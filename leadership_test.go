@@ -108,7 +108,7 @@ func TestSettlesWhatIsCommitted(t *testing.T) {
 	}
 }
 
-// A leader warns only once about a new second voter that never answers.
+// When a single-voter cluster adds a second voter that never answers, the leader logs only one warning.
 func TestSilentSecondIsReportedOnce(t *testing.T) {
 	s := newStage(t)
 	out := s.captureLog(hclog.Warn)
@@ -138,7 +138,8 @@ func TestSnapshotFollowsTheAddress(t *testing.T) {
 	}
 }
 
-// bestSuccessor prefers voters that answer, then voters without drawbacks, then the longest log.
+// bestSuccessor picks the target of a leadership transfer. It prefers voters that answer, then voters with no known
+// reason not to lead, then the voter with the longest log.
 func TestBestSuccessor(t *testing.T) {
 	now := time.Unix(1000, 0)
 	voter := func(id ServerID, match uint64) *peer {
@@ -232,8 +233,8 @@ func TestCallsWaitOutOwnTransfer(t *testing.T) {
 	}
 }
 
-// The estimate of the usual write time follows the measured times, but changes by at most a factor of two per write, so
-// one hung write barely affects it.
+// The estimate of the usual disk write time follows the measured times. It changes by at most a factor of two per write,
+// so one hung write barely affects the estimate.
 func TestWriteTimes(t *testing.T) {
 	const ms = time.Millisecond
 	conf, now := DefaultConfig(), time.Unix(1000, 0)
@@ -284,7 +285,8 @@ func TestAvoidingServerCampaignsLast(t *testing.T) {
 	}
 }
 
-// A server with AvoidLeadership keeps transferring its leadership promptly as long as its successors last.
+// A server with AvoidLeadership transfers its leadership without backoff each time it is elected, provided that the
+// previous transfer produced a long-lived leader.
 func TestHandingOverStaysPrompt(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -415,7 +417,7 @@ func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 	for _, tt := range []struct {
 		size   int
 		hiccup time.Duration
-		moves  int // the most leader changes per server
+		moves  int // the maximum number of leader changes allowed per server
 		pause  time.Duration
 	}{
 		{3, 400 * ms, 1, 700 * ms},
@@ -458,8 +460,8 @@ func TestGoodDiskLeadsInTheEnd(t *testing.T) {
 	}
 }
 
-// A cluster with slow disks elects a lasting leader within 30 s, because the servers learn how long votes take. A vote
-// costs four writes here, as with a StableStore that is not a BatchStableStore.
+// A cluster with slow disks elects a stable leader within 30 s, because the servers learn how long votes take. A vote
+// costs four disk writes here, as with a StableStore that is not a BatchStableStore.
 func TestSlowDisksElect(t *testing.T) {
 	for seed := range uint64(30) {
 		for _, size := range []int{3, 5} {

@@ -233,8 +233,8 @@ func (s *checksummingStore) StoreLogs(entries []*Log) error {
 	return s.smallStore.StoreLogs(entries)
 }
 
-// When a write is retried in smaller parts, the store gets the entries without the changes that it made in the first
-// attempt.
+// When a failed write is retried in smaller parts, the store gets the original entries, even if the store modified them
+// during the first attempt.
 func TestRetriedWriteGetsUnmodifiedEntries(t *testing.T) {
 	s := &checksummingStore{smallStore{err: errors.New("too many entries for a transaction")}}
 	w := newWriter(s, NewInmemStore(), nil)

@@ -39,8 +39,8 @@ func TestAdmission(t *testing.T) {
 	}
 }
 
-// A server that was waiting for admission counts as an ordinary member if it finds a log, which hashicorp/raft may have
-// written in between.
+// A server that was waiting to be admitted to a cluster counts as an ordinary member if it finds a log at startup. It may
+// have run hashicorp/raft in the meantime, and received the log then.
 func TestAdmissionIsOverruled(t *testing.T) {
 	for _, tt := range []struct {
 		entries int
@@ -62,8 +62,8 @@ func TestAdmissionIsOverruled(t *testing.T) {
 	}
 }
 
-// The sample of entries by which a server identifies its log is bounded (R33). The sample has the last entries and ever
-// sparser earlier ones, or only a few last entries if they are large.
+// A server proves which log it has by sending a sample of its entries, and that sample is bounded (R33). It has the last
+// entries, and earlier entries at growing distances. If entries are large, it has only the last few.
 func TestHistory(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -122,8 +122,8 @@ func TestLandmarkOfFirstEntry(t *testing.T) {
 	}
 }
 
-// A sole voter admits a second voter that it has already added, even though that server has refused all requests while
-// it waited for admission.
+// A sole voter admits a new server that it has already added as the second voter, even though the new server has refused
+// all requests while it waited to be admitted.
 func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 1", "lead n1", "add n2 stopped", "change n1 add n2", "run"} {
@@ -223,8 +223,8 @@ func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 	}
 }
 
-// A sole leader validates a request from another leader of the same term before it joins that leader, because any
-// stranger can send one.
+// The leader of a single-server cluster validates a request from another leader of the same term before it joins that
+// leader's cluster, because anyone could send such a request.
 func TestLoneLeaderIsCareful(t *testing.T) {
 	named := RPCHeader{3, []byte("nx"), []byte("addr-nx")}
 	for _, req := range []*AppendEntriesRequest{

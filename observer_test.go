@@ -149,7 +149,7 @@ func TestNotifierObservers(t *testing.T) {
 	}
 }
 
-// An observer with a filter but no channel still gets every observation in its filter.
+// An observer that has a filter function but no channel still has its filter called for every observation.
 func TestNotifierFilterOnly(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		var seen []int
@@ -202,8 +202,8 @@ func TestNotifierStuckObserver(t *testing.T) {
 	})
 }
 
-// deregister returns immediately and nothing is sent afterwards, because the caller may then close the channel and a
-// send would panic.
+// deregister returns immediately, and nothing is sent to the observer afterwards, because the caller may then close the
+// observer's channel and a send would panic.
 func TestNotifierDeregister(t *testing.T) {
 	for _, tt := range []struct {
 		name     string

@@ -140,8 +140,8 @@ func (n absentNetwork) Accept() (net.Conn, error) {
 	return nil, nil
 }
 
-// If a user's SnapshotStore or StreamLayer returns nil without an error, the resulting error names the method. Tests
-// with whole nodes cover the same for the FSM.
+// If a method of a user's SnapshotStore or StreamLayer returns nil without an error, the library reports an error that
+// names the method. The same check for FSM methods is tested elsewhere, with whole nodes.
 func TestPartsThatReturnNothing(t *testing.T) {
 	want := func(call string, err error) {
 		t.Helper()
@@ -174,7 +174,7 @@ func TestPartsThatReturnNothing(t *testing.T) {
 	}
 }
 
-// A server whose snapshots show that its log or StableStore has lost data logs an error, or refuses to start.
+// If a server's snapshots show that its log or StableStore has lost data, the server logs an error or refuses to start.
 func TestLosses(t *testing.T) {
 	const forgotVote, forgotLog, nowhere = "forgotten this server's term and vote", "LogStore has lost entries", "has no other copy of its data"
 	for _, tt := range []struct {

@@ -61,8 +61,8 @@ func TestProposalQueueOrder(t *testing.T) {
 	}
 }
 
-// The queue wakes the main loop, and hands out proposals, only when it has the requested number of them or a full batch
-// of bytes. It does neither if the threshold is "never".
+// The queue wakes the main loop and hands out proposals only when it holds the requested number of proposals, or enough
+// bytes for a full batch. With the threshold "never" it does neither.
 func TestProposalQueueEnough(t *testing.T) {
 	q := newTestQueue()
 	q.wakeAt(2)
@@ -92,7 +92,8 @@ func TestProposalQueueEnough(t *testing.T) {
 	}
 }
 
-// Several proposals wake the main loop only once, and a proposal after the next take wakes it again.
+// Several queued proposals wake the main loop only once. After the main loop has taken them, a new proposal wakes it
+// again.
 func TestProposalQueueWakes(t *testing.T) {
 	q := newTestQueue()
 	if awake(q) {
@@ -164,7 +165,8 @@ func completed(f *logFuture) bool {
 	return done
 }
 
-// A take wakes callers that wait for room, whether the queue was exactly at its limit or above it.
+// Taking proposals from the queue wakes the callers that wait for room, whether the queue was exactly at its size limit
+// or above it.
 func TestProposalQueueFullToTheByte(t *testing.T) {
 	for _, over := range []int{0, 1} {
 		q := newTestQueue()
@@ -182,7 +184,7 @@ func TestProposalQueueFullToTheByte(t *testing.T) {
 	}
 }
 
-// A take that leaves the queue above its limit admits no waiting caller.
+// If the queue is still above its size limit after proposals were taken from it, callers that wait for room keep waiting.
 func TestProposalQueueNoRoomYet(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		q := newTestQueue()

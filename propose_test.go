@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft/internal/undecided"
 )
 
-// awaitedEntries determines the outcome of a forwarded command from its index and term. In each story, "3@2" applies
-// that entry, "snapshot:3@2" restores a snapshot, and "await:3@2" waits for the command. "owe" and "settle" mark when
-// the command was forwarded and when the leader answered.
+// awaitedEntries determines the outcome of a forwarded command from the command's index and term. Each case is a list of
+// events: "3@2" applies entry 3 of term 2, "snapshot:3@2" restores a snapshot, and "await:3@2" waits for the command.
+// "owe" means that the command is forwarded, and "settle" that the leader answers.
 func TestAwaitedEntries(t *testing.T) {
 	for _, tt := range []struct {
 		story string
@@ -29,7 +29,7 @@ func TestAwaitedEntries(t *testing.T) {
 		{"2@2 await:3@2", errPending},
 		{"2@2 await:4@2 3@2", errPending},
 
-		// In these stories the leader's answer arrives after the entry has been applied.
+		// In the following cases the leader's answer arrives after the entry has been applied.
 		{"owe 2@2 3@2 4@2 await:3@2 settle", nil},
 		{"owe 2@2 3@3 4@3 await:3@2 settle", errOverwritten},
 		{"owe 2@2 3@2 snapshot:4@2 await:3@2 settle", undecided.ErrCovered},

@@ -31,7 +31,7 @@ func (n *naiveLog) term(index uint64) (uint64, bool) {
 
 // After any sequence of operations, raftLog gives the same answers as a plain list of terms.
 func TestRaftLogAgainstNaive(t *testing.T) {
-	payload := make([]byte, 3<<20) // Some entries are so large that the tail gets trimmed.
+	payload := make([]byte, 3<<20) // Some entries are so large that the in-memory cache of the log gets trimmed.
 	for seed := range uint64(400) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		log, model := new(raftLog), &naiveLog{entries: map[uint64]*Log{}}
@@ -154,8 +154,8 @@ func compareRecent(log *raftLog, model *naiveLog, lo, hi uint64, maxEntries, max
 	return nil
 }
 
-// Requests in flight hold slices of the log's tail. Entries that are appended after a truncation must not overwrite
-// those slices.
+// Requests in flight hold slices of the log's in-memory entries. Entries that are appended after a truncation must not
+// overwrite those slices.
 func TestRaftLogRequestsKeepTheirEntries(t *testing.T) {
 	log := logWithTerms(t, "1 1 1 1")
 	held := log.recent(2, 4, 10, 1<<20)
@@ -170,7 +170,7 @@ func TestRaftLogRequestsKeepTheirEntries(t *testing.T) {
 	}
 }
 
-// The in-memory tail is trimmed to its budget, but keeps all entries that are not durable.
+// The log's in-memory entries are trimmed to their size limit, but entries that are not yet on disk are always kept.
 func TestRaftLogTrim(t *testing.T) {
 	data := make([]byte, tailBudget/4)
 	log := new(raftLog)
@@ -189,8 +189,8 @@ func TestRaftLogTrim(t *testing.T) {
 	}
 }
 
-// Trimmed large entries are freed promptly, even if earlier small entries have left the tail's array with thousands of
-// free slots.
+// Large entries that are trimmed from the in-memory log are freed promptly, even if earlier small entries have left its
+// array with thousands of free slots.
 func TestRaftLogForgetsLargeEntries(t *testing.T) {
 	const large = 64 << 10
 	for _, leads := range []bool{true, false} {
@@ -226,7 +226,7 @@ func TestRaftLogForgetsLargeEntries(t *testing.T) {
 	}
 }
 
-// With entries of equal size, the tail is copied to a new array only when it runs out of room.
+// With entries of equal size, the in-memory log is copied to a new array only when the old array is full.
 func TestRaftLogMovesSeldom(t *testing.T) {
 	log, moves := new(raftLog), 0
 	for i := range uint64(200_000) {
@@ -493,7 +493,8 @@ func TestOpenLogJoinedTermsGoingBack(t *testing.T) {
 	}
 }
 
-// replace swaps in the entries that the LogStore has modified, without changing requests in flight.
+// raftLog.replace substitutes the entries that the LogStore has modified for their in-memory originals. Requests in
+// flight keep the originals.
 func TestRaftLogReplace(t *testing.T) {
 	var l raftLog
 	l.append(entriesOf([]uint64{1, 1, 2}))
@@ -511,7 +512,7 @@ func TestRaftLogReplace(t *testing.T) {
 	}
 }
 
-// replace copies the tail only once per call, even if the store has modified every entry.
+// raftLog.replace copies the slice of in-memory entries only once per call, even if the store has modified every entry.
 func TestReplaceCopiesOnce(t *testing.T) {
 	var l raftLog
 	var entries []*Log
@@ -524,8 +525,8 @@ func TestReplaceCopiesOnce(t *testing.T) {
 	}
 }
 
-// A follower hands ownership of durable entries to its FSM, except for entries that it may have sent while it was the
-// leader.
+// A follower passes ownership of durable entries to its FSM. The exception is entries from the time when the server was
+// the leader, because requests in flight may still refer to them.
 func TestRaftLogGivesAway(t *testing.T) {
 	var l raftLog
 	l.append(entriesOf([]uint64{1, 1, 1}))
@@ -543,7 +544,8 @@ func TestRaftLogGivesAway(t *testing.T) {
 	}
 }
 
-// An idle log frees its evicted entries, which even an empty slice would keep alive through its array.
+// An idle log drops the array of its evicted entries, because even an empty slice of that array would keep the entries
+// from being garbage collected.
 func TestRaftLogAtRestFreesEvictedEntries(t *testing.T) {
 	log, entry := new(raftLog), &Log{Index: 1, Term: 1, Data: make([]byte, 1<<10)}
 	kept := weak.Make(entry)

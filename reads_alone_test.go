@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// A read goes alone only if one voter's answer completes it.
+// A read may be confirmed by a heartbeat to a single voter, instead of to all, only if that voter's answer is enough to
+// complete the read.
 func TestLoneConfirmer(t *testing.T) {
 	for _, tt := range []struct {
 		name, cluster string
@@ -37,8 +38,8 @@ func TestLoneConfirmer(t *testing.T) {
 	}
 }
 
-// Only a prompt success of the right voter in the leader's term confirms a lone read (R14, R26). Any other outcome sends
-// the read to the queue.
+// A read that sends its own heartbeat to a single voter is confirmed only by a prompt, successful answer from that voter
+// in the leader's term (R14, R26). After any other outcome the read joins the queue of ordinary reads.
 func TestLoneRead(t *testing.T) {
 	listen := func() *NetworkTransport {
 		trans, err := NewTCPTransport("127.0.0.1:0", nil, 3, time.Minute, io.Discard)
@@ -70,7 +71,8 @@ func TestLoneRead(t *testing.T) {
 					rpc.Respond(resp, nil)
 				}
 			})
-			// A busy machine can make any answer late, so the test tries until a read is confirmed, or many are not.
+			// A busy machine can make any answer late, so a case that expects a confirmed read gets up to 1000 attempts.
+			// The other cases get three.
 			for tries := 0; tries < 3 || tt.isConfirmed && tries < 1000; tries++ {
 				opener := &AppendEntriesRequest{Term: term + 1, Leader: []byte("n1")} // This call leaves an idle connection.
 				must(t, own.AppendEntries("n2", voter.LocalAddr(), opener, new(AppendEntriesResponse)))

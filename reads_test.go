@@ -206,8 +206,8 @@ func newLeaseStage(t *testing.T, servers string) *stage {
 	return s
 }
 
-// A lease never lasts longer than the leader's own timeout, whatever a peer promises, and a promise of zero or less
-// gives no lease (R17). The script lease_reads.txt tests the other rules of leases.
+// A leader's read lease never lasts longer than its own HeartbeatTimeout, however long a voter promises not to vote for
+// others. A promise of zero or less gives no lease (R17). The script lease_reads.txt tests the other rules of leases.
 func TestPromiseOfAPeerIsBounded(t *testing.T) {
 	const most = 900 * time.Millisecond // This is HeartbeatTimeout less a tenth for clock drift.
 	for _, tt := range []struct{ claimed, want time.Duration }{
@@ -232,8 +232,8 @@ func TestPromiseOfAPeerIsBounded(t *testing.T) {
 	}
 }
 
-// A lease promise is counted from the time when the heartbeat was sent, because the voter may have made it long before
-// its answer arrives (R6).
+// A voter's lease promise is counted from the time when the leader sent the heartbeat, because the voter may have made
+// the promise long before its answer arrives (R6).
 func TestPromiseCountsFromTheHeartbeat(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n1").raft
@@ -262,7 +262,8 @@ func TestNoLeaseBeforeOwnEntry(t *testing.T) {
 	}
 }
 
-// A sole voter has a lease without any promise, and loses it as soon as a second voter is added.
+// A sole voter holds a read lease without hearing from any other server, and loses the lease as soon as a second voter is
+// added.
 func TestLeaseOfOneVoter(t *testing.T) {
 	s := newLeaseStage(t, "1")
 	s.do([]string{"wait", "100ms", "n1"}) // The wait lasts until the next heartbeat.
@@ -276,7 +277,8 @@ func TestLeaseOfOneVoter(t *testing.T) {
 	}
 }
 
-// A voter keeps its earlier lease promise when a reloaded Config makes new promises shorter.
+// A voter that has promised not to vote during a leader's lease keeps that promise for its full duration, even if a
+// reloaded Config makes new promises shorter.
 func TestPromiseIsKept(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n2").raft
@@ -328,8 +330,8 @@ func TestTransferWaitsForRelease(t *testing.T) {
 	}
 }
 
-// The promise length on disk shrinks once the last long promise has expired. That length is how long a restarted server
-// refuses to vote.
+// A voter stores the duration of its longest lease promise, and refuses to vote for that long after a restart. The stored
+// duration shrinks once the last long promise has expired.
 func TestLongestPromiseShrinks(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	n2 := s.node("n2")

@@ -38,8 +38,8 @@ func TestPeersJSONGolden(t *testing.T) {
 			if err != nil {
 				text = err.Error()
 			}
-			// The texts of encoding/json vary with its version, and this library prefixes each error with the file and
-			// the line.
+			// The error messages of encoding/json vary with the Go version, and this library prefixes each error with the
+			// file name and the line number.
 			if text != wantErr && !(wantErr != "" && (strings.HasSuffix(text, wantErr) || strings.HasPrefix(wantErr, "json:") && err != nil)) {
 				t.Errorf("%s: %s returned error %q, want %q", tt.Name, what, text, wantErr)
 			}

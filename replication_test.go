@@ -28,7 +28,8 @@ func TestBacklogShrinks(t *testing.T) {
 	}
 }
 
-// A request's commit index exceeds the request's last entry only if the follower is known to cap the index itself (R3).
+// The commit index in an AppendEntries request exceeds the request's last entry only if the follower is known to limit
+// the commit index to that entry by itself (R3).
 func TestRequestVouchesForItsCommitIndex(t *testing.T) {
 	for checks, want := range map[bool]uint64{false: 5, true: 9} {
 		q := &replicatorRequest{req: &AppendEntriesRequest{PrevLogEntry: 3}, commit: 9, checksCommit: checks}
@@ -45,7 +46,7 @@ func TestIdleFollowerLearnsOfCommit(t *testing.T) {
 	s.do([]string{"cluster", "3"})
 	s.do([]string{"lead", "n1"})
 	n1, n2 := s.node("n1"), s.node("n2")
-	s.do([]string{"beat", "n1"}) // A heartbeat now puts the next one later than CommitTimeout.
+	s.do([]string{"beat", "n1"}) // This heartbeat postpones the next heartbeat until after CommitTimeout.
 	s.run(nil)
 	n1.apply("x")
 	s.run(nil)
@@ -389,8 +390,8 @@ func (f writerFunc) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// newWatchedNode returns a node that has no configuration and is not started. The first callback runs for each line
-// that the node logs, and the second whenever it asks for the transport's channel.
+// newWatchedNode returns a node that has no configuration and is not started. out is called for each line that the node
+// logs, and consumed whenever the node calls the transport's Consumer method.
 func newWatchedNode(t *testing.T, out func(), consumed func(*node)) (*node, *watchedTransport) {
 	conf := DefaultConfig()
 	conf.LocalID = "a"
@@ -403,7 +404,8 @@ func newWatchedNode(t *testing.T, out func(), consumed func(*node)) (*node, *wat
 	return r, trans
 }
 
-// Heartbeats can be answered while the main loop waits, but not while it is in a step.
+// The transport's heartbeat handler can answer heartbeats while the main loop waits, but not while the main loop is
+// handling an event.
 func TestHeartbeatsBetweenSteps(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		var r *node
@@ -570,7 +572,8 @@ func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	}
 }
 
-// silentReplicators is an outbound whose first replicators silently drop all requests, like dead connections.
+// silentReplicators wraps a node's simulated network so that the first few replicators that the node opens silently drop
+// all requests, like dead connections.
 type silentReplicators struct {
 	simOutbound
 	dead, opened *int
@@ -590,10 +593,10 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 		name  string
 		size  int
 		disk  time.Duration // duration of a write on the followers' disks
-		dead  int           // number of new sessions that die too; with -1 even the open ones stay alive
+		dead  int           // number of new connections that also die; -1 means that no connection dies
 		after time.Duration
 		most  time.Duration // the longest acceptable time until the entry is committed
-		opens int           // the most new sessions that may be opened to both followers together
+		opens int           // the maximum number of new connections to both followers together
 	}{
 		{"a small entry", 10, 0, 0, 0, time.Second, 2},
 		{"a large entry", 200 << 10, 0, 0, 10 * time.Second, 20 * time.Second, 2},
@@ -607,7 +610,7 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 			opened := 0
 			l.raft.out = silentReplicators{l.raft.out.(simOutbound), &tt.dead, &opened}
 			if tt.dead >= 0 {
-				l.replicators = nil // Requests on the open sessions are dropped from now on.
+				l.replicators = nil // Requests on the existing connections are dropped from now on.
 			}
 			for _, id := range d.ids {
 				if id != d.led {

@@ -222,8 +222,8 @@ func TestVote(t *testing.T) {
 		{"transfer to a nonvoter", leader("b"), "n 6 99@5 transfer", led, led}, // No leader would transfer to a non-voter.
 		{"transfer to a stranger", leader("b"), "x 6 99@5 transfer", led, led},
 		{"transfer to a stranger at a voter's address", leader("b"), "x@addr-a 6 99@5 transfer", led, led},
-		// A voter that has promised a lease refuses every candidate, even its own leader, and even if that leader is
-		// gone (R20).
+		// A voter that has promised not to vote during a lease refuses every candidate, even its own leader, and even if
+		// that leader is gone (R20).
 		{"promised", promising, "a 6 99@5", bound, bound},
 		{"promised, transfer", promising, "a 6 8@4 transfer", bound, bound},
 		{"promised, the leader asks", promising, "b 6 8@4", bound, bound},
@@ -289,7 +289,7 @@ func TestPlanAppend(t *testing.T) {
 		{"1 1 1", 0, "1 / 1 1 1", 0, "append 4..4 match 4 commit 0"},
 		{"1 1 2", 3, "/ 1", 1, "match 1 commit 1"},
 
-		// Entries after the match may be a deposed leader's, so they are not committed (R3).
+		// The follower's entries after the last matching one may be a deposed leader's, so they are not committed (R3).
 		{"1 1 1", 0, "1 /", 3, "match 1 commit 1"},
 		{"1 1 1", 0, "1 / 1", 3, "match 2 commit 2"},
 		{"1 1 1", 0, "/", 3, "match 0 commit 0"},
@@ -332,8 +332,8 @@ func TestPlanAppend(t *testing.T) {
 	}
 }
 
-// For any pair of logs that Raft allows (§5.3 of the paper), an accepted request makes the logs equal up to the match.
-// It never truncates committed entries, and drops later entries only on a conflict.
+// For any pair of logs that Raft allows (§5.3 of the paper), an accepted request makes the logs equal up to the match
+// index. The request never truncates committed entries, and drops later entries only on a conflict.
 func TestPlanAppendProperty(t *testing.T) {
 	for seed := range uint64(3000) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -613,8 +613,8 @@ func TestGrowthLimit(t *testing.T) {
 	}
 }
 
-// A server that one request has raised to the highest plausible term can still raise its term further and be accepted
-// by the others.
+// If a request raises a server's term to the highest value that is accepted as plausible, the server can still start
+// later terms, and the other servers accept those terms.
 func TestTermCanGrowBeyondMaxPlausible(t *testing.T) {
 	var c growthLimit
 	if !c.allows(maxPlausible, maxPlausible+termStep, termStep) || !isStep(maxAnswered, maxPlausible+termStep+1, termStep) {

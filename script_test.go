@@ -120,7 +120,7 @@ type stage struct {
 	log     strings.Builder
 	options map[string]string
 	slow    map[link]time.Duration
-	kept    map[string][]func() // messages that wait for the command pass
+	kept    map[string][]func() // messages that are held until the script command "pass" delivers them
 	beats   bool
 	calls   []call
 	joins   map[string]*joinCall
@@ -309,7 +309,7 @@ func (s *stage) replace(n *simNode, cmds []string) {
 // lead elects a node, and replaces the election's messages in the output with a one-line summary.
 func (s *stage) lead(n *simNode) {
 	told := s.log.String()
-	s.now = s.now.Add(2 * time.Second) // After this time no voter sticks to an earlier leader.
+	s.now = s.now.Add(2 * time.Second) // After this time no voter refuses to vote because of an earlier leader.
 	s.timeout(n)
 	s.run(nil)
 	s.wait([]string{"50ms", string(n.id)})
@@ -395,7 +395,7 @@ func (s *stage) crashAt(n *simNode, kind, count string) {
 
 var membershipCommands = map[string]ConfigurationChangeCommand{"add": AddVoter, "add-nonvoter": AddNonvoter, "demote": DemoteVoter, "remove": RemoveServer}
 
-// client makes a client's call, and records it for the command results.
+// client starts a client's call, and records the call so that the script command "results" can print its outcome.
 func (s *stage) client(args []string) {
 	n := s.node(args[1])
 	name := strings.Join(args, " ")

@@ -10,7 +10,7 @@ import (
 // docs/architecture.md. It records every entry that was ever stored or sent, and examines only the changes of each
 // step.
 //
-// The checker panics with a breach when a property does not hold.
+// When a property is violated, the checker panics with a value of type breach.
 type checker struct {
 	entries   [][]*fact // for each index, one entry per term that was seen at that index
 	committed []fact    // the committed entries by index; element 0 stands for the empty log
@@ -93,8 +93,8 @@ func (d diskBook) setNumber(key string, v uint64) {
 	d.term = v
 }
 
-// closedSnapshot checks that a snapshot's term is on disk before the snapshot is. Startup relies on that; see
-// historyFromSnapshots.
+// closedSnapshot checks that the server has stored a snapshot's term as its current term, or a later one, before it
+// stores the snapshot. Startup relies on that order; see historyFromSnapshots.
 func (d diskBook) closedSnapshot(id entryID, state []byte) {
 	if id.term > d.term {
 		breakf("snapshot %v was closed while the term on disk was only %d", id, d.term)
@@ -189,8 +189,8 @@ type view struct {
 	// snapshot that the log is based on.
 	refused bool
 
-	isTentative bool   // The server's snapshot may come from a restore that is not committed yet.
-	shown       uint64 // the index up to which WaitApplied returns
+	isTentative bool   // The server's snapshot may come from a Restore call that is not committed yet.
+	shown       uint64 // the highest index for which WaitApplied returns without waiting
 }
 
 // view returns the state of a node in the form that the checker examines.
@@ -466,15 +466,15 @@ func (c *checker) elected(v *view, b *book) {
 		at-- // Entries that a later leader committed are skipped.
 	}
 	if _, isRestore := c.restores[v.snap]; isRestore && v.snap.atLeast(entryID{at, c.termOf(at)}) {
-		return // the restore has replaced that entry
+		return // A Restore call has replaced the log, including that committed entry.
 	}
 	if term, ok := v.log.term(at); v.last < at || ok && term != c.termOf(at) {
 		breakf("%s was elected in term %d without %d@%d, which is committed", v.id, v.term, at, c.termOf(at))
 	}
 }
 
-// changes checks that a leader appends a configuration only after the previous one and its own first entry are
-// committed (R8).
+// changes checks that a leader appends a configuration only after the previous configuration and the first entry of the
+// leader's term are committed (R8).
 func (c *checker) changes(v *view, b *book) {
 	if v.state == Leader && v.start > 0 && v.config.index > v.start && v.config.index > b.config {
 		if b.config > b.proceeds {

@@ -18,9 +18,9 @@ import (
 //   - a leader counts any answer as contact, steps down on a higher term without
 //     adopting it, and after a rejection goes back to the follower's reported last index.
 //
-// Three bugs of hashicorp/raft would break a cluster regardless of this library, so the model avoids them. Its store is
-// monotonic and is emptied when a snapshot is installed, it never crashes between the two writes of a vote, and its
-// disk never fails.
+// Three bugs of hashicorp/raft would break a cluster regardless of this library, so the model avoids them: the model's
+// log store is monotonic and is emptied when a snapshot is installed, the model never crashes between the two writes of a
+// vote, and its disk never fails.
 type legacyPeer struct {
 	w    *world
 	id   ServerID
@@ -332,7 +332,7 @@ func (p *legacyPeer) receive(cmd interface{}, payload []byte, reply func(interfa
 		}
 	}
 	if m, ok := cmd.(*AppendEntriesRequest); ok && isHeartbeat(m) && p.busy && !p.asleep {
-		p.handleAppend(m, reply) // Heartbeats take the fast path, past the busy main loop.
+		p.handleAppend(m, reply) // Heartbeats are handled at once, even if the main loop is busy.
 		p.look()
 		return
 	}

@@ -10,13 +10,13 @@ import (
 	"strings"
 )
 
-// This file adds Raft.Restore to the simulator: the client that calls it, the checker's view of it (R39), and a
-// snapshot store like Vault's.
+// This file adds Raft.Restore to the simulator: a client that calls Restore, the safety checks for restores (R39), and a
+// snapshot store like that of HashiCorp Vault.
 
-// restore has a client restore a new, unique state. The FSM refuses one restore in six.
+// restore calls Restore on a server with a new, unique state. The FSM refuses one restore in six.
 func (s *sim) restore(sv *simServer) {
-	// The restore skips only a few indexes, as in hashicorp/raft, so that both branches of a forked history use the
-	// same indexes.
+	// The restore skips only a few indexes, as in hashicorp/raft, so that servers with and without the restore use the
+	// same indexes for different entries.
 	s.restoreWith(sv, 2+s.rng.Uint64N(40), s.rng.IntN(6) == 0, s.rng.IntN(2) == 0)
 	if s.rng.IntN(2) == 0 {
 		s.cutShort(sv)
@@ -76,7 +76,9 @@ func (s *sim) cutShort(sv *simServer) {
 	})
 }
 
-// countForks counts the tentative states that a server gives up and its switchovers, and fails on an unfounded dispute.
+// countForks counts how often a server abandons an uncommitted restore, and how often it replaces such a restore with a
+// leader's older snapshot. It fails if the server reports a conflict with a committed entry that no forged request
+// explains.
 func (s *sim) countForks(sv *simServer, r *node) {
 	if r.forks.yields() && sv.yieldedIn != r.hard.term {
 		s.count("tentative state given up")
@@ -91,8 +93,8 @@ func (s *sim) countForks(sv *simServer, r *node) {
 	}
 }
 
-// endDisputes ends the disputes that forged requests have caused. A leader that has compacted the disputed entry cannot
-// end them itself.
+// endDisputes clears each server's record of a conflict between its committed entries and a leader's log. Forged requests
+// cause such conflicts, and a leader that has compacted the entry in question cannot resolve them.
 func (s *sim) endDisputes() {
 	for _, sv := range s.servers {
 		if sv.node != nil && s.up(sv) && sv.node.raft.forks.dispute != nil {
@@ -164,9 +166,9 @@ func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
 	return entryID{meta.Index, meta.Term}, isVoid
 }
 
-// simVault is an FSM and a SnapshotStore like those of HashiCorp Vault. The state is a file, which the store lists as
-// its only snapshot, so taking a snapshot copies nothing. A received snapshot is a second file, which Restore moves
-// over the first.
+// simVault is an FSM and a SnapshotStore like those of HashiCorp Vault. The FSM's state is a file, which the store lists
+// as its only snapshot, so taking a snapshot copies nothing. A received snapshot is a separate file, which Restore
+// renames over the state file.
 type simVault struct {
 	*simFSM
 	*simDisk

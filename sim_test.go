@@ -205,10 +205,10 @@ type simCall struct {
 	done   func() bool // polls the call, and returns true once it has completed
 }
 
-// simPlan holds the parameters of a run, which are drawn from the seed.
+// simPlan holds the parameters of a run, which are chosen at random from the seed.
 type simPlan struct {
 	size      int
-	mixed     bool          // some servers are legacyPeers
+	mixed     bool          // some servers run the model of hashicorp/raft
 	pace      time.Duration // mean time between the clients' actions
 	faultGap  time.Duration // mean time between faults
 	restores  bool          // clients restore snapshots
@@ -682,8 +682,8 @@ func (s *sim) seeAnswer(from, to ServerID, cmd, resp interface{}) {
 	}
 }
 
-// forgotten reports whether to drop a request because it could make a wiped server contradict its earlier votes or
-// acknowledgements. The server cannot remember those without its disk, and no protocol is safe against that.
+// forgotten reports whether to drop a request because it could make a server with a wiped disk contradict its earlier
+// votes or acknowledgements. No protocol is safe if a server forgets what it has voted for or acknowledged.
 func (s *sim) forgotten(to ServerID, cmd interface{}) bool {
 	sv := s.server(to)
 	had := sv.forgets
@@ -782,7 +782,8 @@ func (s *sim) converge() error {
 	return errors.New(b.String())
 }
 
-// countFound counts the members whose new address has reached the leader's configuration.
+// countFound counts the members that have moved to a new address and are listed at that address in the leader's
+// configuration.
 func (s *sim) countFound() {
 	for _, member := range s.viewOf(s.leader()).config.config.Servers {
 		if member.Address != addrOf(member.ID) {
@@ -1172,7 +1173,7 @@ func (s *sim) pollCalls(sv *simServer) {
 	}
 }
 
-// write has a client apply a new, unique command, and passes the result to the callback.
+// write applies a new, unique command on a server, as a client would, and passes the result to the callback.
 func (s *sim) write(sv *simServer, then func(error)) *simCall {
 	if !s.up(sv) {
 		return nil
@@ -1223,7 +1224,7 @@ func (s *sim) write(sv *simServer, then func(error)) *simCall {
 	return c
 }
 
-// callAnywhere has a client call Propose or ReadIndex on a server, which need not be the leader.
+// callAnywhere calls Propose or ReadIndex on a server, as a client would. The server need not be the leader.
 func (s *sim) callAnywhere(sv *simServer) {
 	if !s.up(sv) || sv.peer != nil || s.pauses[sv.id] {
 		return
@@ -1282,7 +1283,7 @@ func (s *sim) waitsInVain(sv *simServer) bool {
 	return !member
 }
 
-// read has a client make a linearizable read, and checks the result.
+// read makes a linearizable read on a server, as a client would, and checks the result.
 func (s *sim) read(sv *simServer) {
 	if sv.peer != nil {
 		return // Reads of hashicorp/raft are not linearizable.
@@ -1299,7 +1300,7 @@ func (s *sim) read(sv *simServer) {
 	})
 }
 
-// change has a client request a random membership change.
+// change requests a random membership change on a server, as a client would.
 func (s *sim) change(sv *simServer) {
 	v := s.viewOf(sv)
 	c, ok := s.drawChange(v)
@@ -1416,7 +1417,7 @@ func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 		case o.node.raft != nil:
 			latest = o.node.raft.configs.latest()
 		default:
-			return true // The log of a server that is down is unknown, so assume that it does.
+			return true // The log of a server that is down is unknown, so assume that it adds sv again.
 		}
 		if _, ok := latest.config.find(sv.id); ok && latest.index > since {
 			return true
@@ -1437,7 +1438,7 @@ func (s *sim) wipe(sv *simServer) {
 	}
 	promise := disk.numbers[string(keyLeasePromise)]
 	s.furnish(sv)
-	if promise > 0 { // The lease promise is kept, as if the operator had waited for it to expire.
+	if promise > 0 { // The stored lease promise survives the wipe, as if the operator had waited for it to expire.
 		s.diskOf(sv).numbers[string(keyLeasePromise)] = promise
 	}
 	sv.idle = true
@@ -1749,7 +1750,7 @@ func (s *sim) accost(sv *simServer) {
 		from, sv.isAccosted = r.leader.id, true
 		h.ID, h.Addr = []byte(from), []byte(r.leader.addr)
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: own, Leader: h.Addr, PrevLogEntry: 1, PrevLogTerm: own, LeaderCommitIndex: 1}
-		if sv.node.disk.trials && s.rng.IntN(3) > 0 { // Without trials, a refused snapshot could displace the snapshot that the log is based on.
+		if sv.node.disk.trials && s.rng.IntN(3) > 0 { // Other disks could drop the log's snapshot for a refused one.
 			payload = []byte("this is no snapshot")
 			cmd = &InstallSnapshotRequest{RPCHeader: h, SnapshotVersion: 1, Term: own, Leader: h.Addr, LastLogIndex: r.log.last.index + s.rng.Uint64N(1<<40), LastLogTerm: own,
 				Configuration: EncodeConfiguration(r.configs.latest().config), Size: int64(len(payload))}
@@ -1774,7 +1775,7 @@ func (s *sim) diskFault(sv *simServer, op string) error {
 		if sv.node.life == 0 {
 			return nil // The server is being bootstrapped.
 		}
-		return errCrashed // The server has crashed earlier in this batch.
+		return errCrashed // The server has already crashed at an earlier write of this batch.
 	}
 	if sv.crashIn > 0 {
 		if sv.crashIn--; sv.crashIn == 0 {

@@ -17,7 +17,7 @@ type choosyFSM struct {
 	journal
 	last     entryID
 	refuses  string
-	discards bool // If set, the FSM erases its state before it refuses.
+	discards bool // If set, the FSM erases its state before it refuses a snapshot.
 }
 
 func (f *choosyFSM) Apply(e *Log) interface{} {
@@ -243,8 +243,8 @@ func TestRollbackFails(t *testing.T) {
 	}
 }
 
-// A DurableFSM that restarts ahead of its newest snapshot has something new to snapshot, although it has applied
-// nothing since. Otherwise Backup would fall back to the old snapshot.
+// If a DurableFSM is ahead of the newest snapshot after a restart, the server can take a new snapshot even though no
+// entry has been applied since the restart. Otherwise Backup would fall back to the old snapshot.
 func TestDurableStateIsNewAfterRestart(t *testing.T) {
 	s := newRollbackStage(t, 1, "durable")
 	s.play("snapshot n1", "run", "apply n1 b", "run", "crash n1", "start n1")

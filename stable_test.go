@@ -107,7 +107,7 @@ func TestSaveHardStateAtOnce(t *testing.T) {
 	}
 }
 
-// The stores below embed InmemStore and inherit its SetAll, which bypasses their own methods.
+// The stores below embed InmemStore and inherit its SetAll method, which bypasses the methods that they override.
 
 // group is the store of one Raft group among several. It prefixes its keys, so that the groups can share one store.
 type group struct{ *InmemStore }
@@ -550,8 +550,8 @@ func (s *outageStable) Set(key, value []byte) error {
 	return s.StableStore.Set(key, value)
 }
 
-// Whenever a store outage happens during startup, and however long it lasts, the node either fails to start or has read
-// all its keys.
+// No matter when during startup the StableStore fails, or for how long, the node either fails to start or has read all
+// its keys.
 func TestOutageAtStartHidesNoKey(t *testing.T) {
 	const id = clusterid.ID(10)
 	for from := range 20 {

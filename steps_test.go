@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// A step calls the service's logger, which may block. So a goroutine that groups share only queues its event, whereas the
-// read loop of a node's own connection takes the step.
+// Handling an event calls the service's logger, which may block. So a goroutine that serves several Raft groups only
+// queues an event for the node, whereas the read loop of a node's own connection handles the event itself.
 func TestSharedGoroutinesTakeNoStep(t *testing.T) {
 	receive := func(trans Transport) func(*shared) {
 		return func(s *shared) {
@@ -49,7 +49,8 @@ func TestSharedGoroutinesTakeNoStep(t *testing.T) {
 	}
 }
 
-// A node that takes no steps holds a bounded amount of requests (R17), and refuses them when it ends (R15).
+// A node that is not handling events queues only a bounded amount of requests (R17), and fails the queued requests when
+// it shuts down (R15).
 func TestQueuedRequestsAreBoundedAndAnswered(t *testing.T) {
 	s := withoutMainLoop()
 	network := newPipeNet().transport("a", &NetworkTransportConfig{})
@@ -76,7 +77,8 @@ func TestQueuedRequestsAreBoundedAndAnswered(t *testing.T) {
 	}
 }
 
-// A step responds without waiting for a peer that does not read, and the peer later gets the responses in request order.
+// A node sends a response without waiting for a peer that is not reading. The peer later gets the responses in request
+// order.
 func TestStepRespondsWithoutWaiting(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		b, conn := newRawPeer(t)
@@ -105,7 +107,8 @@ func TestStepRespondsWithoutWaiting(t *testing.T) {
 	})
 }
 
-// A Consumer's next request stays with the transport until a step has taken the previous one.
+// A node takes the next request from the transport's Consumer channel only once it has begun to handle the previous
+// request.
 func TestBusyNodeTakesOneRequest(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		n := mainLoop{staged(t, "cluster 3").node("n2").raft}
@@ -114,7 +117,7 @@ func TestBusyNodeTakesOneRequest(t *testing.T) {
 		requests <- RPC{}
 		requests <- RPC{}
 		n.requests = requests
-		n.events.Put(proposalsEvent{}) // The test now plays a goroutine that is in a step.
+		n.events.Put(proposalsEvent{}) // The test now acts as a goroutine that is handling the node's events.
 		woke := make(chan bool, 1)
 		go func() { n.wait(); woke <- true }()
 		if synctest.Wait(); len(woke) > 0 || len(requests) != 1 {

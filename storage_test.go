@@ -66,11 +66,12 @@ func TestNoElectionDuringStoreOutage(t *testing.T) {
 	if n2.raft.state != Leader {
 		return
 	}
-	// If n2 did become the leader, check that the store probe does not delete the entries of a batch in flight.
+	// If n2 did become the leader, check that its trial write to the failed store does not delete the entries of a batch
+	// in flight.
 	n2.holdDisk = true
 	n2.apply("p") // This entry's batch stays in flight.
 	s.now = s.now.Add(90 * time.Millisecond)
-	n2.step(timeoutEvent{}) // The store probe is due now.
+	n2.step(timeoutEvent{}) // The trial write to the failed store is due now.
 	do("release", "n2")
 	s.run(nil)
 	n2.apply("q")
@@ -168,8 +169,8 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	}
 }
 
-// A store outage ends when the store works again, even if a snapshot has replaced the log while the probe waited for a
-// slow disk.
+// A store outage ends when the store works again, even if a snapshot has replaced the log while the trial write that
+// tests the store was waiting for a slow disk.
 func TestSnapshotOvertakesProbe(t *testing.T) {
 	s := newStage(t)
 	do := func(line string) { s.do(strings.Fields(line)); s.run(nil) }
@@ -193,7 +194,8 @@ func TestSnapshotOvertakesProbe(t *testing.T) {
 	}
 }
 
-// A server refuses to bootstrap during a store outage, because the store probe would delete the bootstrap entry.
+// A server refuses to bootstrap while its log store is failing, because the trial write that tests the store would delete
+// the bootstrap entry.
 func TestBootstrapWhileStoreFails(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"add", "n1"})
@@ -234,7 +236,8 @@ func TestCompactionStaysBelowApplied(t *testing.T) {
 	}
 }
 
-// If a store fails again soon after it has recovered, the backoff of its probes keeps growing instead of starting over.
+// If a store fails again soon after it has recovered, the backoff between trial writes to the store keeps growing instead
+// of starting over.
 func TestStoreThatComesAndGoes(t *testing.T) {
 	n := staged(t, "cluster 1").node("n1").raft
 	var waits []time.Duration
@@ -273,8 +276,8 @@ func TestNewOutageMakesRoomAtOnce(t *testing.T) {
 	}
 }
 
-// If the log fills the disk before a snapshot is due, the server takes one early and compacts even the entries that
-// followers might need. If that does not help it backs off, because snapshots can be slow.
+// If the log fills the disk before a snapshot is due, the server takes a snapshot early and compacts even the entries
+// that followers might need. If the disk is still full, the server backs off, because snapshots can be slow.
 func TestFullDiskTriggersASnapshot(t *testing.T) {
 	for _, tt := range []struct {
 		room      int // number of entries for which the full disk has room

@@ -416,8 +416,8 @@ func TestWriterTruncatesWhatWasSplitOff(t *testing.T) {
 	}
 }
 
-// The length of a voter's lease promises reaches the disk even if its batch is split or the log store fails. The length
-// is written only once, and a restarted voter relies on it (R20).
+// The duration of a voter's lease promises reaches the disk even if the write batch is split or the log store fails. The
+// duration is written only once, and a restarted voter relies on it (R20).
 func TestWriterKeepsPromiseLength(t *testing.T) {
 	large := func(index uint64) *Log { return &Log{Index: index, Term: 1, Data: make([]byte, maxBatchBytes-1000)} }
 	b := &batch{stableWrites: stableWrites{longest: time.Second, hard: &hardState{term: 1}}, entries: []*Log{large(1), large(2)}}
@@ -433,8 +433,8 @@ func TestWriterKeepsPromiseLength(t *testing.T) {
 	}
 }
 
-// A reply that waited for entries that were then truncated, or dropped by a reset, does not wait for the entries that
-// replace them.
+// If a reply is waiting for entries to reach the disk, and a truncation or a log reset drops those entries, the reply
+// does not wait for the entries that replace them.
 func TestWriterClampsPromises(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -597,7 +597,8 @@ func TestWriterFail(t *testing.T) {
 	}
 }
 
-// A probe of the store first truncates the entries that are not durable, then stores a test entry and deletes it again.
+// To test a failed store, the writer first truncates the entries that are not durable, then stores a test entry and
+// deletes it again.
 func TestWriterProbe(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1 3@1", false)
 	r.log.durable = 1
@@ -804,7 +805,8 @@ func TestWriterCompactionFails(t *testing.T) {
 	}
 }
 
-// A reset lowers the compaction target if necessary, because an earlier target could delete entries of the new log.
+// Resetting the log to a snapshot lowers the index up to which compaction deletes, if necessary. Otherwise a compaction
+// that was requested earlier could delete entries of the new log.
 func TestWriterResetMovesTheCompaction(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1 3@1 4@1 5@1 6@1", false)
 	r.w.raiseCompact(5)
@@ -950,8 +952,8 @@ func TestWriterCrash(t *testing.T) {
 	}
 }
 
-// A crash in the middle of a reset may leave old entries below the snapshot, which are ignored. It never leaves old
-// entries that seem to follow the snapshot.
+// A crash while the log is being reset to a snapshot may leave old entries below the snapshot, which are ignored. The
+// crash never leaves old entries that seem to follow the snapshot.
 func TestWriterCrashInReset(t *testing.T) {
 	for _, monotonic := range []bool{false, true} {
 		for works := range 4 {
@@ -972,8 +974,8 @@ func TestWriterCrashInReset(t *testing.T) {
 	}
 }
 
-// A reset deletes the old entries above the snapshot before compaction deletes those below it. In the other order, a
-// crash could leave old entries that seem to follow the snapshot.
+// When the log is reset to a snapshot, the old entries above the snapshot are deleted before compaction deletes the
+// entries below it. In the other order, a crash could leave old entries that seem to follow the snapshot.
 func TestWriterDoesNotCompactBeforeReset(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "1@1 2@1 3@4 4@4 5@4", false)
