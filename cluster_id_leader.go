@@ -15,8 +15,8 @@ func (l *leadership) beginAgreement() {
 	l.announceTag()
 }
 
-// announceTag puts the leader's tag on its messages, and schedules a request with it for each peer. A leader that
-// is still asking its peers for their IDs keeps its stored ID.
+// announceTag puts the leader's cluster tag on its messages, and schedules a request with that tag for each peer. A
+// leader that is still asking its peers for their cluster IDs keeps its stored cluster ID.
 func (l *leadership) announceTag() {
 	if l.agreement.Tag.ID() != 0 {
 		l.cluster.set(l.agreement.Tag, l.term)
@@ -67,7 +67,7 @@ func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
 	}
 }
 
-// expectedTag returns the tag that a batched heartbeat expects of a peer, or 0 if either server uses no cluster IDs.
+// expectedTag returns the cluster tag that a batched heartbeat expects of a peer, or 0 if either server uses no cluster IDs.
 func (l *leadership) expectedTag(p *peer) clusterid.Tag {
 	if l.agreement.Tag == clusterid.Absent {
 		return clusterid.Absent
@@ -77,7 +77,7 @@ func (l *leadership) expectedTag(p *peer) clusterid.Tag {
 
 // recall is the state of a recovered leader's attempt to take back a member from before the recovery, which an operator
 // has added with AddVoter or AddNonvoter (rule 7). If the member refuses the new cluster ID, the next heartbeat offers
-// the former ID. A server with exactly that ID then stops being bound by it, and accepts the new ID.
+// the former ID. A server with exactly that ID then no longer treats its ID as final, and accepts the new ID.
 type recall uint8
 
 const (

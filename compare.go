@@ -26,7 +26,7 @@ type ComparableFSM interface {
 	FSM
 
 	// Digest captures the current state, and must return quickly. The node calls sum exactly once, concurrently with
-	// later calls of Apply. It cancels the context of sum, and waits for it, before it calls Restore.
+	// later calls of Apply. Before the node calls Restore, it cancels the context of sum and waits for sum to return.
 	//
 	// Equal states must give equal sums under one scheme, however they were reached. Change scheme whenever the calculation
 	// changes: servers with different schemes are not compared.
@@ -104,7 +104,7 @@ func (r *Raft) compareOnRequest(ctx context.Context) ([]byte, error) {
 // compareInTurn runs one comparison on the leader, and then lets the next comparison start.
 func (r *Raft) compareInTurn(ctx context.Context) (*Comparison, error) {
 	defer r.comparisons.endTurn()
-	if len(r.status().latest.config.Servers) == 1 { // a further entry could prevent a merge (R24)
+	if len(r.status().latest.config.Servers) == 1 { // a further entry could keep this server from merging into another cluster (R24)
 		c := &Comparison{Index: r.applied(), Time: time.Now(), Equal: [][]ServerID{{r.localID}}}
 		if r.fsm.digests == nil {
 			c.Equal, c.Missing = nil, map[ServerID]string{r.localID: notComparable}
@@ -150,8 +150,8 @@ func (r *Raft) collectDigests(ctx context.Context, members Configuration, index 
 	})
 }
 
-// announce sends a verdict to all members, and waits until they have stored it. A member that misses it asks for
-// another comparison.
+// announce sends a comparison's verdict to all members, and waits until they have stored it. A member that misses the
+// verdict asks for another comparison.
 func (r *Raft) announce(ctx context.Context, members Configuration, v *judgement) {
 	ctx, cancel := compare.Early(ctx)
 	defer cancel()

@@ -28,7 +28,7 @@ import (
 // except where a field says otherwise.
 type comparisons struct {
 	last atomic.Pointer[Comparison] // the latest verdict; nil if there was none
-	mark atomic.Pointer[Comparison] // the verdict that has marked this server; nil if it is not marked
+	mark atomic.Pointer[Comparison] // the verdict that found this server's state diverged; nil if it is not diverged
 
 	turn            chan struct{}             // capacity 1; filled while this server runs a comparison
 	endedAt         atomic.Pointer[time.Time] // the end of the last comparison, or the server's start
@@ -115,7 +115,8 @@ func (s *shared) stateCapabilities() (c Capabilities) {
 	return c
 }
 
-// takeVerdict passes an encoded verdict to the main loop, and waits until a change of the mark is durable.
+// takeVerdict passes a comparison's encoded result to the main loop. If the result changes whether this server counts
+// as diverged, takeVerdict waits until that change is durable.
 func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 	e := verdictEvent{stored: make(chan error, 1)}
 	if err := json.Unmarshal(text, &e.judgement); err != nil {

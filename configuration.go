@@ -422,7 +422,7 @@ func entryConfiguration(e *Log, trans Transport) (c Configuration, ok bool, err 
 	return c, true, nil
 }
 
-// checkReceived rejects a configuration without a voter, which no leader writes. It is laxer than
+// checkReceived rejects a configuration without a voter, which no leader writes. This check is less strict than
 // checkConfiguration, because existing logs must stay readable.
 func checkReceived(c Configuration) error {
 	if len(c.voters()) == 0 {

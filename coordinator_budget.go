@@ -40,7 +40,7 @@ func (m *groupMember) applyBytes() int {
 	return max(min(m.applying.Limit(), maxGroupApplyBytes), 1)
 }
 
-// holdForFSM counts the entries of the FSM's next task, or those that it may read, until the FSM is idle again.
+// holdForFSM charges the memory budget for the entries that the FSM's next task holds or may read, until the FSM is idle again.
 func (m *groupMember) holdForFSM(t *applyRange) {
 	switch {
 	case m == nil:
@@ -51,7 +51,7 @@ func (m *groupMember) holdForFSM(t *applyRange) {
 	}
 }
 
-// lanesTo returns the limits on what is in flight to a server, or nil without a Coordinator.
+// lanesTo returns the limits on the bytes that all groups have in flight to a server, or nil without a Coordinator.
 func (c *Coordinator) lanesTo(id ServerID) *budget.Destination {
 	if c == nil {
 		return nil
@@ -60,7 +60,7 @@ func (c *Coordinator) lanesTo(id ServerID) *budget.Destination {
 }
 
 // evictEntries removes from the log's cache the entries that the FSM and all reachable followers have, and then those
-// beyond the group's share. A single node keeps megabytes of them, which thousands of groups can't afford.
+// beyond the group's share. A standalone node caches megabytes of entries, which thousands of groups can't afford.
 func (m *groupMember) evictEntries() {
 	n, counted := m.node, 0
 	if !n.work.busy {
@@ -84,8 +84,8 @@ func (m *groupMember) evictEntries() {
 	m.cache.Hold(max(n.log.tailBytes+int(n.log.gone)-counted, 0))
 }
 
-// awaitTurn waits until a snapshot may be sent to a peer, and reports whether it may. The turn ends with release, or as
-// soon as the transfer is cancelled, since a send may block for long after that.
+// awaitTurn waits for one of the limited slots for sending snapshots to a peer, and reports whether it got one. The slot
+// is freed by release, or as soon as the transfer is cancelled, since a send may block for long after that.
 func (in *outgoingSnapshot) awaitTurn() (release func(), ok bool) {
 	if in.lanes == nil {
 		return func() {}, true

@@ -11,10 +11,10 @@ import (
 
 // This file paces the elections of the groups in a process, and spreads their leaders (R37).
 //
-// When a machine dies, thousands of groups lose their leaders at once. If all campaigned together, their votes would
-// time out under each other's load. So a follower needs a turn to probe its leader (R21) or to begin a campaign, and
-// gives it back when it has a leader or cannot get a majority. A turn also expires at the second tick, so groups that
-// cannot elect anyone, and nodes that hang, block nobody. Voting, a repeated campaign and a transfer need no turn.
+// When a machine dies, thousands of groups lose their leaders at once. If all campaigned together, their votes would time out
+// under each other's load. So a follower needs a turn (the Coordinator's permission) to probe its leader (R21) or to begin a
+// campaign, and gives it back when it has a leader or cannot get a majority. A turn also expires at the second tick, so groups
+// that cannot elect anyone, and nodes that hang, block nobody. Voting, a repeated campaign and a transfer need no turn.
 
 // maxElections is how many Raft groups of one process may hold a turn, the permission to begin an election, at a
 // time.
@@ -106,9 +106,9 @@ func (m *groupMember) mayProbe(from ServerID) bool {
 	return false
 }
 
-// probeNow starts the postponed check of whether a disconnected leader is alive, if there is one. A node also
-// does so without a turn when another voter asks for its pre-vote: that voter's turn would otherwise be spent
-// waiting.
+// probeNow starts the postponed check of whether a disconnected leader is alive, if there is one. A node also calls it
+// without permission to campaign when another voter asks for its pre-vote: that voter would otherwise waste its own
+// permission waiting.
 func (m *groupMember) probeNow() {
 	if m == nil || m.lost == "" {
 		return

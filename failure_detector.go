@@ -61,8 +61,8 @@ type failureDetector struct {
 	// they reject every request, with a warning in their log, until their own timers fire.
 	loyal map[ServerID]bool
 
-	// backed is the pre-vote request that this node granted last. Until backedUntil, another candidate needs a
-	// newer log to be granted one, because the first may already have counted this node.
+	// backed is the pre-vote request that this node granted last. Until backedUntil, another candidate needs a newer log
+	// to be granted one, because the earlier candidate may already have counted this node's grant.
 	backed      voteQuestion
 	backedUntil time.Time
 }

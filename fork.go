@@ -33,10 +33,10 @@ type forks struct {
 	*node
 	marks forkMarks
 
-	isTentative bool   // no leader has confirmed the log's base; the commit index is then the base's index
+	isTentative bool   // no leader has confirmed the log's base snapshot; the commit index is then the base's index
 	hasRestored bool   // the FSM has restored a snapshot since the start
-	lastCommit  uint64 // the commit index that the LogStore had at the start, which protects entries but applies none
-	yieldsIn    uint64 // the term of a leader to whose snapshot this server gives way; 0 once a leader has agreed
+	lastCommit  uint64 // the commit index that the LogStore had at startup; protects entries, but applies none
+	yieldsIn    uint64 // the term of a leader whose snapshot may replace this server's state; 0 once a leader's log matches
 	askedIn     uint64 // the last term in which this server has asked its leader for a newer snapshot
 	dispute     *disputeError
 	switchover  *switchover
@@ -45,7 +45,7 @@ type forks struct {
 // forkMarks are the facts about a forked history that must survive a restart (R39). They are stored with the unrestored
 // snapshots.
 type forkMarks struct {
-	confirmed entryID // an entry that is committed, although the LogStore may not say so: the base, or the last one at a shutdown
+	confirmed entryID // committed, although the LogStore may not say so: the base snapshot's end, or the last commit before a shutdown
 	disputed  entryID // the last committed entry, if a leader contradicts it
 
 	// During a switchover, from is the base that is being replaced, and to is the leader's snapshot, which sorts below
@@ -54,7 +54,8 @@ type forkMarks struct {
 	voidIn   uint64
 }
 
-// settled returns the marks after a recovery from the snapshot at an index, which ends a dispute and an unfinished switchover.
+// settled returns the forkMarks to store after a recovery from the snapshot at index base. A recovery ends any dispute
+// with a leader, and any unfinished switch to a leader's snapshot.
 func (m forkMarks) settled(base uint64) forkMarks {
 	if m.disputed = (entryID{}); m.voidIn != 0 || m.to.index != base {
 		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
@@ -69,8 +70,8 @@ func (f *forks) mark(m forkMarks) {
 	}
 }
 
-// load finds out at the start whether the log's base is tentative or disputed. isJoined says that the LogStore has the
-// base's last entry, and stored is the commit index in the LogStore.
+// load determines at startup whether the log's base snapshot is unconfirmed (tentative) or contradicted by a leader
+// (disputed). isJoined says that the LogStore has the base's last entry, and stored is the commit index in the LogStore.
 func (f *forks) load(isJoined bool, stored uint64) {
 	base := f.log.snap
 	if f.log.contains(f.marks.confirmed) {
@@ -83,8 +84,8 @@ func (f *forks) load(isJoined bool, stored uint64) {
 	}
 }
 
-// rememberCommit stores the last committed entry at a shutdown. The LogStore gets the commit index only together with
-// the next entries, so the last acknowledged writes would otherwise have no protection after a restart.
+// rememberCommit stores the index and term of the last committed entry at a shutdown. The LogStore gets the commit index only
+// together with the next entries, so the last acknowledged writes would otherwise have no protection after a restart.
 func (f *forks) rememberCommit() {
 	w, last := &f.writer, f.lastCommitted()
 	isSettled := f.failure == nil && f.storeOutage == nil && w.inFlightBatch == nil && w.pending.empty() && !f.hidesState() && f.switchover == nil
@@ -127,7 +128,7 @@ func (f *forks) checkSnapshot() (isBrief bool, err error) {
 	switch {
 	case f.isTentative && !f.hasRestored:
 		return false, ErrNothingNewToSnapshot
-	case f.isTentative, applied <= f.marks.from.term && f.marks.from.index > 0: // a store would sort the snapshot below the former base
+	case f.isTentative, applied <= f.marks.from.term && f.marks.from.index > 0: // a store would rank the new snapshot as older than the replaced base snapshot
 		return f.leader != (serverRef{}) && f.yieldsIn == 0, errTentative
 	default:
 		return false, nil
@@ -215,7 +216,7 @@ func (f *forks) lastCommitted() entryID {
 	return entryID{index, term}
 }
 
-// mayYield reports whether this server's state may give way to the current leader's (rule 4).
+// mayYield reports whether this server's state may be replaced by the current leader's state (R39, rule 4).
 func (f *forks) mayYield() bool {
 	return f.isTentative || f.log.snap.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
 }
@@ -239,7 +240,7 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 	case id == base:
 		return false, false
 	case f.marks.from.index > 0 && !id.atLeast(f.marks.from):
-		return false, true // a store would sort this snapshot below the former base
+		return false, true // a store would rank this snapshot as older than the replaced base snapshot
 	case f.yields():
 		return id.atLeast(base) || f.maySwitch(), true
 	default:
@@ -267,8 +268,8 @@ func (f *forks) hearSnapshot(id entryID) error {
 	return nil
 }
 
-// leaveBase discards the entries after a tentative base, before a leader's newer snapshot is stored. A start that chooses
-// the new snapshot must not find those entries, because they neither continue that snapshot nor end below it.
+// leaveBase discards the entries after an unconfirmed base snapshot, before a leader's newer snapshot is stored. A start that
+// chooses the new snapshot must not find those entries, because they neither continue that snapshot nor end below it.
 func (f *forks) leaveBase() {
 	if f.yields() && f.isTentative {
 		f.discardLog()
@@ -282,10 +283,10 @@ func (f *forks) discardLog() {
 	f.writer.resetTo(entryID{})
 }
 
-// rebase sets the commit index for a snapshot that the FSM has restored, before it becomes the base.
+// rebase sets the commit index for a snapshot that the FSM has restored, before that snapshot becomes the log's base.
 func (f *forks) rebase(id entryID) {
 	isKnown := f.log.contains(id)
-	if f.yieldsIn != 0 || f.isTentative && !isKnown { // the commit index belongs to the other history
+	if f.yieldsIn != 0 || f.isTentative && !isKnown { // the old commit index belongs to the abandoned history
 		f.commit, f.lastCommit = 0, 0
 	}
 	if isKnown {
@@ -297,7 +298,8 @@ func (f *forks) rebase(id entryID) {
 	f.agree()
 }
 
-// flush advances a switchover, and clears its marks once no start can choose the former base by mistake.
+// flush advances a switch to the leader's older snapshot. It clears the stored record of the switch once a restart can
+// no longer choose the replaced snapshot by mistake.
 func (f *forks) flush() {
 	switch m := f.marks; {
 	case f.switchover != nil:

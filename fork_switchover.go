@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
-// switchover replaces a tentative base by a leader's snapshot that sorts below it (R39, rule 5).
+// switchover replaces the log's unconfirmed base snapshot by a leader's snapshot that is older by term and index (R39, rule 5).
 //
 // A leader that can commit takes a snapshot in its own term, and then no switchover is needed. A leader that needs this
 // server for its majority cannot do that, and its older snapshot lacks entries that this server has acknowledged. The
@@ -20,14 +20,14 @@ import (
 // commit nothing, because they are for entries of older terms (R5). The first acknowledgement of a later term waits
 // until the FSM has the snapshot.
 //
-// The store need not remove the base: the marks make a start skip it. A store that keeps only the snapshots that
+// The store need not remove the base: the stored forkMarks make a restart skip it. A store that keeps only the snapshots that
 // sort highest drops the leader's snapshot at once, so the switchover fails there, and the leader needs another voter.
 type switchover struct {
 	*forks
 	stage switchoverStage
 	term  uint64
 
-	former       configEntry  // the configuration of the base that is being replaced
+	former       configEntry  // the configuration of the base snapshot that is being replaced
 	config       configEntry  // the configuration of the leader's snapshot
 	sink         SnapshotSink // holds the leader's snapshot; nil once it is being closed or cancelled
 	leaderCommit uint64
@@ -46,14 +46,15 @@ const (
 
 var errSwitchover = errors.New("this server is returning to its own snapshot, because it could not switch to the leader's older snapshot")
 
-// maySwitch reports whether this server can take the current leader's snapshot although it sorts below the base.
+// maySwitch reports whether this server can take the current leader's snapshot although that is older than the log's
+// base snapshot.
 func (f *forks) maySwitch() bool {
 	return f.isTentative && !stablekeys.DiscardsAdded(f.stable) && f.hard.term > f.log.snap.term && f.marks.from.index == 0 &&
 		f.work.restore == nil && len(f.work.closing) == 0
 }
 
-// prefersNewer reports whether to refuse a snapshot that would need a switchover. It does so once in a term, which makes
-// the leader take a new one.
+// prefersNewer reports whether to refuse a snapshot that would need a switchover. A server refuses once in each term,
+// which makes the leader take a new snapshot.
 func (f *forks) prefersNewer(id entryID) bool {
 	if !f.yields() || id.atLeast(f.log.snap) || f.askedIn == f.hard.term {
 		return false
@@ -82,7 +83,7 @@ func (f *forks) startLogAt(id entryID, config configEntry) {
 	f.discardLog()
 }
 
-// isComplete reports whether the log has an entry of a later term than the former base, and so no longer needs that base.
+// isComplete reports whether the log has an entry of a later term than the replaced snapshot, which is then no longer needed.
 func (s *switchover) isComplete() bool { return s.log.last.term > s.marks.from.term }
 
 // advance takes the next step of a switchover, at the end of a step of the main loop.
@@ -123,7 +124,7 @@ func (s *switchover) restore() {
 				s.fail(err)
 				return
 			}
-			s.switchover, s.taking.wanted = nil, true // a snapshot of the later term makes the marks unnecessary
+			s.switchover, s.taking.wanted = nil, true // a snapshot of the later term makes the stored record of the switchover unnecessary
 			s.node.rebase(m.to, snapshot, s.config)
 			s.commitTo(s.leaderCommit)
 			for _, acknowledge := range s.waiting {
@@ -133,14 +134,14 @@ func (s *switchover) restore() {
 	})
 }
 
-// giveUp returns to the former base, unless the leader's snapshot is being restored already.
+// giveUp returns to this server's former base snapshot, unless the leader's snapshot is being restored already.
 func (s *switchover) giveUp() {
 	if s.stage == copying {
 		s.fail(errSwitchover)
 	}
 }
 
-// fail returns to the former base, and fails the acknowledgements that wait.
+// fail returns to this server's former base snapshot, and fails the waiting acknowledgements.
 func (s *switchover) fail(err error) {
 	if sink := s.sink; sink != nil {
 		s.spawn(func() { discard(sink) })
@@ -150,7 +151,7 @@ func (s *switchover) fail(err error) {
 	}
 	s.stage, s.sink, s.waiting = returning, nil, nil
 	if s.state == Shutdown {
-		return // the next start returns to the former base, by the stored marks
+		return // the stored forkMarks make the next start return to the former base snapshot
 	}
 	s.logger.Warn("returning to the unconfirmed snapshot", "snapshot", s.marks.from.String(), "error", err)
 	m := s.marks
@@ -163,7 +164,7 @@ func (s *switchover) fail(err error) {
 // isReturning reports whether a switchover has failed and its log is still stored, so that no entry may be appended.
 func (s *switchover) isReturning() bool { return s != nil && s.stage >= returning }
 
-// whenKept calls acknowledge once a restart would find all accepted entries that can commit anything.
+// whenKept calls acknowledge once a restart would find every accepted entry whose acknowledgement could lead to a commit.
 func (f *forks) whenKept(acknowledge func(error)) {
 	if s := f.switchover; s != nil && (s.stage == restoring || s.stage == copying && s.isComplete()) {
 		s.waiting = append(s.waiting, acknowledge)
@@ -189,5 +190,5 @@ func (m forkMarks) atStart(listed []*SnapshotMeta, term uint64) (usable []*Snaps
 	if hasNew && m.voidIn == 0 {
 		return usable, false
 	}
-	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term) // hashicorp/raft may have continued the base since
+	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term) // hashicorp/raft may have appended entries to the former base snapshot since
 }

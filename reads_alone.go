@@ -7,33 +7,35 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// This file lets a lone reader on the leader confirm its read by itself, if one other voter makes a majority. The reader
-// looks at the leader between two steps, sends that voter an ordinary heartbeat, and reads the answer. No step is taken and
-// no goroutine is woken, on either side. The heartbeat is sent after the read was requested, so R14 holds. After anything
-// but a prompt success the read goes to the queue.
+// This file is a fast path for a linearizable read that has no concurrent reads (a lone read), if the leader and one other
+// voter form a majority. The caller's goroutine reads the leader's state between two steps of the main loop, sends that voter
+// an ordinary heartbeat, and reads the answer. No step is taken and no goroutine is woken, on either side. The heartbeat is
+// sent after the read was requested, so R14 holds. After anything but a prompt success the read goes to the readQueue.
 
-// loneReadPatience is how long a lone reader waits for its answer. A voter that needs more than a fifth of it is not asked.
+// loneReadPatience is how long a lone read waits for the response to its heartbeat. The heartbeat goes only to a voter
+// whose last round trip took less than a fifth of this time.
 const loneReadPatience = 10 * time.Millisecond
 
-// loneReads decides which reads go alone. Any goroutine may use it.
+// loneReads decides which reads bypass the read queue and send their own heartbeat. Any goroutine may use it.
 type loneReads struct {
-	node  *node // other goroutines must hold its lock; nil if the transport has no suitable connections
+	node  *node // other goroutines must hold node.mu to use it; nil if the transport has no suitable connections
 	trans *transport.Transport
 
-	// isBarred sends reads to the queue: while a read is alone, after one has failed, and while reads share rounds, which
-	// is cheaper. Each round sets it anew.
+	// isBarred is true while new reads must use the read queue: while a lone read is in flight, after a lone read has
+	// failed, and while reads share heartbeat rounds, which is cheaper. sendHeartbeats sets isBarred for a round with
+	// several reads, and clears it for any other round.
 	isBarred atomic.Bool
 }
 
-// enable lets reads go alone if the node has a NetworkTransport with a connection to spare. A ServerAddressProvider rules
-// that out, because it might need a lock that the reader holds.
+// enable lets reads bypass the read queue if the node has a NetworkTransport with a connection to spare. A
+// ServerAddressProvider rules that out, because the provider might need a lock that the reader holds.
 func (a *loneReads) enable(n *node) {
 	if t, ok := n.trans.(*NetworkTransport); ok && t.provider == nil && t.core.HasSpareConnections() {
 		a.node, a.trans = n, &t.core
 	}
 }
 
-// loneRead is a read that has its index, and waits for its caller to confirm it.
+// loneRead is a read whose index is chosen, and whose caller has yet to confirm the leadership with a heartbeat.
 type loneRead struct {
 	*loneReads
 	index     uint64
@@ -42,7 +44,7 @@ type loneRead struct {
 	answer    AppendEntriesResponse
 }
 
-// begin returns nil if a read must go to the queue. It does not block.
+// begin prepares a read that sends its own heartbeat, or returns nil if the read must use the read queue. It does not block.
 func (a *loneReads) begin() *loneRead {
 	n := a.node
 	if n == nil || a.isBarred.Load() || !n.mu.TryLock() {
@@ -70,7 +72,8 @@ func (l *leadership) loneConfirmer() (nearest *peer) {
 	return nearest
 }
 
-// confirm reports whether the read is complete. It blocks for about loneReadPatience at most. r may be nil.
+// confirm sends the read's heartbeat, and reports whether the response confirms this leader and the FSM has applied the
+// read's index. It blocks for about loneReadPatience at most. r may be nil.
 func (r *loneRead) confirm() bool {
 	if r == nil {
 		return false
@@ -78,7 +81,7 @@ func (r *loneRead) confirm() bool {
 	s := r.node.shared
 	isConfirmed := r.trans.CallIdle(string(r.voter.ID), string(r.voter.Address), r.heartbeat, &r.answer, loneReadPatience) &&
 		r.answer.Success && r.answer.Term == r.heartbeat.Term && s.checkSender(r.voter, &r.answer) == nil &&
-		s.fsm.waiters.shown.Load() >= r.index && !s.isStopping() // the first is 0 while the state may be undone (R39)
+		s.fsm.waiters.shown.Load() >= r.index && !s.isStopping() // shown is 0 while the FSM's state may be uncommitted (R39)
 	if isConfirmed {
 		r.isBarred.Store(false)
 	}
@@ -89,7 +92,7 @@ func (r *loneRead) confirm() bool {
 // as a read whose index is not needed.
 type verifyFuture struct {
 	future
-	alone atomic.Pointer[loneRead] // is confirmed by the first call of Error, since VerifyLeader must not block
+	alone atomic.Pointer[loneRead] // the first call of Error sends this read's heartbeat, since VerifyLeader must not block
 }
 
 func (f *verifyFuture) Error() error {

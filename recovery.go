@@ -233,8 +233,8 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	return admitWithoutLeader(stable)
 }
 
-// renewedClusterID returns the write that gives a server a new cluster ID as of a recovery's entry. It returns no
-// write if the store refuses the key.
+// renewedClusterID returns the write that gives a server a new cluster ID as of a recovery's entry. It returns no write
+// if the StableStore refuses the cluster ID's key.
 func renewedClusterID(stable StableStore, plan RecoveryPlan, entry entryID) ([]StableValue, error) {
 	old, err := keysOf(stable).OpenCluster()
 	if err != nil || old.Tag == clusterid.Absent {

@@ -43,8 +43,9 @@ func (l *leadership) pauseSnapshots(p *peer, failed *outgoingSnapshot, err error
 	}
 }
 
-// retrySnapshots ends the pause if a peer's answer to a heartbeat shows that its cause is gone. If the peer asks for a
-// snapshot and an attempt is due, it starts one. The peer gets entries between the attempts, since the majority may depend on it.
+// retrySnapshots ends the backoff after a failed snapshot transfer if a heartbeat response shows that the peer is
+// reachable or has disk space again. It starts a transfer if the peer asks for a snapshot and an attempt is due. The
+// peer gets entries between the attempts, since the majority may depend on it.
 func (l *leadership) retrySnapshots(p *peer, resp *AppendEntriesResponse) {
 	if p.silent || p.drawbacks&^resp.Capabilities&(DiskLow|DiskFull) != 0 {
 		p.wasted.Reset()

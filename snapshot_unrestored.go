@@ -20,7 +20,7 @@ import (
 type unrestored struct {
 	base      string    // the ID of the log's base snapshot, or empty
 	snapshots []string  // the IDs of snapshots that are not restored yet, or were refused
-	marks     forkMarks // the facts about a forked history, stored here so that they change together with the base
+	marks     forkMarks // the facts about a forked history, stored here so that they change atomically with the base snapshot's ID
 }
 
 // storedSnapshots is the main loop's knowledge of the snapshots in the store.

@@ -14,7 +14,7 @@ func init() {
 	vfs.CompactLog = func(node any) { node.(*Raft).report(spaceMeasuredEvent{}) }
 }
 
-// hostDisk returns the host's watch of the disk, or nil if the node has its own or none.
+// hostDisk returns the host's monitor of the shared disk, or nil if the node measures its own disk or none is measured.
 func (w *spaceWatch) hostDisk() vfs.SharedDisk {
 	if w.store == nil {
 		return nil

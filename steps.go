@@ -16,19 +16,19 @@ import (
 //     step itself if the node is idle. That saves a switch of goroutines, which costs more than most steps.
 //   - post: a goroutine that callers or other groups depend on only queues its event, because a step calls the service's
 //     logger and metrics sink, which may block.
-//   - report: the sender waits until a step has taken its event. The other two do not wait, so they are only for
+//   - report: the sender waits until a step has taken its event. The methods serve and post do not wait, so they are only for
 //     events whose number is bounded: answers to the node's own requests, and requests that the transport has counted.
 //
-// The node's own goroutine takes all steps that no sender takes. For a group on a host the Coordinator's pool does, so
-// that a thousand busy groups need a few goroutines.
+// The node's own goroutine takes all steps that no sender takes. If the node has a Coordinator, the Coordinator's
+// goroutine pool takes those steps instead, so that a thousand busy Raft groups need only a few goroutines.
 
 // maxStepsInARow is how many steps a goroutine takes before it returns to its other duties.
 const maxStepsInARow = 8
 
-// events is a node's mailbox, and the means to serve it.
+// events is a node's mailbox, with the function that handles the queued events.
 type events struct {
 	mailbox.Box
-	takeSteps func() // serves the mailbox on the caller's goroutine
+	takeSteps func() // handles the queued events on the caller's goroutine
 }
 
 // sleeper holds the main loop's state between steps.
@@ -42,7 +42,7 @@ type sleeper struct {
 // mainLoop has the methods that wait for a node's events and take its steps.
 type mainLoop struct{ *node }
 
-// openMailbox decides who takes the steps that no sender takes.
+// openMailbox sets up the mailbox, and chooses the goroutine that handles the events that their senders only queue.
 func (n mainLoop) openMailbox() {
 	n.summons = make(chan struct{}, 1)
 	n.wakeups.signal = func() { n.events.Post(n.wakeups) }
@@ -116,8 +116,8 @@ func (n *node) run() {
 	n.end()
 }
 
-// next waits for work and takes its steps. Other goroutines take steps meanwhile, so it also returns when the role has
-// changed.
+// next waits for events and handles them. Other goroutines may handle events meanwhile, so next also returns when one of
+// them has changed the node's role.
 func (n mainLoop) next() {
 	n.mu.Unlock()
 	n.wait()
@@ -126,7 +126,7 @@ func (n mainLoop) next() {
 }
 
 // wait blocks until the node's own goroutine must serve the mailbox. It also moves a request from the transport's
-// Consumer to the mailbox. The next request stays with the transport until a step has taken that one.
+// Consumer to the mailbox. The next request stays with the transport until a step has handled the previous request.
 func (n mainLoop) wait() {
 	for {
 		select {
@@ -145,7 +145,7 @@ func (n mainLoop) wait() {
 	}
 }
 
-// requestTakenEvent follows a request of the Consumer in the mailbox, and wakes the node's own goroutine.
+// requestTakenEvent is queued behind a request from Transport.Consumer. It wakes the node's goroutine to fetch the next request.
 type requestTakenEvent struct{}
 
 // summon wakes the node's own goroutine. Any goroutine may call it.
@@ -156,11 +156,11 @@ func (s *sleeper) summon() {
 	}
 }
 
-// serveMailbox takes the steps for the queued events. The caller holds n.mu.
+// serveMailbox handles the queued events, each in a step of the main loop. The caller holds n.mu.
 func (n mainLoop) serveMailbox() {
 	for range maxStepsInARow {
 		if n.state == Shutdown {
-			return // end disposes of the other events
+			return // node.end disposes of the remaining events
 		}
 		switch e := n.events.Take().(type) {
 		case nil:
@@ -178,7 +178,7 @@ func (n mainLoop) serveMailbox() {
 	n.events.Leave()
 }
 
-// stepNow takes a step at the present time, and arranges for the next.
+// stepNow handles one event at the current time, and then schedules the main loop's next wake-up.
 func (n mainLoop) stepNow(e any) {
 	now, role := time.Now(), n.state
 	n.busy.Waited(now)

@@ -48,7 +48,7 @@ type autoTransfer struct {
 
 	isChosen  bool // a caller's transfer has made this server the leader, so priorities do not move it
 	electedAt time.Time
-	drainAt   time.Time // the earliest time for the next transfer while the Coordinator drains or the state is withheld
+	drainAt   time.Time // the earliest time for the next transfer while the Coordinator drains, or the FSM is unusable or diverged
 }
 
 const (
@@ -80,7 +80,7 @@ const (
 // check.
 func (o *autoTransfer) deadline() time.Time {
 	switch at, since := o.writer.stallsAt(o.conf()), o.writer.since; {
-	case at.IsZero() || o.transfer != nil || o.group != nil: // groups share one verdict on their disk
+	case at.IsZero() || o.transfer != nil || o.group != nil: // for groups, the Coordinator decides whether the disk stalls
 		return time.Time{}
 	case o.asked.After(since): // the followers were already tested during this write
 		return o.asked.Add(o.asked.Sub(since))
@@ -215,7 +215,7 @@ func (o *autoTransfer) yield() {
 		keepsUp := o.keepsUp(p)
 		isUrgent := o.conf().Coordinator.isWellIntoStall(p.drawbacksAt) && p.progress.Match >= o.commit && p.seemsAlive(o.now, timeout)
 		if space != 0 && !p.watchesDisk {
-			return false // its disk may be just as full
+			return false // the peer's disk may be just as full
 		}
 		isBetter := p.drawbacks < own || o.work.broken || o.isDiverged() && p.drawbacks&DiskFull == 0
 		return p.heartbeatRound > 0 && !p.needsSnapshot && p.state&StateDiverged == 0 && isBetter && (isUrgent || keepsUp)

@@ -74,7 +74,8 @@ func (o *autoTransfer) outranks(p *peer) bool {
 // its election may not be over, and clients have just had one interruption.
 const settleTimeouts = 10
 
-// wantsToBalance reports whether a peer outranks this leader, and neither its election nor an earlier transfer is too recent.
+// wantsToBalance reports whether a peer outranks this leader, and neither this leader's election nor an earlier
+// transfer is too recent.
 func (o *autoTransfer) wantsToBalance() bool {
 	return slices.ContainsFunc(o.peers, o.outranks) &&
 		o.now.Sub(o.electedAt)/settleTimeouts >= o.conf().HeartbeatTimeout && !o.now.Before(o.election.balanceAt)

@@ -28,13 +28,13 @@ import (
 var ErrOldVersion = errors.New("a server is older than the required version")
 
 // versions holds a server's own version and the version that its cluster requires (R42). Only the main loop changes
-// the first three numbers.
+// floor, required and lacked.
 type versions struct {
 	floor    atomic.Uint64 // the lowest Config.Version with which this server may start
 	required atomic.Uint64 // the version that receivers of entries must have; never above floor
 	lacked   atomic.Uint64 // a version that the leader requires, and this server does not have
 
-	own       uint64        // the announced version: Config.Version, or 0 if the StableStore would forget the floor
+	own       uint64        // the announced version: Config.Version, or 0 if the StableStore cannot store floor
 	satisfied atomic.Uint64 // the highest version for which RequireVersion has succeeded here
 }
 
@@ -59,7 +59,7 @@ func readVersions(s StableStore, conf *Config) (floor, required uint64, err erro
 	return floor, binary.BigEndian.Uint64(value[8:]), nil
 }
 
-// load reads the stored versions at the start.
+// load reads, at startup, the lowest version that this server may run and the version that its cluster requires.
 func (v *versions) load(e *environment) error {
 	floor, required, err := readVersions(e.stable, e.conf())
 	if err != nil || e.conf().Version == 0 {
@@ -76,8 +76,8 @@ func (v *versions) load(e *environment) error {
 	return err
 }
 
-// raise queues the write of a higher floor or required version. This server's own version must be at least as high
-// as both.
+// raise queues a write that raises the required version, or floor, the lowest version with which this server may start.
+// This server's own version must be at least as high as both.
 func (v *versions) raise(w *writer, floor, required uint64) {
 	required = max(required, v.required.Load())
 	floor = max(floor, required, v.floor.Load())
@@ -105,8 +105,8 @@ func (v *versions) hear(n *node, proposed, required uint64) error {
 	return nil
 }
 
-// explainWait adds to the error of a wait for the FSM that this server gets no entries, if it is older than the required
-// version.
+// explainWait extends err, from a failed wait for the FSM, if this server is older than the cluster's required version.
+// The added text says that the server gets no entries.
 func (v *versions) explainWait(self ServerID, err error) error {
 	if required := v.lacked.Load(); err != nil && err != ErrRaftShutdown && required > 0 {
 		return fmt.Errorf("%w: this server gets no entries until it is upgraded: %v", err, errTooOld(self, v.own, required))
@@ -163,7 +163,7 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if err == nil && len(r.status().latest.config.Servers) > 1 { // on a single server, a further entry could prevent a merge (R24)
+	if err == nil && len(r.status().latest.config.Servers) > 1 { // a further entry could keep a single server from merging into another cluster (R24)
 		if _, err = r.appendNoop(ctx, nil); err != nil {
 			return fmt.Errorf("%w: %v", errNotCommitted, err)
 		}
@@ -183,7 +183,7 @@ type versionCall struct {
 	version uint64
 	result  chan error // capacity 1
 
-	round     uint64    // the first round of heartbeats of the current step; 0 before the first
+	round     uint64    // the first heartbeat round of the current step of R42; 0 until a round has begun
 	deadline  time.Time // when a member that has not answered that round counts as silent
 	isStoring bool      // all members have announced the version, and are now storing it
 }
@@ -193,7 +193,7 @@ func (c *versionCall) respond(err error) { c.result <- err }
 // versionGate holds a leader's calls of RequireVersion, which run one at a time.
 type versionGate struct{ calls []*versionCall }
 
-// proposed returns the version that the members are to store as their floor, or 0.
+// proposed returns the version that the members are to store as the lowest with which they may start, or 0.
 func (g *versionGate) proposed() uint64 {
 	if len(g.calls) == 0 || !g.calls[0].isStoring {
 		return 0
@@ -218,7 +218,7 @@ func (g *versionGate) end() {
 	}
 }
 
-// advance takes the next step if the members' answers allow it, and reports whether the call is over.
+// advance takes the next step of RequireVersion (R42) if the members' answers allow it, and reports whether the call is over.
 func (c *versionCall) advance(l *leadership) (isOver bool) {
 	v := &l.versions
 	switch {
@@ -262,8 +262,8 @@ func (c *versionCall) beginRound(l *leadership) {
 	l.sendHeartbeats()
 }
 
-// poll reports whether all members have announced the version in the present step. The error names those that are too
-// old or silent.
+// poll reports whether all members have announced the version in the current step of R42. The error names the members
+// that are too old or silent.
 func (c *versionCall) poll(l *leadership) (isComplete bool, err error) {
 	var objections []string
 	if own := l.versions.own; own < c.version {
@@ -297,9 +297,9 @@ type announcedVersion struct {
 
 var unannounced announcedVersion
 
-// checkJoinerVersion returns an error if the cluster has a required version, and the server that is to be added does
-// not show that it has that version. Without forwarding the question cannot be asked, and an old server is added but
-// gets no entries. The result is the version that the server has shown, for [versions.checkStillJoins].
+// checkJoinerVersion returns an error if the cluster has a required version, and the server that is to be added does not
+// show that it has that version. Without WithForwarding the leader cannot ask for the version, and an old server is added
+// but gets no entries. The result is the version that the server has shown, for [versions.checkStillJoins].
 func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address ServerAddress) (shown uint64, err error) {
 	floor, st := s.versions.floor.Load(), s.status()
 	if s.forwarder == nil {
@@ -320,7 +320,8 @@ func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address Se
 	}
 }
 
-// checkStillJoins returns an error if a call that adds a server has waited while a higher version came to be required.
+// checkStillJoins returns an error if a call that adds a server was still waiting when the cluster began to require a
+// higher version.
 func (v *versions) checkStillJoins(id ServerID, shown uint64, latest Configuration) error {
 	if _, isMember := latest.find(id); isMember || shown >= v.floor.Load() {
 		return nil

@@ -44,7 +44,7 @@ func (w *wakeup) next() interface{} {
 // are merged until the main loop collects them.
 type wakeups struct {
 	given  atomic.Uint32
-	signal func() // is called for the first of the pending reasons; nil if tests step the node by hand
+	signal func() // called when a wake-up arrives while none is pending; nil if tests step the node by hand
 }
 
 func (w *wakeups) give(reason wakeup) {

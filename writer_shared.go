@@ -6,24 +6,24 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// sharedLog is a group's part of a host's shared log; see internal/sharedlog.
+// sharedLog is one Raft group's part of the log that all groups of a host share; see internal/sharedlog.
 type sharedLog interface {
 	BeginStoreLogs(logs []*Log, commit uint64, then func(error)) (isBegun bool)
 }
 
-// batchBeginner writes batches that have only entries to a host's shared log. Its flusher reports the result, so a thousand
-// busy groups need no thousand goroutines that wait for it.
+// batchBeginner starts asynchronous writes to a host's shared log, for batches that contain only entries. The log's flusher
+// goroutine reports each result by a callback, so a busy group needs no goroutine of its own to wait for the disk.
 type batchBeginner struct {
 	node *shared
 	log  sharedLog
-	then func(error) // the method end, which is stored because each method value is allocated
+	then func(error) // the callback batchBeginner.end, kept here to avoid an allocation per write
 
-	// The write that has been begun.
+	// The write in progress, and when it began.
 	batch *batch
 	since time.Time
 }
 
-// newBatchBeginner returns nil unless the node's LogStore is a shared log, and no wrapper of one.
+// newBatchBeginner returns nil unless the node's LogStore is itself a shared log. A wrapper around a shared log does not count.
 func newBatchBeginner(node *shared) *batchBeginner {
 	b := &batchBeginner{node: node}
 	b.then = b.end
@@ -34,7 +34,7 @@ func newBatchBeginner(node *shared) *batchBeginner {
 	return b
 }
 
-// begin reports whether it has begun to write the writer's batch in flight.
+// begin tries to start an asynchronous write of w.inFlightBatch, and reports whether the write has started.
 func (bb *batchBeginner) begin(w *writer) bool {
 	b := w.inFlightBatch
 	if bb == nil || b.urgent() || b.reset != nil || b.truncate > 0 || b.probe != nil {
@@ -50,7 +50,7 @@ func (bb *batchBeginner) begin(w *writer) bool {
 	return isBegun
 }
 
-// end reports the result of the write. The flusher of all groups calls it.
+// end passes the result of the write to the main loop. It runs on the shared log's flusher goroutine, which serves all groups.
 func (bb *batchBeginner) end(err error) {
 	defer bb.node.workers.Done()
 	b := bb.batch
