@@ -19,7 +19,7 @@ import (
 // patience is how long one seed may take, in real time, before it counts as hung.
 const patience = 10 * time.Minute
 
-// resultPrefix marks the lines of a player's output that are results.
+// resultPrefix starts each line of a child process's output that holds the result of a seed.
 const resultPrefix = "RESULT "
 
 // player is a child process that runs one seed after the other.
@@ -72,7 +72,7 @@ func (p *player) start() (err error) {
 	return nil
 }
 
-// result reads the next result line. All other output of the process is collected in said.
+// result reads the next result line from the child process. All other output is collected in p.said.
 func (p *player) result() (o outcome, err error) {
 	for {
 		line, err := p.output.ReadString('\n')

@@ -112,7 +112,7 @@ func playAll(t *testing.T, kind, dir string, isEnough func(*total) bool, tell fu
 	}
 }
 
-// work plays seeds in a process of its own.
+// work starts a child process and runs seeds in it. take supplies the seeds, and done receives each outcome.
 func work(kind string, take func() (uint64, bool), done func(outcome)) {
 	p := &player{command: func() *exec.Cmd {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestPlayer$", "-test.timeout=0", "-player", "-kind="+kind,
@@ -121,7 +121,7 @@ func work(kind string, take func() (uint64, bool), done func(outcome)) {
 		// lock contention.
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 		if kind != "" {
-			cmd.Env = append(cmd.Env, "GOGC=800") // a history has a small heap, so the default would collect too often
+			cmd.Env = append(cmd.Env, "GOGC=800") // a history uses little memory, so the default GOGC would collect garbage too often
 		}
 		return cmd
 	}}

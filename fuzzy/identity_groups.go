@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file simulates a group that is deleted and founded again under the same name, while
-// some hosts keep their old replicas.
+// This file simulates a Raft group that is deleted and created again under the same name, while some hosts
+// keep their replicas of the deleted group.
 
 const (
 	groupFounded  event = "founding of a group"
@@ -24,10 +24,10 @@ const (
 
 var groupEvents = []event{groupFounded, minorityStays, majorityStays, leaderStays, rejoined, staleJoined, idled, crashed, restarted, isolated, healed, acknowledgedWrite}
 
-// namesakes is a history of successive groups that have the same name.
+// namesakes is a test scenario in which Raft groups with the same name are created and deleted, one after the other.
 type namesakes struct {
 	*fleet
-	lineages []*lineage // the last one is in use, and the others are deleted
+	lineages []*lineage // the groups so far; the last is in use, and the others are deleted
 }
 
 func playGroups(h *history) {
@@ -71,8 +71,8 @@ func (n *namesakes) settleCurrent() bool {
 	return !n.hasFailed() && n.settle(running(hosts))
 }
 
-// found founds the group on the first three hosts that have no replica. The new group
-// therefore reuses hosts of the deleted one.
+// found creates a new group on the first three hosts that have no replica. The new group therefore reuses
+// hosts of the deleted group.
 func (n *namesakes) found() {
 	l := &lineage{name: fmt.Sprint("g", len(n.lineages)+1)}
 	n.lineages = append(n.lineages, l)
@@ -106,8 +106,9 @@ func (n *namesakes) delete() {
 	}
 }
 
-// rejoin replaces a member's replica by an empty one, which joins the group. The history waits until the member votes
-// again: a replica without an ID would also join a successor of the group.
+// rejoin replaces a member's replica by an empty replica, which joins the group. rejoin waits until the
+// member is a voter again, because a replica without a cluster ID could also join a later group of the same
+// name.
 func (n *namesakes) rejoin() {
 	if !n.settleCurrent() {
 		return
@@ -137,8 +138,8 @@ func (n *namesakes) joinWithOldReplica() {
 	n.open(h, h.stored, h.process.Join, addresses(n.hostsOf(n.current()))...)
 }
 
-// work writes to every group, including the deleted ones. The last replica of a deleted group
-// must not commit, because it could do so only with votes from another group of that name.
+// work writes to every group, including the deleted groups. If a deleted group has only one replica left,
+// that replica must not commit: it could do so only with votes from another group of the same name.
 func (n *namesakes) work() {
 	for _, l := range n.lineages {
 		hosts := n.hostsOf(l)
@@ -161,8 +162,9 @@ func (n *namesakes) idle() {
 	time.Sleep(3 * electionTimeout)
 }
 
-// checkDeleted checks the replicas that have missed a deletion: a majority continues as a
-// group, and a minority has no leader. No two groups may have the same cluster ID.
+// checkDeleted checks the replicas that remain of deleted groups. If they are a majority of their group,
+// the group must keep working. Otherwise they must have no leader. No two groups may have the same cluster
+// ID.
 func (n *namesakes) checkDeleted() {
 	var ids []raft.ClusterID
 	for _, l := range n.lineages {

@@ -15,14 +15,14 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// This file has the common parts of the short histories that test the cluster ID and restores:
-// it takes their random steps, and records what happens.
+// This file has the code shared by the histories, which are short random scenarios that test the cluster ID
+// and restores. The code runs a history's random steps, and records what happens.
 
 const (
 	// electionTimeout is also the heartbeat timeout and the lease of every server in a history.
 	electionTimeout = time.Second
 
-	// settleTimeout is how long a cluster without faults may take to reach a state.
+	// settleTimeout is how long a cluster without faults may take to reach the state that a test waits for.
 	settleTimeout = 90 * electionTimeout
 )
 
@@ -36,15 +36,15 @@ const (
 	failedCall     = "a call has failed"
 )
 
-// event is a kind of occurrence in a history, such as a crash. A run fails unless every event
-// of its historyKind has occurred.
+// event is something that can happen in a history, such as a crash. A test run fails unless every event
+// that its historyKind lists has occurred.
 type event string
 
 // historyKind is a family of histories, one for each seed.
 type historyKind struct {
 	play   func(t *testing.T, seed uint64, set historySettings) outcome
 	events []event
-	cost   int // relative to the cheapest kind; a run divides its number of histories by it
+	cost   int // run time relative to the cheapest kind; the number of histories to run is divided by cost
 }
 
 var historyKinds = map[string]historyKind{
@@ -61,7 +61,7 @@ type sabotage int
 const (
 	noSabotage sabotage = iota
 	withoutIDs          // every server has ClusterIDDisabled
-	mutatedIDs          // a restart changes the ID on a server's disk
+	mutatedIDs          // a restart changes the cluster ID on a server's disk
 )
 
 // historySettings are the options that the seed does not determine. The zero value is valid.
@@ -70,11 +70,11 @@ type historySettings struct {
 	logger   hclog.Logger // receives the servers' logs
 }
 
-// history is the run of one seed. One goroutine takes its steps, and any goroutine may record
-// events and failures.
+// history is one run of a random scenario, with one seed. A single goroutine runs the scenario's steps, and
+// any goroutine may record events and failures.
 type history struct {
 	historySettings
-	rng   *rand.Rand // for the goroutine that takes the steps
+	rng   *rand.Rand // used only by the goroutine that runs the steps
 	began time.Time
 	calls sync.WaitGroup // the calls that run concurrently with the steps
 
@@ -90,8 +90,8 @@ func playHistory(t *testing.T, kind string, seed uint64, set historySettings) ou
 	return historyKinds[kind].play(t, seed, set)
 }
 
-// inBubble turns a function that takes a history's steps into one that runs a seed in virtual
-// time.
+// inBubble wraps play, which runs a history's steps, in a function that runs one seed in a synctest bubble
+// (in virtual time).
 func inBubble(play func(*history)) func(*testing.T, uint64, historySettings) outcome {
 	return func(t *testing.T, seed uint64, set historySettings) outcome { return playSteps(t, play, seed, set) }
 }
@@ -114,7 +114,7 @@ func playSteps(t *testing.T, play func(*history), seed uint64, set historySettin
 	return o
 }
 
-// configure gives a server the settings of all histories.
+// configure applies the settings that the servers of all histories share.
 func (h *history) configure(conf *raft.Config) {
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = electionTimeout, electionTimeout, electionTimeout
 	conf.TrailingLogs, conf.ShutdownOnRemove, conf.NoLegacyTelemetry = 1, false, true
@@ -128,15 +128,14 @@ func (h *history) tell(format string, args ...any) {
 	fmt.Fprintf(&h.story, "%8.3f %s\n", time.Since(h.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// count counts an event that is too frequent for the story.
+// count counts an event without adding it to the trace. It is for events that are too frequent to print.
 func (h *history) count(e event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.events[e]++
 }
 
-// note counts an event and adds it to the story, with the servers or clusters that it
-// concerns.
+// note counts an event and adds it to the trace. subjects are the servers or clusters that the event concerns.
 func (h *history) note(e event, subjects ...any) {
 	h.count(e)
 	h.tell("%s: %v", e, subjects)
@@ -156,7 +155,7 @@ func (h *history) fail(property, format string, args ...any) {
 	}
 }
 
-// succeeds reports whether a call that must work has returned no error, and otherwise fails the history.
+// succeeds reports whether err, the result of a call that must work, is nil. If it is not, the history fails.
 func (h *history) succeeds(err error, call string, subject any) bool {
 	if err != nil {
 		h.fail(failedCall, "%s of %v: %v", call, subject, err)
@@ -188,8 +187,8 @@ func (h *history) await(obstacle func() error) bool {
 // pauses are the times between two steps: none, part of a round trip, a few round trips, and an election.
 var pauses = []time.Duration{0, 3 * time.Millisecond, 30 * time.Millisecond, electionTimeout / 3, 2 * electionTimeout}
 
-// takeSteps takes n random steps, and stops early if the history fails. After each step it
-// calls between and then pauses.
+// takeSteps runs n steps, each chosen at random from steps, and stops early if the history fails. After
+// each step it calls the function between, and then pauses.
 func (h *history) takeSteps(n int, between func(), steps ...func()) {
 	for ; n > 0 && !h.hasFailed(); n-- {
 		pick(h, steps)()

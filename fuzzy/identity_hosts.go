@@ -67,8 +67,8 @@ func (f *fleet) start(h *host) {
 	}
 }
 
-// open starts a host's replica of a group by calling Host.Open or Host.Join. Open needs a list
-// of servers only to found the group.
+// open starts a host's replica of the group l. how is Host.Open or Host.Join. Host.Open needs the list of
+// servers only when it creates the group.
 func (f *fleet) open(h *host, l *lineage, how func(string, raft.FSM, ...string) (*raftnode.Node, error), list ...string) {
 	fsm := new(rafttest.MockFSM)
 	node, err := how(groupName, fsm, list...)
@@ -121,7 +121,7 @@ func (f *fleet) hostsOf(l *lineage) []*host {
 	return filter(f.hosts, func(h *host) bool { return h.stored == l })
 }
 
-// running returns the replicas that run on some hosts.
+// running returns the replicas that are running on the given hosts.
 func running(hosts []*host) (up []*replica) {
 	for _, h := range hosts {
 		if h.run != nil {
@@ -138,7 +138,7 @@ func addresses(hosts []*host) (all []string) {
 	return all
 }
 
-// repair starts and connects some hosts.
+// repair starts those of the given hosts that are down, and reconnects them all to the network.
 func (f *fleet) repair(hosts []*host) {
 	for _, h := range hosts {
 		f.start(h)

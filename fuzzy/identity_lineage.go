@@ -15,11 +15,11 @@ import (
 
 const acknowledgedWrite event = "acknowledged write"
 
-// lineage is the true identity of a cluster, whatever cluster ID its servers have. Each
-// founding and each recovery begins a new lineage.
+// lineage identifies a cluster for the test's checks, independently of the cluster ID that its servers
+// have. Creating a cluster or recovering one with RecoverCluster begins a new lineage.
 type lineage struct {
 	name     string
-	parent   *lineage // the cluster that this one was recovered from; nil if it was newly founded
+	parent   *lineage // the cluster that this cluster was recovered from; nil if it was newly created
 	forkedAt int      // the number of the last command before the recovery
 	kept     [][]byte // the commands that must never be lost; guarded by history.mu
 }
@@ -53,7 +53,7 @@ func (h *history) fork(survivor *replica) *lineage {
 	return &lineage{name: survivor.lineage.name + "'", parent: survivor.lineage, forkedAt: h.commands, kept: survivor.fsm.Logs()}
 }
 
-// write proposes a new command through a replica, which need not lead.
+// write proposes a new command through a replica, which need not be the leader.
 func (h *history) write(r *replica) error {
 	h.mu.Lock()
 	h.commands++
@@ -71,8 +71,8 @@ func (h *history) write(r *replica) error {
 	return nil
 }
 
-// writeBeside starts a background write through a random one of the replicas, if there is any.
-// The write may fail.
+// writeBeside starts a write in the background, through a replica chosen at random. It does nothing if
+// replicas is empty. The write may fail.
 func (h *history) writeBeside(replicas []*replica) {
 	if len(replicas) > 0 {
 		r := pick(h, replicas)
@@ -112,7 +112,8 @@ func (h *history) settle(replicas []*replica) bool {
 	return !h.hasFailed()
 }
 
-// disagreement returns an error unless the replicas have the same commands and the same ID, and have applied their logs.
+// disagreement returns an error unless the replicas have the same commands and the same cluster ID, and
+// have applied their whole logs.
 func (h *history) disagreement(replicas []*replica) error {
 	first := replicas[0]
 	id, commands := first.Status().Cluster, first.fsm.Logs()
@@ -127,7 +128,7 @@ func (h *history) disagreement(replicas []*replica) error {
 	return nil
 }
 
-// leaderAmong returns the replica that leads the highest term, or nil if none leads.
+// leaderAmong returns the replica that is the leader in the highest term, or nil if no replica is a leader.
 func leaderAmong(replicas []*replica) (leader *replica) {
 	for _, r := range replicas {
 		if r.State() == raft.Leader && (leader == nil || r.CurrentTerm() > leader.CurrentTerm()) {

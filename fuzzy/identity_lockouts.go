@@ -9,28 +9,28 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// This file checks that the members of one cluster do not refuse each other. One lock-out is
-// tolerated: the holders of a cluster ID have become a minority under an older version, and a
-// leader draws a new ID while all of them are silent or removed.
+// This file checks that the members of one cluster do not refuse each other because of the cluster ID. One
+// such lock-out is tolerated: while an older version ran, the servers that store the cluster ID became a
+// minority, and a leader then generated a new cluster ID while all of those servers were silent or removed.
 
 const (
 	abandonedID event = "excepted: new ID while all holders of the old one are away"
 	lockedOut   event = "excepted: lock-out, ended by ClusterIDDisabled"
 )
 
-// leadersPatience is how long a leader waits for a silent member before it draws an ID.
+// leadersPatience is how long a leader waits for a silent member before it generates a new, random cluster ID.
 const leadersPatience = 10 * electionTimeout
 
-// lockOuts implements judge for a history with one cluster.
+// lockOuts checks that the servers of a single cluster do not refuse each other's requests. It implements judge.
 type lockOuts struct {
 	*history
 
 	mu        sync.Mutex
 	drives    map[raft.ServerID]*drive // each server's disk at its last request
 	heard     map[contact]time.Time    // when each follower last acknowledged each leader
-	seen      map[clusterid.ID]bool    // the IDs that requests have carried
-	abandoned map[clusterid.ID]bool    // the IDs whose holders may be locked out
-	wasMixed  bool                     // a server has run an older version, or has dropped the field
+	seen      map[clusterid.ID]bool    // the cluster IDs that requests have carried
+	abandoned map[clusterid.ID]bool    // replaced cluster IDs; a server that still has such an ID may be refused
+	wasMixed  bool                     // a server has run an older version, or its transport has dropped the field Cluster
 	isPending bool                     // a tolerated refusal has happened since the last call of take
 }
 
@@ -46,8 +46,8 @@ func newLockOuts(h *history) *lockOuts {
 	}
 }
 
-// admits lets every request pass. When a request carries a new cluster ID, admits notes which
-// older IDs the leader could not have known.
+// admits lets every request pass. When a request carries a new cluster ID, admits marks as abandoned each
+// older cluster ID that the sending leader could not have learned.
 func (l *lockOuts) admits(c *call) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -68,8 +68,8 @@ func (l *lockOuts) admits(c *call) bool {
 	return true
 }
 
-// stillBinds reports whether any server is still bound to an ID. A binding lapses once an
-// older version has begun a new term on that server's disk.
+// stillBinds reports whether any server is still bound to the cluster ID id, and so refuses other cluster
+// IDs. A server is no longer bound once an older version has stored a new term on its disk.
 func (l *lockOuts) stillBinds(id clusterid.ID) bool {
 	for _, d := range l.drives {
 		term, _ := d.store.GetUint64([]byte("CurrentTerm")) // an error means that the key is missing
@@ -80,8 +80,9 @@ func (l *lockOuts) stillBinds(id clusterid.ID) bool {
 	return false
 }
 
-// isOutOfReach reports whether a leader cannot learn an ID: the ID's holders are no majority
-// of the voters, and each of them is removed or has been silent for leadersPatience.
+// isOutOfReach reports whether a leader cannot learn the cluster ID id. That is so if the servers that
+// store id are not a majority of the voters, and each of them is removed or has been silent for
+// leadersPatience.
 func (l *lockOuts) isOutOfReach(id clusterid.ID, leader *transport) bool {
 	r := leader.owner.Load()
 	if r == nil || r.State() != raft.Leader {
@@ -120,7 +121,7 @@ func (l *lockOuts) answered(c *call) {
 	l.fail(refusedMember, "%T of %s (tag %x) to %s (tag %x): %v", c.request, c.from, sender, c.to, receiver, c.err)
 }
 
-// take reports whether a tolerated lock-out has happened since the last call.
+// take reports whether a member was refused, in the one case that is tolerated, since the last call of take.
 func (l *lockOuts) take() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -27,10 +27,10 @@ const (
 
 var memberEvents = append([]event{upgraded, downgraded, fieldDropped, removed, demoted, added, newServer, newDisk, dwindled, waited, abandonedID, lockedOut}, serverEvents...)
 
-// maxServers bounds the servers of a history, removed ones included.
+// maxServers is the maximum number of servers in a history, including removed servers.
 const maxServers = 7
 
-// members is a history of one cluster.
+// members is a test scenario with one cluster, whose members and software versions change.
 type members struct {
 	*site
 	lineage  *lineage
@@ -69,7 +69,8 @@ func playMembers(h *history) {
 	}
 }
 
-// foundMixed founds the cluster with random versions, mostly the same. It usually waits for the first write.
+// foundMixed creates the cluster. Most servers run the same randomly chosen software version, and the
+// others each get their own random version. foundMixed usually waits until a first write succeeds.
 func (m *members) foundMixed(size int) {
 	common := m.drawVersion()
 	m.found(m.lineage, size, func() version {
@@ -90,7 +91,7 @@ func (m *members) drawVersion() version {
 	})
 }
 
-// run restarts a server with a version.
+// run restarts srv with the software version v.
 func (m *members) run(srv *server, v version) {
 	e := restarted
 	switch {
@@ -126,9 +127,9 @@ func (m *members) wait() {
 	}
 }
 
-// dwindle runs the sequence that is most likely to lose a cluster ID, and that random steps
-// rarely produce. Under an older version all members but one are replaced, and the new members
-// are upgraded first. The last holder of the ID is down, or runs the older version too, or
+// dwindle runs the sequence of steps that is most likely to lose a cluster ID, and that random steps rarely
+// produce. While an older version runs, all members but one are replaced. The new members are then upgraded
+// first. The one remaining server that stores the cluster ID is down, or also runs the older version, or
 // returns at a random moment.
 func (m *members) dwindle() {
 	keeper := pick(m.history, m.servers)
@@ -164,7 +165,8 @@ func (m *members) dwindle() {
 	}
 }
 
-// leader waits for about one election. It returns the leader and its voters, or nil.
+// leader waits for a leader, for about as long as an election takes. It returns the leader and the voters
+// in the leader's configuration, or nil if there is no leader.
 func (m *members) leader() (leader *replica, voters []raft.ServerID) {
 	for range 10 {
 		if leader = leaderAmong(replicas(m.servers)); leader != nil {
@@ -175,7 +177,7 @@ func (m *members) leader() (leader *replica, voters []raft.ServerID) {
 	return nil, nil
 }
 
-// change notes a membership change if it succeeds.
+// change waits for the membership change f, and records the event e if the change succeeds.
 func (m *members) change(e event, srv *server, f raft.Future) {
 	if err := f.Error(); err != nil {
 		m.tell("%s of %s has failed: %v", e, srv, err)
@@ -184,8 +186,8 @@ func (m *members) change(e event, srv *server, f raft.Future) {
 	m.note(e, srv)
 }
 
-// remove demotes or removes a server, but leaves at least two voters. It does nothing while a
-// voter has an empty disk, because the remaining voters might be no majority.
+// remove demotes or removes a server, but leaves at least two voters. It does nothing while a voter has an
+// empty disk, because the voters that have data might then not be a majority.
 func (m *members) remove(srv *server) {
 	switch leader, voters := m.leader(); {
 	case len(voters) < 3:
@@ -211,9 +213,9 @@ func (m *members) addVoter() {
 	}
 }
 
-// renew brings an empty disk into the cluster. With JoinCluster, it replaces the disk of srv if
-// the other voters can do without srv. Otherwise it adds a new server, because a former voter on
-// an empty disk could vote twice.
+// renew brings a server with an empty disk into the cluster. If srv uses JoinCluster, renew replaces the
+// disk of srv, provided that the other voters can do without srv. If srv was bootstrapped, renew adds a new
+// server instead, because a former voter on an empty disk could vote twice.
 func (m *members) renew(srv *server) {
 	switch leader, voters := m.leader(); {
 	case leader == nil:
@@ -232,7 +234,7 @@ func (m *members) renew(srv *server) {
 	}
 }
 
-// areCurrent reports whether the leader has committed its configuration, and all voters have that on their disks.
+// areCurrent reports whether the leader has committed its configuration, and all voters have stored that configuration.
 func (m *members) areCurrent(leader *replica, voters []raft.ServerID) bool {
 	if leader.Barrier(electionTimeout).Error() != nil || !slices.Equal(voters, votersOf(leader.Raft)) {
 		return false

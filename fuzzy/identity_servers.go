@@ -12,7 +12,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file starts, crashes and disconnects the single servers of a history, on the disks and network of rafttest.
+// This file starts, crashes and disconnects the servers of a history. They are standalone servers, not
+// hosts of many groups, and use the simulated disks and network of rafttest.
 
 const (
 	bootstrapped  event = "founding by BootstrapCluster"
@@ -35,7 +36,7 @@ type site struct {
 	disks   int      // the number of disks so far
 	routes  sync.Map // from a raft.ServerAddress to the *transport that the address leads to
 
-	// judge decides on the requests between the servers. It is set before the first server starts.
+	// judge sees every request between the servers, and may block it. It must be set before the first server starts.
 	judge judge
 
 	// equip returns the FSM and the snapshot store for a run of a server, and may change its settings.
@@ -50,13 +51,13 @@ type place struct {
 
 // version is the software that a server runs.
 type version struct {
-	isOld          bool // its StableStore refuses the key of the cluster ID
-	dropsRequests  bool // its transport drops the field Cluster in the requests from and to it
+	isOld          bool // acts like a version without cluster IDs: the StableStore refuses the cluster ID's key
+	dropsRequests  bool // the transport drops the field Cluster from the requests that the server sends or receives
 	dropsResponses bool
 	isIDDisabled   bool
 }
 
-// server is a server ID with its data.
+// server is one server of a history: its server ID, its disk and, once started, its Raft node.
 type server struct {
 	id raft.ServerID
 	*drive
@@ -69,12 +70,12 @@ type server struct {
 
 // drive is a disk with the data of one cluster.
 type drive struct {
-	name    string // also the Network address, so that a request reaches only this disk
+	name    string // also the server's address on the rafttest.Network, so a request reaches only the server on this disk
 	lineage *lineage
 	disk    *rafttest.Disk
 	store   *raft.InmemStore // the durable content
 	snaps   *raft.InmemSnapshotStore
-	isBound atomic.Bool // a cluster ID is durably stored, and must keep other clusters out
+	isBound atomic.Bool // a cluster ID is durably stored, so the server must refuse other clusters
 }
 
 func (d *drive) String() string { return d.name }
@@ -105,7 +106,7 @@ func mockService(srv *server, _ *raft.Config) (raft.FSM, recorder, raft.Snapshot
 	return fsm, fsm, srv.disk.SnapshotStore()
 }
 
-// driveOn returns a disk of a server of a cluster, with the given content.
+// driveOn returns a disk for the server id of the cluster l. The disk holds store and snaps.
 func (s *site) driveOn(l *lineage, id raft.ServerID, store *raft.InmemStore, snaps *raft.InmemSnapshotStore) *drive {
 	s.disks++
 	d := &drive{name: fmt.Sprintf("%s/%s#%d", l, id, s.disks), lineage: l, store: store, snaps: snaps}
@@ -177,7 +178,7 @@ func (s *site) start(srv *server) {
 	}
 }
 
-// stop cuts a server's power, if it runs.
+// stop simulates a power failure on a server, if the server is running.
 func (s *site) stop(srv *server) {
 	if !srv.isUp {
 		return
@@ -215,7 +216,7 @@ func replicas(servers []*server) (up []*replica) {
 	return up
 }
 
-// victim returns a random server. A leader is more likely than another.
+// victim returns a random server. A leader is more likely to be chosen than any other server.
 func (s *site) victim() *server {
 	leaders := filter(s.servers, func(srv *server) bool { return srv.isUp && srv.run.State() == raft.Leader })
 	return pick(s.history, append(leaders, s.servers...))

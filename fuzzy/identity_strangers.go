@@ -28,11 +28,11 @@ var strangerEvents = append([]event{
 	crossed, swapped, recoveredInLog, recoveredWithFSM, refusedEntries, refusedVote, refusedForward, refusedFormer,
 }, serverEvents...)
 
-// strangers is a history of several clusters on one network.
+// strangers is a test scenario with several clusters on one network.
 type strangers struct {
 	*site
 	lineages []*lineage
-	swapID   raft.ServerID // only servers with this ID swap disks: if all moved, a cluster could not find its members
+	swapID   raft.ServerID // only servers with this server ID swap disks; if all did, a cluster could not find its members
 	swapped  []*server     // the two servers that are in each other's place, if any
 }
 
@@ -107,8 +107,8 @@ func (s *strangers) settleAll() bool {
 	return true
 }
 
-// cross routes a server's address to the server with the same ID in another cluster, until the
-// first server restarts. Half of the time the reverse route is set too.
+// cross routes a server's address to the server with the same server ID in another cluster, until the
+// address's real owner restarts. Half of the time the other server's address is misrouted in the same way.
 func (s *strangers) cross() {
 	a := s.victim()
 	namesakes := filter(s.servers, func(b *server) bool { return b.id == a.id && b != a })
@@ -124,8 +124,7 @@ func (s *strangers) cross() {
 	}
 }
 
-// swap boots two servers with the same ID from each other's disks, or undoes the previous
-// swap.
+// swap restarts two servers that have the same server ID on each other's disks, or undoes the previous swap.
 func (s *strangers) swap() {
 	if s.swapped != nil {
 		s.unswap()
@@ -156,9 +155,10 @@ func (s *strangers) changePlaces(a, b *server) {
 	s.start(b)
 }
 
-// recover makes one server the only member of its cluster, and starts empty servers with the IDs of the two others.
-// After a recovery without an FSM the old servers come back, and go on as a cluster of their own. A recovery with an FSM
-// keeps the ID, so the old servers must not come back.
+// recover uses RecoverCluster to make one server the only member of its cluster, and starts empty servers
+// with the server IDs of the two other members. After a recovery without an FSM, the two old servers may
+// come back and continue as a separate cluster. A recovery with an FSM keeps the cluster ID, so the old
+// servers must then not come back.
 func (s *strangers) recover() {
 	survivor := s.victim()
 	old := survivor.lineage
@@ -201,10 +201,9 @@ func (s *strangers) recover() {
 	}
 }
 
-// admits blocks the requests between clusters that the cluster ID cannot stop, because one
-// side is not yet bound to an ID. Such a server would ask any cluster to admit it, and would
-// answer any server's requests. Unless it was started with JoinCluster, it would also follow
-// any leader.
+// admits blocks a request between two clusters if the cluster ID cannot stop it, because the sender or the
+// receiver is not yet bound to a cluster ID. An unbound server would ask any cluster to admit it, and would
+// answer any server's requests. Unless it was started with JoinCluster, it would also follow any leader.
 func (s *strangers) admits(c *call) bool {
 	from, to := c.from.drive, c.to.drive
 	_, isForwarded := c.request.(*raft.ForwardRequest)

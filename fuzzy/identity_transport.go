@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// This file has the transport of a history's servers. It lets an address lead to any server, can drop the field Cluster,
-// and shows each call to the history's judge.
+// This file has the transport of a history's servers. The transport can route an address to any server, and
+// can drop the field Cluster from messages. It passes each call to a judge, which checks the call and may
+// block it.
 
 // judge watches the calls between servers. Its methods run on the servers' goroutines.
 type judge interface {
@@ -43,7 +44,7 @@ func (c *call) isAccepted() bool {
 		return resp.Success
 	case *raft.RequestVoteResponse:
 		return resp.Granted
-	case *raft.RequestPreVoteResponse: // the probe of AddServer has no ID and proposes no term, so its answer is no vote
+	case *raft.RequestPreVoteResponse: // AddServer's probe has no cluster ID and proposes no new term, so granting it is not a vote
 		req := c.request.(*raft.RequestPreVoteRequest)
 		return resp.Granted && req.Term != req.LastLogTerm
 	case *raft.ForwardResponse: // a server reveals its identity to any caller
@@ -78,7 +79,7 @@ type endpoint interface {
 	raft.WithClose
 }
 
-// transport connects one run of a server.
+// transport is the transport of one server, from the server's start until it stops.
 type transport struct {
 	endpoint
 	site  *site
@@ -89,7 +90,7 @@ type transport struct {
 	owner atomic.Pointer[raft.Raft] // nil while the server starts
 }
 
-// connect returns a new transport for a server, and lets the server's address lead to it.
+// connect returns a new transport for a server, and routes the server's address to that transport.
 func (s *site) connect(srv *server) *transport {
 	t := &transport{
 		endpoint: s.network.Join(raft.ServerAddress(srv.name)).(endpoint),
@@ -113,8 +114,8 @@ func (t *transport) resolve(addr raft.ServerAddress) *transport {
 // nowhere is an address of the rafttest.Network at which no server listens.
 const nowhere raft.ServerAddress = "nowhere"
 
-// exchange shows a call to the judge and makes it through send, which is given the receiver's
-// address on the Network.
+// exchange passes a request to the judge, and sends it by calling send. send is given the receiver's
+// address on the rafttest.Network.
 func exchange[Request any](t *transport, addr raft.ServerAddress, req *Request, resp any, send func(raft.ServerAddress, *Request) error) error {
 	c := &call{from: t, to: t.resolve(addr), request: req, response: resp}
 	if c.to == nil || !t.site.judge.admits(c) {

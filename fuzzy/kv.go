@@ -54,7 +54,7 @@ func (f *kv) Snapshot() (raft.FSMSnapshot, error) {
 	return kvSnapshot(maps.Clone(f.values)), nil
 }
 
-var digestSeed = maphash.MakeSeed() // the servers of a cluster share a process
+var digestSeed = maphash.MakeSeed() // one hash seed serves all servers, because they run in one process
 
 // Digest implements [raft.ComparableFSM].
 func (f *kv) Digest() (string, func(context.Context) ([]byte, error)) {
@@ -129,8 +129,9 @@ const (
 	keyLifetime = 10 * time.Second
 )
 
-// drawKey draws a key of the current time slot, or rarely of the previous slot. Each key is in
-// use only briefly, which keeps its history short enough for the linearizability search.
+// drawKey returns a random key from the set of keys for the current period of time, or rarely for the
+// previous period. Each key is in use only briefly, so it has few enough operations for the linearizability
+// check.
 func drawKey(rng *rand.Rand) string {
 	slot := time.Now().Unix() / int64(keyLifetime.Seconds())
 	if rng.IntN(10) == 0 {
@@ -139,9 +140,9 @@ func drawKey(rng *rand.Rand) string {
 	return fmt.Sprintf("%d.%d", slot%1e6, rng.IntN(keysAtATime))
 }
 
-// drawCommand draws a random command. The extra clients that flood a partitioned leader use a
-// new key for each command, because dozens of writes of unknown outcome on one key would make
-// the search too slow.
+// drawCommand returns a random command. The extra clients that flood a partitioned leader use a new key for
+// each command, because dozens of writes of unknown outcome on one key would make the linearizability check
+// too slow.
 func drawCommand(rng *rand.Rand, client int) []byte {
 	op, key := "append", drawKey(rng)
 	if rng.IntN(3) == 0 {

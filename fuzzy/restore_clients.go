@@ -22,8 +22,8 @@ import (
 
 const stateKey = "state"
 
-// perform makes a call to a replica and records it as an operation. The function call returns
-// the state that it has seen, if any.
+// perform runs call, a client's request to the replica at, and records it as an operation. call returns the
+// FSM state that the client saw, if any.
 func (r *restores) perform(at *replica, op rafttest.Operation, call func(context.Context) (string, error)) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*electionTimeout)
 	defer cancel()
@@ -52,7 +52,7 @@ func change(op, word string) rafttest.Operation {
 	return rafttest.Operation{Kind: rafttest.Write, Command: fmt.Appendf(nil, "%s %s %s", op, stateKey, word)}
 }
 
-// append proposes a new word through a replica, which need not lead.
+// append proposes a command that appends a new word to the state. The replica at need not be the leader.
 func (r *restores) append(at *replica) error {
 	word := r.newWord()
 	return r.perform(at, change("append", word), func(ctx context.Context) (string, error) {
@@ -62,8 +62,8 @@ func (r *restores) append(at *replica) error {
 	})
 }
 
-// observe reads a replica's state after ReadIndex, after WaitApplied, or from a backup. For
-// WaitApplied the index comes from the replica other.
+// observe reads the state of the replica at. how selects the method: after ReadIndex, after WaitApplied, or
+// from a backup. The index for WaitApplied comes from a second replica, other.
 func (r *restores) observe(at, other *replica, how event) error {
 	err := r.perform(at, rafttest.Operation{Kind: rafttest.Read, Query: stateKey, Via: string(how)}, func(ctx context.Context) (string, error) {
 		switch how {
@@ -87,7 +87,7 @@ func (r *restores) observe(at, other *replica, how event) error {
 	return err
 }
 
-// backUp returns the state in a backup.
+// backUp takes a backup on the replica at, and returns the FSM state that the backup contains.
 func backUp(ctx context.Context, at *replica) (string, error) {
 	var backup bytes.Buffer
 	if err := at.Backup(ctx, &backup); err != nil {
@@ -143,10 +143,10 @@ func (r *restores) restoreAt(at *replica, state string, isArchive, isTruncated b
 
 // checkOperations fails the history unless its writes, restores and reads are linearizable.
 //
-// Operations of unknown outcome would multiply the orders to search, so they are resolved
-// first, by their unique words. If a client has seen the word, the operation took effect
-// before that client's call returned, and its response is the state up to the word. If no
-// client has seen the word, the operation is left out.
+// Operations of unknown outcome would multiply the orderings that the check must try, so their outcome is
+// determined first, from the unique word that each one writes. If a client has seen the word, the operation
+// took effect before that client's call returned, and the operation's response is the state up to the word.
+// If no client has seen the word, the operation is left out.
 func (r *restores) checkOperations() {
 	ops := r.operations.Operations()
 	decided := filter(ops, func(op rafttest.Operation) bool { return op.Outcome == rafttest.Done })

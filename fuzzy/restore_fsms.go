@@ -17,7 +17,7 @@ import (
 // This file has the FSMs of the histories with restores.
 
 const (
-	// foreignState is a prefix that makes every FSM refuse a snapshot.
+	// foreignState is a prefix of a snapshot's data. Every FSM refuses to restore a snapshot that starts with it.
 	foreignState = "!"
 
 	// restoreTime is the delay before and after an FSM replaces its state. It ensures that a
@@ -31,17 +31,18 @@ var (
 	errRefused = errors.New("the FSM refuses the snapshot")
 )
 
-// image is the content of a ledger. Only the FSMs that have a file keep Meta up to date.
+// image is the content of a ledger FSM. Meta is kept up to date only by the FSMs that save their state to a file.
 type image struct {
 	State string
 	Meta  raft.SnapshotMeta
 }
 
-// ledger is a plain FSM, and the base of the others. Its state is a sequence of words that end with a comma. A command
-// appends one, and its response is the new state. A ledger serves one run of a server.
+// ledger is a plain FSM, on which the other FSMs are built. Its state is a sequence of words, each followed
+// by a comma. A command appends one word, and the response is the new state. Each start of a server gets a
+// new ledger.
 type ledger struct {
-	file    raft.StableStore // is on the server's disk, and shares that disk's latency and crashes
-	reached func(event)      // is called at each step of a restore
+	file    raft.StableStore // stores the state on the server's disk, and shares that disk's latency and crashes
+	reached func(event)      // called at each step of a restore
 	turn    chan struct{}    // a lock for changes; waiting for a sync.Mutex would stop virtual time
 
 	now, saved  atomic.Pointer[image]
@@ -67,14 +68,15 @@ func (l *ledger) Logs() [][]byte {
 	return bytes.FieldsFunc([]byte(l.state()), func(r rune) bool { return r == ',' })
 }
 
-// hasCrashed reports whether the server has lost power. Answers that its goroutines give after
-// that must not reach a client.
+// hasCrashed reports whether the server has had a simulated power failure. Its goroutines may still return
+// results afterwards, and those results must not reach a client.
 func (l *ledger) hasCrashed() bool {
 	_, err := l.file.Get(keyImage)
 	return errors.Is(err, rafttest.ErrCrashed)
 }
 
-// change edits the content, and returns the new state.
+// change applies edit to the ledger's content, and returns the new state. If saves is set, it also writes
+// the content to the ledger's file.
 func (l *ledger) change(saves bool, edit func(*image)) string {
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
@@ -82,7 +84,7 @@ func (l *ledger) change(saves bool, edit func(*image)) string {
 	edit(&next)
 	if saves {
 		data, _ := json.Marshal(next)          // an image has only strings and numbers
-		if l.file.Set(keyImage, data) == nil { // it fails only in a crash
+		if l.file.Set(keyImage, data) == nil { // Set fails only after a simulated crash
 			l.saved.Store(&next)
 		}
 	}
@@ -90,8 +92,7 @@ func (l *ledger) change(saves bool, edit func(*image)) string {
 	return next.State
 }
 
-// replace restores a snapshot, or returns errRefused if the snapshot is foreign or refusesNext
-// is set.
+// replace restores a snapshot. It returns errRefused if the snapshot starts with foreignState, or if refusesNext is set.
 func (l *ledger) replace(r io.ReadCloser, saves bool, at raft.SnapshotMeta) error {
 	defer r.Close()
 	l.reached(lostRestoring)
@@ -152,7 +153,7 @@ func writing(content string) persister {
 	}
 }
 
-// durableLedger is a [raft.DurableFSM] that syncs a third of its entries.
+// durableLedger is a [raft.DurableFSM] that saves its state to disk after a third of the entries that it applies.
 type durableLedger struct{ *ledger }
 
 func (l durableLedger) Apply(e *raft.Log) any {

@@ -27,7 +27,7 @@ const (
 )
 
 const (
-	// These events name the kinds of service. All servers of a history run the same kind.
+	// These events name the combinations of FSM and snapshot store. All servers of a history use the same one.
 	plainFiles   event = "service: plain FSM, FileSnapshotStore"
 	plainShelf   event = "service: plain FSM, a third party's store"
 	durableFiles event = "service: DurableFSM, FileSnapshotStore"
@@ -70,7 +70,7 @@ var (
 	})
 )
 
-// restores is a history of one cluster whose members never change.
+// restores is a test scenario that restores snapshots on one cluster, whose members never change.
 type restores struct {
 	*site
 	lineage    *lineage
@@ -148,7 +148,8 @@ func (r *restores) bootstrap(size int) {
 	}
 }
 
-// openService returns the parts of the history's service for one run of a server.
+// openService returns the FSM and the snapshot store for one start of a server, and a recorder that lists
+// the FSM's commands.
 func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, recorder, raft.SnapshotStore) {
 	l, err := openLedger(srv.disk.StableStore(), r.reached)
 	r.succeeds(err, "openLedger", srv)
@@ -176,7 +177,8 @@ func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, record
 	}
 }
 
-// admits lets every request pass, and checks the results of comparisons.
+// admits lets every request pass. If a request carries the result of a comparison of the servers' FSM
+// states, admits checks that the states were equal.
 func (r *restores) admits(c *call) bool {
 	if req, ok := c.request.(*raft.ForwardRequest); ok && req.Kind == raft.ForwardVerdict {
 		var verdict raft.Comparison
@@ -201,7 +203,7 @@ func (r *restores) answered(c *call) {
 	}
 }
 
-// reached reports a step of a restore, from any goroutine.
+// reached signals that a restore has reached the given step. It may be called from any goroutine.
 func (r *restores) reached(step event) {
 	if a := r.ambush.Load(); a != nil && a.step == step && r.ambush.CompareAndSwap(a, nil) {
 		close(a.isReached)
@@ -223,7 +225,7 @@ func (r *restores) supervise() {
 	}
 }
 
-// between runs between two steps. It starts a write and a read in the background.
+// between is called after each step of the history. It starts a write and a read in the background.
 func (r *restores) between() {
 	r.supervise()
 	if up := replicas(r.servers); len(up) > 0 {
@@ -261,9 +263,9 @@ func (r *restores) mend(up []*server) {
 	}
 }
 
-// needMajority leaves only a random majority running, and requires it to acknowledge a write.
-// With a store like Vault's all servers keep running, because that store cannot discard a
-// tentative state while the leader needs its server.
+// needMajority leaves only a random majority of the servers running, and requires them to acknowledge a
+// write. With a snapshot store like Vault's, all servers keep running: a server with such a store cannot
+// discard the state of an uncommitted restore while the leader needs that server for a majority.
 func (r *restores) needMajority() {
 	up := slices.Clone(r.servers)
 	r.rng.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] })
@@ -329,7 +331,7 @@ func (r *restores) restore() {
 	}
 }
 
-// depose crashes a leader, or cuts it off with at most one follower.
+// depose crashes the leader, or partitions it, together with at most one follower, from the other servers.
 func (r *restores) depose(leader *server) {
 	if r.oneIn(3) {
 		r.note(crashed, leader)

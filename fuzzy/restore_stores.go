@@ -17,7 +17,7 @@ import (
 // This file has the snapshot stores of the histories with restores. Two of them, vault and
 // journal, are also the FSM.
 
-// shelf is a third party's SnapshotStore. It keeps every snapshot, and a node cannot remove one.
+// shelf imitates a third-party SnapshotStore. It keeps every snapshot, and gives a node no way to remove a snapshot.
 type shelf struct {
 	mu        sync.Mutex
 	created   int
@@ -144,7 +144,7 @@ func (v *vault) Create(version raft.SnapshotVersion, index, term uint64, c raft.
 }
 
 func (v *vault) List() ([]*raft.SnapshotMeta, error) {
-	if meta, _, _ := v.Open(vaultState); meta.Index > 0 { // the state always opens
+	if meta, _, _ := v.Open(vaultState); meta.Index > 0 { // opening the state file never fails
 		return []*raft.SnapshotMeta{meta}, nil
 	}
 	return nil, nil
@@ -163,17 +163,17 @@ func (v *vault) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return &now.Meta, io.NopCloser(strings.NewReader(now.State)), nil
 }
 
-// journal is an FSM and a SnapshotStore with incremental snapshots, like rqlite's. Snapshot
-// returns only the words added since the last Snapshot or Restore, and returns them only once.
-// Only a sink of the journal itself can append them to the previous snapshot.
+// journal is an FSM and a SnapshotStore with incremental snapshots, like rqlite's. Snapshot returns only
+// the words added since the last Snapshot or Restore, and never returns them again. They can be appended to
+// the previous snapshot only through a sink that the journal's own Create has returned.
 type journal struct {
 	*ledger
-	raft.SnapshotStore // the shelf behind the server's disk
+	raft.SnapshotStore // shelf, wrapped by the server's simulated disk
 	shelf              *shelf
 	history            *history
 
 	handedOver string      // the state at the last Snapshot or Restore
-	needsFull  atomic.Bool // the store has failed, and may lack an increment
+	needsFull  atomic.Bool // a write to the store has failed, so the next snapshot must be a full one
 }
 
 type journalSink struct {
@@ -213,7 +213,7 @@ func (i increment) Release() {
 	}
 }
 
-// has reports whether a state is stored, so that an increment can build on it.
+// has reports whether the store has a snapshot of state, on which an incremental snapshot can build.
 func (j *journal) has(state string) bool {
 	return state == "" || j.shelf.find(func(s *shelfSink) bool { return s.String() == state }) != nil
 }

@@ -5,8 +5,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file has the stores of the simulated clusters. They are in memory, below a
-// rafttest.Disk, so they receive exactly the writes that have become durable.
+// This file has the stores of the simulated clusters. They are in memory and wrapped by a rafttest.Disk, so
+// they receive exactly the writes that have become durable.
 
 // makeStores returns empty stores for a server. If batches is set, the stable store writes
 // several values atomically. Otherwise a crash may come between two values.
@@ -48,7 +48,7 @@ func (w *watch) stored(d *disk, e *raft.Log) {
 	if e.Term > d.term {
 		w.fail(entryBeforeTerm, "%s stores %d@%d in term %d", d.server, e.Index, e.Term, d.term)
 	}
-	base, isBased := d.bases[e.Index-1] // any snapshot counts, since a newer one may have overtaken this write
+	base, isBased := d.bases[e.Index-1] // any stored snapshot may precede e, since a newer snapshot may have overtaken this write
 	if d.last != 0 && e.Index > d.last+1 && !isBased {
 		w.fail(gap, "%s stores %d@%d, its log ends at %d and its snapshot is %v", d.server, e.Index, e.Term, d.last, d.snapshot)
 	}
@@ -64,9 +64,9 @@ func (w *watch) stored(d *disk, e *raft.Log) {
 	d.log[e.Index], d.last = f, e.Index
 }
 
-// dropped records that an entry was deleted from a disk. Deleting a committed entry is allowed
-// if a majority has it without this disk, which may have stored the entry without
-// acknowledging it.
+// dropped records that an entry was deleted from a disk. A committed entry may be deleted only if a
+// majority still has it on other disks. That is possible because this server may have stored the entry
+// without acknowledging it.
 func (w *watch) dropped(d *disk, f *fact) {
 	if f.index <= d.snapshot.index {
 		return
@@ -179,7 +179,7 @@ func (s *snapshotSink) Close() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil {
-		d.bases[s.at.index] = s.at // older snapshots count too, because the node may have discarded a newer one
+		d.bases[s.at.index] = s.at // also records an older snapshot, because the node may have discarded a newer one
 	}
 	if err == nil && s.at.index >= d.snapshot.index {
 		w.happened(d, "snapshot", s.at, s.at)

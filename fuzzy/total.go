@@ -19,7 +19,7 @@ type total struct {
 	searches searches
 	events   map[event]int
 	broken   map[string]int // failures by property
-	logs     int            // histories that were checked by the order of the log
+	logs     int            // how many histories were checked against the order of the entries in the Raft log
 }
 
 func (t *total) add(o outcome) {

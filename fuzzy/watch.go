@@ -31,7 +31,7 @@ const (
 	wrongSnapshot      = "snapshot of an entry that was not committed"
 )
 
-// id names an entry.
+// id identifies a log entry by its index and term.
 type id struct{ index, term uint64 }
 
 func (i id) String() string { return fmt.Sprintf("%d@%d", i.index, i.term) }
@@ -42,15 +42,15 @@ type fact struct {
 	kind   raft.LogType
 	data   []byte
 	prev   *fact  // the previous entry; nil for the first entry or if unknown
-	config *fact  // the configuration in force in a log that ends here, nil if not known
-	held   uint64 // one bit for each server that has the entry on disk, or had it when wiped
+	config *fact  // the latest configuration entry at or before this entry; nil if unknown
+	held   uint64 // one bit for each server that has the entry on disk, or had it when its disk was wiped
 	voters []raft.Server
 }
 
 // commit is an entry that some FSM has applied.
 type commit struct {
 	term  uint64
-	known uint64 // the highest term that had a leader when it was first applied
+	known uint64 // the highest term that had a leader when the entry was first applied
 }
 
 // watch sees all requests, all disk writes and all applied entries. It checks the properties
@@ -63,7 +63,7 @@ type watch struct {
 	broken    *rafttest.Violation // the first violation that has not been reported yet
 	facts     map[id]*fact
 	configs   []*fact
-	committed []commit // by index, zero if not known
+	committed []commit // the committed entries by index; zero where the entry is not known
 	leaders   map[uint64]raft.ServerID
 	newest    uint64 // the highest term with a leader
 	numbers   map[raft.ServerID]int
@@ -176,8 +176,8 @@ func (w *watch) open(server raft.ServerID) *disk {
 	return d
 }
 
-// note records an entry and its predecessor prev, which is nil if unknown. It checks Log
-// Matching: two logs that have the same entry are equal up to that entry.
+// note records the entry e and its predecessor prev, which is nil if unknown. It checks Raft's Log Matching
+// property: two logs that have the same entry are equal up to that entry.
 func (w *watch) note(e *raft.Log, prev *fact) *fact {
 	at := id{e.Index, e.Term}
 	f := w.facts[at]
@@ -250,10 +250,10 @@ func (w *watch) applied(e *raft.Log) {
 	w.isKept(f)
 }
 
-// isKept checks that a majority of voters has a committed entry on disk (R4). The voters are
-// those of the configuration at the entry, or of a later one under which the entry was
-// committed. Exactly half of the voters is accepted, because the leader's latest configuration
-// may have one voter less and be on no disk yet.
+// isKept checks that a majority of the voters has the committed entry f on disk (R4). The voters come from
+// the configuration in force at f, or from a later configuration under which f was committed. Exactly half
+// of the voters is also accepted, because the leader's latest configuration may have one voter less and not
+// be on any disk yet.
 func (w *watch) isKept(f *fact) {
 	enough := func(c *fact) bool {
 		return 2*w.count(c.voters, func(s raft.Server) bool { return w.has(s.ID, f) }) >= len(c.voters)
@@ -297,8 +297,7 @@ func names(servers []raft.Server) (all []raft.ServerID) {
 	return all
 }
 
-// started checks that a node has not started in a lower term than its disk has. It takes the
-// lock.
+// started checks that a node has not started in a lower term than the term stored on its disk. It takes the watch's lock.
 func (w *watch) started(server raft.ServerID, r *raft.Raft) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -22,9 +22,9 @@ func (w *watch) request(m rafttest.Message) error {
 	return w.found()
 }
 
-// sent checks a leader's AppendEntries request. The commit index may exceed the request's last
-// entry only after the leader has asked for the follower's capabilities, because the follower
-// may then have announced ChecksCommit.
+// sent checks a leader's AppendEntries request. The request's commit index may exceed its last entry only
+// after the leader has asked for the follower's capabilities, because the follower may then have announced
+// the capability ChecksCommit.
 func (w *watch) sent(m rafttest.Message, req *raft.AppendEntriesRequest) {
 	prev := w.facts[id{req.PrevLogEntry, req.PrevLogTerm}]
 	for _, e := range req.Entries {
@@ -41,7 +41,7 @@ func (w *watch) sent(m rafttest.Message, req *raft.AppendEntriesRequest) {
 // link is the direction from one server to another.
 type link struct{ from, to raft.ServerAddress }
 
-// isTrue checks that a snapshot's term matches that of the committed entry at its index.
+// isTrue checks that a snapshot's term equals the term of the committed entry at the snapshot's index.
 func (w *watch) isTrue(server raft.ServerID, at id) {
 	if at.index < uint64(len(w.committed)) && w.committed[at.index].term != 0 && w.committed[at.index].term != at.term {
 		w.fail(wrongSnapshot, "%s has or sends a snapshot at %v, but the committed entry is %d@%d", server, at, at.index, w.committed[at.index].term)
@@ -72,7 +72,7 @@ func (w *watch) elected(server raft.ServerID, addr raft.ServerAddress, term uint
 	for i := len(w.committed) - 1; i > 0; i-- {
 		c := w.committed[i]
 		if c.term == 0 || c.known >= term {
-			continue // unknown, or committed by this leader or a later one
+			continue // the entry is unknown, or may have been committed by this leader or a later one
 		}
 		if at := (id{uint64(i), c.term}); !d.covers(at) {
 			w.fail(leaderCompleteness, "%s leads term %d without %v (its log ends at %d, its snapshot is %v)", server, term, at, d.last, d.snapshot)
@@ -93,8 +93,8 @@ func (d *disk) voters() []raft.Server {
 	}
 }
 
-// stands checks a vote request: the candidate's term, own vote and last entry must be on its
-// disk.
+// stands checks a vote request. The candidate must have stored its term, its vote for itself and its last
+// entry on its disk.
 func (w *watch) stands(addr raft.ServerAddress, req *raft.RequestVoteRequest) {
 	server := raft.ServerID(req.ID)
 	d := w.disks[server]
@@ -103,7 +103,7 @@ func (w *watch) stands(addr raft.ServerAddress, req *raft.RequestVoteRequest) {
 	}
 	last := id{req.LastLogIndex, req.LastLogTerm}
 	if d.term > req.Term || w.leaders[req.Term] != "" {
-		return // a leader may have truncated the candidate's log since
+		return // a leader may have truncated the candidate's log since the election began
 	}
 	if f := w.facts[last]; last.index > d.snapshot.index && (f == nil || f.held&w.bit(server) == 0) {
 		w.fail(claimNotDurable, "%s claims a log up to %v, which is not on its disk", server, last)

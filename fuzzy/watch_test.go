@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// stage is a watch over three servers whose disk writes and messages the test supplies. All
-// three begin in term 1, with their configuration as entry 1.
+// stage is a test fixture: a watch (the safety checker) of three servers, whose disk writes and messages
+// the test supplies. All three servers begin in term 1, with their configuration as entry 1.
 type stage struct {
 	*watch
 	stores map[string]rafttest.Stores

@@ -65,8 +65,8 @@ func TestNodeGroupCommit(t *testing.T) {
 	})
 }
 
-// Clients that propose again as soon as they have an answer end up in one batch, although the
-// first client found the disk idle.
+// Clients that propose again as soon as they have an answer end up sharing one disk write, although the
+// first client's entry was written alone because the disk was idle.
 func TestNodeClientsShareBatches(t *testing.T) {
 	const latency, flush = time.Millisecond / 2, 10 * time.Millisecond
 	const clients, rounds = 8, 20

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests the cluster ID (R38) in both directions: no stranger gets in, and no member is refused.
+// This file tests the cluster ID (R38): servers of other clusters are refused, and the cluster's own members never are.
 
 // withoutClusterKey is a disk that refuses to read the cluster ID. A server on it behaves like
 // an older version: its messages carry no cluster ID, and the stored ID stays unchanged.
@@ -25,7 +25,7 @@ func (d withoutClusterKey) Get(key []byte) ([]byte, error) {
 	return d.disk.Get(key)
 }
 
-// SetsAllOf keeps the disk's SetAll in use, although Get is overridden.
+// SetsAllOf tells the node that it may still call the wrapped disk's SetAll, although this wrapper overrides Get.
 func (d withoutClusterKey) SetsAllOf() raft.StableStore { return d }
 
 // restartAs restarts servers, as an older version if isOld is set and otherwise as this
@@ -42,8 +42,8 @@ func restartAs(isOld bool, servers ...*node) {
 
 func startsOld(n *node) { n.isOld = true }
 
-// agreedID waits until all running servers of this version have the same cluster ID and have
-// applied a new write. It returns the ID.
+// agreedID waits until all running servers, except those of an older version, have the same cluster ID and
+// have applied a new write. It returns the cluster ID.
 func (c *cluster) agreedID() (id raft.ClusterID) {
 	c.t.Helper()
 	c.wait("one cluster ID", func() bool {
@@ -390,7 +390,7 @@ func TestClusterIDDisabledLetsARefusedMemberIn(t *testing.T) {
 		c.agreedID()
 		last := c.nodes[2]
 		last.stop()
-		for _, n := range c.nodes[:2] { // erases the ID on two servers, as an older version would
+		for _, n := range c.nodes[:2] { // erases the cluster ID on two servers, as an older version would
 			n.stop()
 			if err := n.disk.Set([]byte("Cluster"), nil); err != nil {
 				t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 // digestSettings change how a server's journal computes digests. They outlive a restart.
 type digestSettings struct {
 	isWrong  atomic.Bool // the digest is computed as if the state had one more command
-	isOther  atomic.Bool // the digest has another scheme
+	isOther  atomic.Bool // the digest is reported under another scheme name, so it cannot be compared
 	hangs    atomic.Bool // computing the digest blocks until its context ends
 	captured atomic.Int32
 	running  atomic.Int32
@@ -50,7 +50,7 @@ func (j comparableJournal) Restore(rc io.ReadCloser) error {
 	return j.journal.Restore(rc)
 }
 
-// comparing runs a test on a cluster whose journals can be compared.
+// comparing runs a test on a cluster whose FSMs implement raft.ComparableFSM.
 func comparing(t *testing.T, opts options, test func(*testing.T, *cluster, map[*node]*digestSettings)) {
 	t.Helper()
 	settings := map[*node]*digestSettings{}
@@ -159,7 +159,7 @@ func TestDivergedLeaderHandsOver(t *testing.T) {
 		if next.State() != raft.Leader || next.CurrentTerm() != term+1 {
 			t.Errorf("%v is in term %d, want one transfer after term %d", next, next.CurrentTerm(), term)
 		}
-		for range 3 { // the diverged server also hands over after an operator's transfer
+		for range 3 { // the diverged server gives up the leadership even if an operator transfers it there
 			c.must(c.leader().LeadershipTransferToServer(lead.id, lead.addr))
 			if time.Sleep(15 * time.Second); lead.State() == raft.Leader {
 				t.Fatal("the diverged server goes on leading")

@@ -186,7 +186,7 @@ func TestNodeProtocolVersions(t *testing.T) {
 	}
 }
 
-// Below version 3 the ID must be the address.
+// Below protocol version 3, a server's ID must equal its address.
 func TestNodeOldVersionNeedsAddress(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		n := c.add()
@@ -197,7 +197,7 @@ func TestNodeOldVersionNeedsAddress(t *testing.T) {
 	})
 }
 
-// A cluster is upgraded from version 2 to 3 one server at a time.
+// A cluster is upgraded from protocol version 2 to 3, one server at a time.
 func TestNodeUpgrade(t *testing.T) {
 	bubble(t, options{prepare: byAddress(2)}, func(t *testing.T, c *cluster) {
 		var want []string

@@ -39,7 +39,7 @@ type watched struct {
 	fs   *crashtest.Disk
 	fsm  *journal
 	disk *diskJournal               // the durable FSM; nil if the FSM is in memory
-	left func(op, path string) bool // plants a fault: selects snapshot operations to skip
+	left func(op, path string) bool // injects a fault: snapshot file operations for which it returns true are skipped
 
 	mu      sync.Mutex
 	rng     *rand.Rand
@@ -110,7 +110,8 @@ func (w *watched) owe(f func(*owed)) {
 	f(&w.owed)
 }
 
-// beforeFileOp collects crashes before an operation on the snapshots.
+// beforeFileOp runs before each file operation of the snapshot store. It records the disk states that a
+// crash at this moment could leave.
 func (w *watched) beforeFileOp(op, path string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -123,7 +124,7 @@ func (w *watched) beforeFileOp(op, path string) error {
 	return nil
 }
 
-// wrote collects crashes during a write to the log.
+// wrote runs after each write to the log. It records the disk states that a crash during that write could leave.
 func (w *watched) wrote() {
 	image := w.read()
 	snaps := w.fs.Crashes(crashtest.Limit(4), uint64(image.Size))
@@ -146,7 +147,7 @@ type storedJournal struct {
 	index, term uint64
 }
 
-// diskJournal is a journal that is a raft.DurableFSM. It flushes every other entry.
+// diskJournal is a test FSM that implements raft.DurableFSM. It saves its state after every second entry.
 type diskJournal struct {
 	*journal
 	storedJournal
@@ -167,7 +168,7 @@ func (j *diskJournal) reopen(fsm *journal) raft.FSM {
 	return j
 }
 
-// flush writes the state, and collects crashes before and after.
+// flush saves the FSM's state. Before and after saving, it records the disk states that a crash could leave.
 func (j *diskJournal) flush(index, term uint64) {
 	state := storedJournal{j.list(), index, term}
 	if j.w == nil {
@@ -292,7 +293,7 @@ func mustDo(t *testing.T, f raft.Future) {
 	}
 }
 
-// end stops the node and starts a new one on each recorded crash. It returns the first error.
+// end stops the node, and starts a new node on each disk state that was recorded for a crash. It returns the first error.
 func (w *watched) end(config raft.Configuration) error {
 	w.t.Helper()
 	mustDo(w.t, w.Shutdown())
@@ -336,8 +337,8 @@ func (w *watched) reopen(c nodeCrash, config raft.Configuration) error {
 			return err
 		}
 	}
-	// The term is read from the store, because the node would raise a stale term to that of
-	// its log.
+	// The term is read from the store and not from the node, because the node would hide a stale term by
+	// raising it to the term of its last log entry.
 	term, err := bolt.GetUint64([]byte("CurrentTerm"))
 	if term < c.term {
 		return errors.Join(fmt.Errorf("the stable store has term %d, but the node was in term %d", term, c.term), err)
@@ -363,8 +364,8 @@ func (w *watched) reopen(c nodeCrash, config raft.Configuration) error {
 	return errors.Join(err, r.Shutdown().Error())
 }
 
-// withLog returns the commands that the FSM has after a start, followed by those that it will
-// get from the log.
+// withLog returns restored, the commands that the FSM has after a start, followed by the commands that the
+// FSM has yet to get from the log.
 func withLog(restored []string, log raft.LogStore, applied string, last uint64) ([]string, error) {
 	base, err := strconv.ParseUint(applied, 10, 64)
 	if err != nil {
@@ -399,9 +400,9 @@ func (o owed) check(r *raft.Raft, commands func() ([]string, error)) error {
 	return fmt.Errorf("the node has %q, but %q was acknowledged", got, o.acked)
 }
 
-// crashAlone records crashes while a single server is bootstrapped, takes snapshots, compacts
-// its log, restores a backup and restarts. It returns the first error that a start after one
-// of the crashes shows.
+// crashAlone records the disk states that a crash could leave while a single server is bootstrapped, takes
+// snapshots, compacts its log, restores a backup and restarts. It then starts a node on each state, and
+// returns the first error.
 func crashAlone(t *testing.T, onDisk bool, left func(op, path string) bool) (err error) {
 	race.Synctest(t, func(t *testing.T) {
 		w := newWatched(t, rafttest.NewNetwork(1), "x", left)

@@ -58,7 +58,7 @@ type fileServer struct {
 	said  errorLog
 }
 
-// errorLog keeps error lines.
+// errorLog collects the lines that a server logs at level ERROR.
 type errorLog struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -128,8 +128,8 @@ func within(d time.Duration, condition func() bool) bool {
 	return true
 }
 
-// apply has the leader apply a command, and waits until all servers have it. It returns all
-// commands that the leader has applied.
+// apply applies a command on the leader, and waits until all servers have it. It returns all commands that
+// the leader has applied.
 func apply(servers []*fileServer, command string) (commands string, err error) {
 	var leader *fileServer
 	done := within(time.Minute, func() bool {
@@ -196,8 +196,8 @@ func filesIn(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// damageFile deletes, truncates, empties, replaces or corrupts a file at random. A replacement
-// is the file of the same name in one of the directories in others.
+// damageFile deletes, truncates, empties, replaces or corrupts a file, choosing at random. To replace the
+// file, it copies the file of the same name from one of the directories listed in the argument others.
 func damageFile(dir, name string, others map[string]string, rng *rand.Rand) (what string, err error) {
 	path := filepath.Join(dir, name)
 	b, err := os.ReadFile(path)

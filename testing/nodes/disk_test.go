@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
-// disk is the log store and the stable store of a server: an InmemStore whose writes
-// take time, hang behind a gate, or fail.
+// disk is the log store and the stable store of a server. It is an in-memory store whose writes a test can
+// delay, block or make fail.
 type disk struct {
 	raft.InmemCommitTrackingStore
 	sync    time.Duration // how long a write takes
@@ -80,7 +80,8 @@ func (d *disk) DeleteRange(lo, hi uint64) error {
 	return d.InmemCommitTrackingStore.DeleteRange(lo, hi)
 }
 
-// SetAll writes the hard state. Its time counts as part of the next write of entries.
+// SetAll writes values such as the term and the vote. It adds no delay, because its time counts as part of
+// the next write of entries.
 func (d *disk) SetAll(values []raft.StableValue) error {
 	d.gate.Pass(nil)
 	if err := d.stable.Load(); err != nil {

@@ -29,7 +29,7 @@ type book struct {
 	Day           string
 }
 
-// flaws are the faults of one server's account. They outlive a restart.
+// flaws are the bugs that a test plants in one server's FSM. They outlive a restart.
 type flaws struct {
 	readsClock, forgetsFees bool
 	skips                   string // a command that Apply ignores
@@ -83,7 +83,7 @@ func (a *account) Digest() (string, func(context.Context) ([]byte, error)) {
 	return "account/1", func(context.Context) ([]byte, error) { return fmt.Append(nil, b), nil }
 }
 
-// bank is a cluster whose FSMs are accounts. Before a fault is planted, lead is the leader and
+// bank is a cluster whose FSMs have the type account. Before a fault is planted, lead is the leader and
 // victim is a follower.
 type bank struct {
 	*cluster
@@ -91,8 +91,9 @@ type bank struct {
 	accounts     map[*node]*account
 }
 
-// The first automatic comparison reports each fault, on every server. A bug in the binary is
-// present on all servers, but the scenario triggers it on only one.
+// For each planted fault, every server reports the divergence after the first automatic comparison of the
+// FSM states. A fault that models a bug in the binary is present on all servers, but is triggered on only
+// one.
 func TestPlantedFaultsAreFound(t *testing.T) {
 	const interval = 5 * time.Minute
 	for _, tt := range []struct {

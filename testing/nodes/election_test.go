@@ -21,7 +21,7 @@ func forBothVotes(t *testing.T, opts options, test func(t *testing.T, c *cluster
 	}
 }
 
-// A cluster elects a leader, loses it, elects another, and takes the first one back.
+// A cluster elects a leader, and elects another when the first leader stops. The old leader then rejoins.
 func TestNodeElection(t *testing.T) {
 	forBothVotes(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
 		first := c.leader()
@@ -29,8 +29,7 @@ func TestNodeElection(t *testing.T) {
 		first.stop()
 		stopped := time.Now()
 		second, _ := c.split()
-		// A dead leader is noticed within 3 timeouts. An election takes 2 more, or 4 after a
-		// split vote.
+		// A dead leader is noticed within 3 heartbeat timeouts. The election takes 2 more timeouts, or 4 after a split vote.
 		if took := time.Since(stopped); took > 10*time.Second {
 			t.Errorf("failover took %v", took)
 		}
@@ -236,7 +235,7 @@ func TestNodeBootstrapLater(t *testing.T) {
 			t.Fatalf("%v with term %d", n, n.CurrentTerm())
 		}
 		c.want(n.BootstrapCluster(c.configuration()), raft.ErrNotVoter)
-		n.stop() // simulates a crash that left only the term of a bootstrap
+		n.stop() // simulates a crash during a bootstrap, after only the term was stored
 		if err := n.disk.SetUint64([]byte("CurrentTerm"), 1); err != nil {
 			t.Fatal(err)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// onDisk is a server whose log and snapshots are on a disk in memory. It is the only one of its cluster.
+// onDisk is the only server of its cluster. Its log and snapshots are on a simulated disk in memory.
 type onDisk struct {
 	*raft.Raft
 	log   *raftwal.Store

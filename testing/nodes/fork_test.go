@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests which state a server shows and which it discards when the history forks
-// (R39). It also tests damage on a single server.
+// This file tests which state a server shows to clients, and which it discards, when the servers' logs
+// conflict, as after an uncommitted Restore (R39). It also tests damaged storage on a single server.
 
 // soon returns a context that ends after ten seconds, which is ample for a call that can succeed.
 func soon(t *testing.T) context.Context {
@@ -66,8 +66,8 @@ func TestTentativeStateIsHidden(t *testing.T) {
 	}
 }
 
-// A leader whose heartbeats arrive but whose entries do not stays the leader, but cannot
-// commit its Restore. Clients must not see the restored state meanwhile.
+// If a leader's heartbeats reach the followers but its entries do not, it stays the leader but cannot
+// commit a Restore. Clients must not see the restored state meanwhile.
 func TestLeaderHidesItsUncommittedRestore(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -88,7 +88,8 @@ func TestLeaderHidesItsUncommittedRestore(t *testing.T) {
 	})
 }
 
-// loseMajority makes keeper the only server with the acknowledged write "kept", and lets the others commit "later".
+// loseMajority simulates data loss on a majority: afterwards only keeper has the acknowledged write "kept",
+// and the other servers have committed the write "later".
 func (c *cluster) loseMajority() (keeper, lead *node) {
 	keeper, followers := c.split()
 	keeper.apply("a")
@@ -102,7 +103,7 @@ func (c *cluster) loseMajority() (keeper, lead *node) {
 	c.net.Heal()
 	c.isolate(keeper)
 	followers[1].start()
-	c.history.forget() // this data loss is intended, so the history must not report it
+	c.history.forget() // this data loss is intended, so the check that all FSMs agree must not report it
 	lead = c.leaderOf(followers...)
 	lead.apply("later")
 	return keeper, lead
@@ -236,8 +237,9 @@ func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
 	})
 }
 
-// failRestore lets the leader restore a snapshot that is never committed, and cuts the leader off. One follower's FSM
-// refuses the snapshot, and has none to go back to. The other followers see nothing of the restore, and commit "b".
+// failRestore makes the leader (tentative) restore a snapshot that is never committed, and disconnects that
+// leader. The FSM of one follower (stranded) refuses the snapshot, and has no earlier snapshot to go back
+// to. The other followers (intact) see nothing of the restore, and commit "b".
 func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 	tentative, followers := c.split()
 	stranded, intact = followers[0], followers[1:]
@@ -262,8 +264,8 @@ func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 	return tentative, stranded, intact
 }
 
-// The stranded server is the only one that can win an election, and its only follower needs a
-// snapshot. Only a restart resolves that.
+// A server whose FSM has no usable state after a refused snapshot is the only one that can win an election,
+// and its only follower needs a snapshot. The server stops, because only a restart resolves that.
 func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		_, stranded, intact := c.failRestore()
@@ -279,7 +281,9 @@ func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	})
 }
 
-// The stranded leader cannot commit its first entry, because the majority needs a follower that waits for a snapshot.
+// A leader whose FSM has no usable state cannot commit its first entry, because the majority includes a
+// follower that waits for a snapshot. The leader must transfer its leadership without waiting for that
+// commit.
 func TestStrandedLeaderHandsOverBeforeItCommits(t *testing.T) {
 	bubble(t, options{size: 5, config: rarely}, func(t *testing.T, c *cluster) {
 		tentative, stranded, intact := c.failRestore()

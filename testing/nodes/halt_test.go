@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// haltingJournal halts at the command "bad" while it has a cause.
+// haltingJournal is an FSM that returns raft.Halt for the command "bad", as long as cause holds an error.
 type haltingJournal struct {
 	*journal
 	cause *atomic.Pointer[error]
@@ -28,8 +28,8 @@ func (j haltingJournal) Apply(e *raft.Log) any {
 	return j.journal.Apply(e)
 }
 
-// haltingBatches applies no entry of a batch that contains the command "bad". For such a batch
-// it returns the results that shape builds.
+// haltingBatches is a BatchingFSM. While cause is set, it applies no entry of a batch that contains the
+// command "bad", and returns the results that the function shape builds.
 type haltingBatches struct {
 	haltingJournal
 	shape func(halt any, entries int) []any
@@ -42,8 +42,8 @@ func (j haltingBatches) ApplyBatch(entries []*raft.Log) []any {
 	return batchJournal{j.journal}.ApplyBatch(entries)
 }
 
-// A Halt stops the node, whichever error is its cause. No later entry is applied, and the next
-// start applies the halted entry once.
+// An FSM that returns raft.Halt stops its node, whichever error it gives as the cause. No later entry is
+// applied. After a restart, the entry at which the FSM halted is applied once.
 func TestNodeHalts(t *testing.T) {
 	causes := []error{io.ErrUnexpectedEOF, raft.ErrNotLeader, raft.ErrRaftShutdown, &raft.StoreError{Op: "get", Err: io.EOF}}
 	shapes := map[string]func(any, int) []any{

@@ -172,7 +172,7 @@ func TestNodeInstallRefusalIsKnown(t *testing.T) {
 	}
 }
 
-// An FSM that fails to restore at the start keeps the node from starting.
+// A node does not start if its FSM fails to restore the stored snapshot.
 func TestNodeStartRestoreFails(t *testing.T) {
 	bubble(t, options{size: 1, config: rarely}, func(t *testing.T, c *cluster) {
 		n := c.leader()

@@ -30,7 +30,7 @@ func (h *history) record(id raft.ServerID, index uint64, cmd string) {
 	h.commands[index] = cmd
 }
 
-// forget lets a test fork the history on purpose.
+// forget clears the recorded commands, so that a test can make FSMs apply different commands at one index on purpose.
 func (h *history) forget() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -65,7 +65,7 @@ type journal struct {
 
 var _ raft.FSM = (*journal)(nil)
 
-// enter checks that calls do not overlap.
+// enter marks the start of a call to the FSM, and checks that no other call is in progress.
 func (j *journal) enter() (leave func()) {
 	if j.inProgress.Add(1) > 1 {
 		j.history.violation("two calls of %s's FSM at once", j.id)

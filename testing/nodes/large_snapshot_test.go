@@ -259,7 +259,7 @@ func (f *generatedFile) Seek(to int64, whence int) (int64, error) {
 	return to, nil
 }
 
-// brokenWire is a StreamLayer that breaks its connections at regular intervals of sent bytes,
+// brokenWire is a StreamLayer that breaks its connections each time a fixed number of bytes has been sent,
 // largeCuts times in all.
 type brokenWire struct {
 	raft.StreamLayer

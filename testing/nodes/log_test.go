@@ -41,7 +41,7 @@ func (l *logbook) take() []string {
 // logbooks holds the logbook of each server of a cluster.
 type logbooks map[raft.ServerID]*logbook
 
-// keep makes a node log all levels to its book.
+// keep configures a node to write its log messages of all levels to its logbook.
 func (l logbooks) keep(conf *raft.Config) {
 	l[conf.LocalID] = new(logbook)
 	conf.Logger = hclog.New(&hclog.LoggerOptions{Output: l[conf.LocalID], Level: hclog.Debug})
@@ -78,8 +78,8 @@ func (s *fullStore) Create(v raft.SnapshotVersion, index, term uint64, c raft.Co
 	return s.SnapshotStore.Create(v, index, term, c, ci, t)
 }
 
-// The server that has a lasting problem logs it when it begins, once a minute, and when it
-// ends. The other servers log only a few lines at the beginning and the end.
+// A server with a lasting problem logs the problem when it begins, then once a minute, and when it ends.
+// The other servers log only a few lines, at the beginning and the end.
 func TestNodeLogsLastingProblems(t *testing.T) {
 	refuseSnapshots := func(m rafttest.Message) error {
 		if _, ok := m.Request.(*raft.InstallSnapshotRequest); ok {

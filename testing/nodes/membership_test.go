@@ -126,7 +126,7 @@ func TestNodePrevIndex(t *testing.T) {
 			t.Error("the server was added despite the outdated prevIndex")
 		}
 		c.must(lead.AddNonvoter("y", "y", x.Index(), 0))
-		c.must(lead.Barrier(0)) // the FSM may be behind the change
+		c.must(lead.Barrier(0)) // the FSM may not have applied the change yet
 		c.must(lead.AddNonvoter("z", "z", lead.GetConfiguration().Index(), 0))
 	})
 }
@@ -393,8 +393,8 @@ func TestNodeChangeWithBusyFSM(t *testing.T) {
 			if done := outcome(f) == nil; done == told {
 				t.Errorf("the FSM is a ConfigurationStore: %t, the call returned: %t; want exactly one to be true", told, done)
 			}
-			// GetConfiguration reports the applied index, so a change that passes it as
-			// prevIndex must not override the change that is not yet applied.
+			// GetConfiguration reports the index of the last applied configuration. A change that passes this index as
+			// prevIndex must fail, because a newer change is waiting to be applied.
 			if index := lead.GetConfiguration().Index(); index != before || index > lead.AppliedIndex() {
 				t.Errorf("the configuration's index is %d, was %d, applied is %d", index, before, lead.AppliedIndex())
 			}

@@ -28,7 +28,7 @@ func move(nodes ...*node) {
 	}
 }
 
-// knows reports whether a node's configuration has the present addresses of some servers.
+// knows reports whether a node's configuration has the current addresses of the given servers.
 func (n *node) knows(servers ...*node) bool {
 	known := 0
 	for _, s := range n.GetConfiguration().Configuration().Servers {
@@ -166,7 +166,7 @@ func TestNodeDuplicateServerID(t *testing.T) {
 	})
 }
 
-// tcpServer is a server in real time.
+// tcpServer is a server that uses TCP and runs in real time, not in virtual time.
 type tcpServer struct {
 	*raft.Raft
 	conf  *raft.Config
@@ -226,7 +226,8 @@ func TestMovesOverTCP(t *testing.T) {
 		}
 	}
 	write()
-	// A server that moves with only the bootstrap entry is not recognized (R33), so every server needs a later entry first.
+	// A server that changes its address while its log has only the bootstrap entry is not recognized (R33). So
+	// wait until every server has a later entry.
 	for _, s := range servers {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()

@@ -157,8 +157,8 @@ func TestNodeSlowDisks(t *testing.T) {
 	}
 }
 
-// A leader with AvoidLeadership hands over once if a voter without that setting is available,
-// and otherwise keeps leading.
+// A leader with AvoidLeadership transfers its leadership once if a voter without that setting is available,
+// and otherwise stays the leader.
 func TestNodeAvoidLeadership(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -199,7 +199,7 @@ func TestNodeAvoidLeadership(t *testing.T) {
 				if clients.pause > 200*time.Millisecond {
 					t.Errorf("no write for %v", clients.pause)
 				}
-				lead.stop() // leaves two running servers, once the stopped one is started
+				lead.stop() // two servers will be running, because a server that was down is started below
 				if tt.down != "" {
 					c.nodes[2].start()
 				}

@@ -163,8 +163,8 @@ func TestNodeCommandsAreCopies(t *testing.T) {
 	})
 }
 
-// sealing is a LogStore that writes a seal into the Extensions of each entry that has none, as
-// a store that keeps checksums does.
+// sealing is a LogStore that writes a marker (the seal) into the Extensions of each entry whose Extensions
+// are empty, as a store that keeps checksums does.
 type sealing struct {
 	raft.LogStore
 	seal []byte
@@ -186,7 +186,7 @@ func TestNodeStoreWritesIntoEntries(t *testing.T) {
 	prepare := func(n *node) { n.logs = &sealing{n.disk, []byte("by " + n.id)} }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
-		lead.fill(10) // the followers may get the first of these without a seal
+		lead.fill(10) // the followers may get the first of these entries before the store has set its Extensions
 		last := lead.Apply([]byte("x"), 0)
 		c.must(last)
 		c.converge()
@@ -199,8 +199,8 @@ func TestNodeStoreWritesIntoEntries(t *testing.T) {
 	})
 }
 
-// A follower's acknowledgement does not count twice when another member's address also leads
-// to that follower (R26).
+// A follower's acknowledgement does not count twice when requests to another member's address also reach
+// that follower (R26).
 func TestNodeAnswerCountsOnce(t *testing.T) {
 	bubble(t, options{size: 5}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -544,7 +544,7 @@ func (d disorderly) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 	return &hasty{trans: d.Transport, id: id, to: to, answers: make(chan raft.AppendFuture, 100), closed: make(chan struct{})}, nil
 }
 
-// headerless is a transport that loses the headers of answers, as some over gRPC do.
+// headerless is a transport that drops the RPCHeader of responses, as some gRPC transports do.
 type headerless struct{ raft.Transport }
 
 func (h headerless) AppendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
@@ -765,7 +765,7 @@ func TestLeaderWithBlockedLogger(t *testing.T) {
 		block := make(chan struct{})
 		old.conf.Logger.(blockingLogger).block.Store(&block)
 		go old.AddNonvoter("n9", "addr-n9", 0, 0) // makes the leader log a line
-		select {                                  // without polling: virtual time stands still once a heartbeat waits for the old leader's lock
+		select {                                  // polling would hang: virtual time stops once a heartbeat waits for the old leader's lock
 		case <-others[0].LeaderCh():
 		case <-others[1].LeaderCh():
 		case <-time.After(patience):

@@ -35,7 +35,7 @@ func (c cutter) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, 
 	return &cutConn{Conn: conn, cutter: c}, nil
 }
 
-// draw picks the point at which the current exchange is cut. It returns "" for no cut.
+// draw picks at random the point at which the current request or its answer is cut off. It returns "" for no cut.
 func (c cutter) draw() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 
 // This file tests a user's Restore.
 
-// restoreTo calls Restore with a journal that has these commands.
+// restoreTo calls Restore with a snapshot that contains the given commands.
 func (n *node) restoreTo(commands ...string) error {
 	state := encodeJournal(commands...)
 	return n.Restore(&raft.SnapshotMeta{Version: 1, Index: 3, Size: int64(len(state))}, bytes.NewReader(state), 0)
@@ -167,9 +167,9 @@ func TestNodeRestoreWithUnfinishedUpload(t *testing.T) {
 	}
 }
 
-// A new cluster that is restored from a backup reuses no index of the lost cluster, because
-// services use indexes as versions. This holds however much the lost cluster wrote after the
-// backup, without the backup's metadata, and for repeated restores.
+// A new cluster that is restored from a backup reuses no log index of the lost cluster, because services
+// use indexes as versions. This holds however much the lost cluster wrote after the backup. It also holds
+// if Restore is not given the backup's metadata, and if the restore is repeated.
 func TestNodeRestoreReusesNoIndex(t *testing.T) {
 	var highest uint64
 	for round := range 3 {
@@ -287,15 +287,15 @@ func TestNodeRestoreShutdown(t *testing.T) {
 	})
 }
 
-// A node whose failed Restore forked its history keeps, across a restart, the entries that it
-// has acknowledged since.
+// A leader's Restore is never committed, and the node then follows a new leader. After a restart the node
+// still has the entries that it acknowledged to the new leader.
 func TestNodeForkedRestart(t *testing.T) {
 	bubble(t, options{config: trailing(2), prepare: shelves}, func(t *testing.T, c *cluster) {
 		old, _ := c.split()
 		old.fill(20)
 		c.converge()
 		for _, n := range c.nodes {
-			c.must(n.Snapshot()) // gives the next leader a snapshot that is older than the fork
+			c.must(n.Snapshot()) // gives the next leader a snapshot that is older than the Restore below
 		}
 		c.isolate(old)
 		if err := old.restoreTo("fork"); err == nil {

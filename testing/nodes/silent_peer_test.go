@@ -9,8 +9,8 @@ import (
 
 // This file tests how a leader treats a server that does not answer.
 
-// Heartbeats to a dead server back off, even while reads are served, because each one may cost
-// a handshake and an observation.
+// Heartbeats to a dead server back off, even while reads are served, because each heartbeat may cost a
+// connection handshake and a FailedHeartbeatObservation.
 func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

@@ -57,7 +57,7 @@ func TestNodeLeaderDiskFull(t *testing.T) {
 	})
 }
 
-// last is the last index on a disk.
+// last returns the index of the last log entry on the disk.
 func (d *disk) last() uint64 {
 	last, _ := d.LastIndex() // never fails
 	return last
@@ -285,8 +285,8 @@ func TestNodeHungFollower(t *testing.T) {
 	})
 }
 
-// Refused AppendEntries under load, or a broken pipeline, do not wedge replication to that
-// follower, and are repaired within a heartbeat interval.
+// If a follower under load refuses AppendEntries requests, or its pipeline breaks, replication to that
+// follower does not get stuck. It resumes within a heartbeat interval.
 func TestNodeRefusedAppend(t *testing.T) {
 	for _, latency := range []time.Duration{0, 5 * time.Millisecond} {
 		bubble(t, options{latency: latency, sync: latency}, func(t *testing.T, c *cluster) {
@@ -351,9 +351,9 @@ func TestNodeCatchUp(t *testing.T) {
 	})
 }
 
-// A node writes nothing after the failed write that stops it, not even writes that were
-// already queued (R16). Such a write would follow a gap, or entries that should have been
-// deleted, and the next start would mistake the result for a valid log.
+// After a failed write has stopped a node, the node writes nothing more, not even writes that were already
+// queued (R16). A later write would land after a gap, or after entries that should have been deleted, and
+// the next start would mistake the result for a valid log.
 func TestNoWriteAfterAFatalWrite(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		conf := raft.DefaultConfig()

@@ -30,7 +30,7 @@ func (n *node) restartAs(v uint64) {
 	n.start()
 }
 
-// wantOld checks that an error refuses a server for its version, and has had no effect.
+// wantOld checks that err refuses the server id because its version is too old, and that the call had no effect.
 func wantOld(t *testing.T, err error, id raft.ServerID) {
 	t.Helper()
 	if !errors.Is(err, raft.ErrOldVersion) || !errors.Is(err, raft.ErrNoEffect) || !strings.Contains(err.Error(), string(id)) {
@@ -47,7 +47,7 @@ func TestVersionIsRequiredOnceAllMembersHaveIt(t *testing.T) {
 		wantOld(t, followers[1].require(2), followers[0].id)
 		followers[0].stop()
 		wantOld(t, followers[1].require(2), followers[0].id)
-		followers[1].restartAs(1) // succeeds, because the refused calls have stored no requirement
+		followers[1].restartAs(1) // succeeds, because the refused calls have not stored a required version
 		followers[1].restartAs(2)
 		followers[0].conf.Version = 2
 		followers[0].start()
@@ -151,8 +151,8 @@ func TestOldMemberGetsNothing(t *testing.T) {
 	}
 }
 
-// An earlier release knows no required version and starts on any files, so only the leader can
-// report why that member gets no entries.
+// An earlier release of this library ignores the required version, and starts on any files. If a member
+// goes back to such a release, only the leader can report why the member gets no entries.
 func TestLeaderNamesMemberThatWentBack(t *testing.T) {
 	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -259,7 +259,7 @@ func TestBackupCarriesTheRequiredVersion(t *testing.T) {
 	})
 }
 
-// A call that adds an old server is refused even if it began before the version was required.
+// A call that adds a server with too old a version is refused, even if the call began before RequireVersion completed.
 func TestOldServerDoesNotJoinByAnEarlierCall(t *testing.T) {
 	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
 		lead, old := c.leader(), c.add()
