@@ -57,7 +57,8 @@ type BoltStore struct {
 	pageSize int
 	newTime  bool
 
-	// reusesPages says that a write to a free page of the file needs no disk space. It is immutable too.
+	// reusesPages is true if the file system overwrites a free page of the file without needing more disk space. It is
+	// immutable too.
 	reusesPages bool
 
 	// writing is held during a write transaction. It protects reserve.
@@ -140,7 +141,7 @@ func (s *BoltStore) prepare() error {
 	case len(missing) == 0:
 	case s.db.IsReadOnly():
 		return fmt.Errorf("raftboltdb: %s has no bucket %s: %w", s.path, strings.Join(missing, " and "), bolterrors.ErrBucketNotFound)
-	case len(missing) == 1 || transactions > emptyFile: // both are made by the first transaction
+	case len(missing) == 1 || transactions > emptyFile: // the file's first transaction creates both buckets
 		return damaged(s.path, errors.New("the file has lost its log, or its term and vote, or was copied while it was in use"))
 	default:
 		err = s.update(func(tx *bbolt.Tx) error {
@@ -159,11 +160,11 @@ func (s *BoltStore) prepare() error {
 // can observe the call.
 var syncDir = vfs.OS{}.SyncDir
 
-// Close waits for all transactions and closes the file. It writes a checksum with which the next New detects
-// damage that is undetectable after a crash; see the package documentation.
+// Close waits for all transactions and closes the file. It first writes a checksum of the term, the vote and the log
+// indexes, so that the next New can detect damage to them; see the package documentation.
 func (s *BoltStore) Close() error {
 	if !s.db.IsReadOnly() {
-		_ = s.seal() // the stored data is complete without a seal
+		_ = s.seal() // the data is complete even if this checksum can't be written
 	}
 	return s.db.Close()
 }

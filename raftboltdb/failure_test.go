@@ -214,8 +214,8 @@ func TestVisitPanics(t *testing.T) {
 	_ = s.ReadLogs(1, 2, func(*raft.Log) bool { panic("mine") })
 }
 
-// A program that waits for the file's lock then sees all writes of the previous holder, because opening never replaces the
-// file.
+// A program that had to wait for the file's lock sees all writes of the lock's previous holder, because opening a store
+// never replaces the file.
 func TestWaitsForSameFile(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 5, 1)))

@@ -17,9 +17,9 @@ var (
 	sumTable = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// seal stores a checksum of the stable values and log indexes, by which the next open detects damage, with the
-// ID of its own transaction. That transaction changes nothing else, so afterwards either meta page leads to all
-// stored data.
+// seal stores a checksum of the stable values and log indexes, from which the next open detects damage. The ID of the
+// transaction is stored with the checksum. That transaction changes nothing else, so afterwards each of bbolt's two
+// meta pages leads to all stored data.
 func (s *BoltStore) seal() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()

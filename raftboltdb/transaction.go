@@ -25,7 +25,8 @@ import (
 // reserveSize is the disk space held back for calls that must work on a full disk.
 const reserveSize = 1 << 20
 
-// reserveStep is how much of the reserve a transaction gets at a time. Other programs take whatever it does not use.
+// reserveStep is how many bytes of the reserved disk space are released for a transaction at a time. It is small,
+// because other programs may take any space that the transaction does not use.
 const reserveStep = 4 * reserve.Piece
 
 // update calls do in a transaction that is durable if update returns nil, and is rolled back otherwise. On a
@@ -51,8 +52,9 @@ func (s *BoltStore) updateLog(logs []*raft.Log, do func(*bbolt.Tx) error) error 
 	return s.transact(do)
 }
 
-// ensureReserve returns an error unless space for term and vote remains after logs are stored, either in the file's
-// free pages or in the reserve. It looks at the free pages first: on a full disk each attempt to reserve is slow.
+// ensureReserve returns an error unless space for term and vote remains after logs are stored, either in the database's
+// free pages or in the file that reserves disk space. It looks at the free pages first, because on a full disk each
+// attempt to reserve space is slow.
 func (s *BoltStore) ensureReserve(logs []*raft.Log) error {
 	if s.reserve.IsWhole() || s.db.IsReadOnly() || s.failure.Load() != nil {
 		return nil

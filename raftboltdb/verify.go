@@ -120,8 +120,8 @@ func readMeta(f io.ReaderAt, at int64) (m meta, ok bool, err error) {
 	return m, order.Uint64(b[metaSize-8:]) == sum.Sum64(), nil
 }
 
-// pageSizeOf reads the page size from either meta page. The offset of the second depends on that size, so each
-// possible one is tried.
+// pageSizeOf reads the page size from either meta page. The second meta page's offset depends on the page size, so each
+// possible size is tried.
 func pageSizeOf(f io.ReaderAt) (size int64, err error) {
 	const smallest, largest = 1 << 10, 16 << 20
 	for at := int64(0); at <= largest; at = max(2*at, smallest) {
@@ -151,8 +151,9 @@ func newestMeta(f io.ReaderAt, size int64) (newest meta, err error) {
 	return newest, nil
 }
 
-// read reads database page id into the buffer for the given tree depth. It returns the page without its overflow
-// pages, and its length in bytes with them. It marks all of them as seen, and fails if one was seen before.
+// read reads database page id into the buffer for the given tree depth. It returns the page without its overflow pages,
+// and the length in bytes including the overflow pages. It marks all these pages as seen, and fails if one was seen
+// before.
 func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
 	for len(p.bufs) <= depth {
 		p.bufs = append(p.bufs, make([]byte, p.size))
@@ -189,7 +190,8 @@ func (p *pages) checkTree(id uint64, depth int, low, high []byte) error {
 	return nil
 }
 
-// node is a page of a tree. The page of a small bucket is inline: the value of an element in another page.
+// node is a page of a B+tree. A small bucket has no page of its own: its node is stored inline, as a value in another
+// page.
 type node struct {
 	*pages
 	b      []byte // the node without its overflow pages

@@ -69,8 +69,8 @@ func TestLeaderThatWasHandedBackLeavesAHungDisk(t *testing.T) {
 	})
 }
 
-// A host that once yielded to the preferred host, and leads again after that host died, still transfers its leadership
-// when its disk hangs.
+// A host transfers its leadership when its disk hangs, even if it once handed that leadership to the host with the
+// highest priority and only regained it because that host died.
 func TestLeaderThatHasGivenWayLeavesAHungDisk(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		all := []string{"a", "b", "c", "d", "e"}

@@ -133,7 +133,8 @@ func TestSaturatedHostsGoOn(t *testing.T) {
 	})
 }
 
-// peakUse samples a host's budget until the returned function is called, which returns the highest value of each part.
+// peakUse samples the use of a host's memory budget until the returned function is called. That function returns the
+// highest value that each field of budget.Use has reached.
 func (c *cluster) peakUse(id string) func() budget.Use {
 	of, stop, result := budget.Of(c.hosts[id].coordinator), make(chan struct{}), make(chan budget.Use)
 	go func() {
@@ -185,7 +186,7 @@ func TestGroupsShareTheSnapshotSendRate(t *testing.T) {
 		c.start("a", "b")
 		names := c.found(groups, "a")
 		for _, group := range names {
-			c.hosts["a"].fsms[group].Store(rate) // the size of its snapshot
+			c.hosts["a"].fsms[group].Store(rate) // the counter's value sets the size of the group's snapshot
 			must(c, c.hosts["a"].Node(group).Snapshot().Error())
 		}
 		for _, group := range names {

@@ -27,7 +27,7 @@ type hostCalls struct {
 	isDraining bool
 }
 
-// open starts to answer requests. They end when the host's transport is closed.
+// open starts answering the requests of other hosts. They are answered until the host's transport is closed.
 func (d *hostCalls) open(h *Host) error {
 	trans, err := h.network.Group(hostcall.Group)
 	if err != nil {
@@ -83,7 +83,7 @@ func (d *hostCalls) emptyPage() hostcall.Page {
 // pageGroups is the number of groups in one answer. Each takes about 1 KiB.
 const pageGroups = 500
 
-// describe returns the page of groups that follow the given name.
+// describe returns one page of the host's list of groups, beginning with the first name that sorts after the given one.
 func (d *hostCalls) describe(after string) (page hostcall.Page, err error) {
 	page, groups := d.emptyPage(), d.host.Groups()
 	d.host.network.CheckCertificate(page.ID, attest.Patience) // refreshes the certificate state that the statuses below report

@@ -52,8 +52,8 @@ func TestDamagedReplicaReturnsByJoin(t *testing.T) {
 	})
 }
 
-// Open refuses a group with an entry that was damaged while the host ran, even though cleaning has since copied the
-// entry into a record with a valid checksum.
+// Open refuses a group with an entry that was damaged while the host ran, even though the shared log's garbage
+// collection has since copied the entry into a record with a valid checksum.
 func TestDamageThatWasMovedFailsOpen(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		m, text := c.bootSmall("a"), []byte("acknowledged")

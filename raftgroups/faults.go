@@ -10,14 +10,14 @@ import (
 
 // This file reports the replicas that have failed or diverged, also after the host has freed their nodes.
 
-// Fault describes the trouble of one group in a [Status].
+// Fault names a group in a [Status] whose replica has failed or diverged, and gives the reason.
 type Fault struct {
 	Group  string `json:"group"`
 	Reason string `json:"reason"`
 }
 
-// faults holds the reasons why Status lists a replica as Failed or Diverged. An empty reason means that it is not
-// listed there.
+// faults holds the reasons why Status lists a replica as Failed or Diverged. If a reason is empty, the replica is not
+// in that list.
 type faults struct{ failure, divergence string }
 
 func faultsOf(node raft.Status) (f faults) {
@@ -33,7 +33,8 @@ func faultsOf(node raft.Status) (f faults) {
 	return f
 }
 
-// keepFaults remembers the faults of a stopped node that is about to be freed, if there is one. The caller holds mu.
+// keepFaults remembers the failure and divergence of a stopped node that is about to be freed. It does nothing if
+// stopped is nil. The caller holds mu.
 func (h *Host) keepFaults(group string, stopped *raftnode.Node) {
 	if stopped == nil {
 		return
@@ -50,7 +51,7 @@ func (h *Host) forgetFaults(group string) {
 	delete(h.faults, group)
 }
 
-// lastFaults returns the faults of a group's latest node.
+// lastFaults returns the failure and divergence, if any, of the node that last ran the group on this host.
 func (h *Host) lastFaults(group string) faults {
 	h.mu.RLock()
 	defer h.mu.RUnlock()

@@ -72,8 +72,8 @@ func (h limitedHandler) WithGroup(name string) slog.Handler {
 	return limitedHandler{h.Handler.WithGroup(name), h.limiter}
 }
 
-// isRoutine reports whether a node's warning is part of a healthy founding or join. A single server keeps the levels of
-// hashicorp/raft, but a host founds and joins groups all day.
+// isRoutine reports whether a node's warning is normal while a group is being created or joined. A single server logs
+// such messages as warnings, as hashicorp/raft does, but a host creates and joins groups all the time.
 func isRoutine(r slog.Record) bool {
 	attr := func(key string) (value string) {
 		r.Attrs(func(a slog.Attr) bool {

@@ -37,7 +37,8 @@ func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]s
 	return found, nil
 }
 
-// membershipsOf returns the groups that list a host according to the others, and the reasons why there may be more.
+// membershipsOf returns the groups in which the other hosts' answers list self as a member. Its error says why there
+// may be more such groups.
 func membershipsOf(self raft.ServerID, answers []hostcall.Answer) (map[string][]string, error) {
 	answers = slices.DeleteFunc(answers, func(a hostcall.Answer) bool { return a.ID == self })
 	var gaps []error

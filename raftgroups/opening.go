@@ -7,8 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file stores how a group was last opened, so that a restart needs only its name. A host must never found a group
-// alone just because the list was left out: the group may exist elsewhere, and would then have two leaders.
+// This file stores the arguments with which a group was last opened, so that a restart needs only the group's name. A
+// host must never bootstrap a group alone just because the list of hosts was left out: the group may exist elsewhere,
+// and would then have two leaders.
 
 // opening holds the arguments of Open or Join.
 type opening struct {
@@ -16,17 +17,17 @@ type opening struct {
 	mode   joinMode
 }
 
-// joinMode says how a replica gets into its group. The numbers are stored.
+// joinMode says whether a replica may bootstrap its group or may only join it. The numeric values are stored on disk.
 type joinMode uint64
 
 const (
 	mayFound   joinMode = iota // the group was opened by Open with a list of hosts
 	onlyJoins                  // the group was opened by Join
 	asksToJoin                 // the group was opened by Join, and the leader has not added the host yet
-	asBefore                   // Open without a list: the stored mode applies; never stored itself
+	asBefore                   // Open was called without hosts, so the stored mode applies; this value is never stored
 )
 
-// The StableStore keys of an opening. The addresses are separated by newlines.
+// These StableStore keys hold the stored arguments of Open or Join. The addresses are separated by newlines.
 var (
 	keyJoin     = []byte("Join")
 	keyJoinMode = []byte("JoinMode")
@@ -34,8 +35,8 @@ var (
 
 var errNoJoin = errors.New("this host does not have the group: pass the addresses of its hosts, this one included")
 
-// keep stores the arguments of Open or Join, and returns those that apply: the stored ones if Open was called without a
-// list.
+// keep stores the arguments of Open or Join, and returns the arguments to use. If Open was called without a list of
+// hosts, those are the arguments stored earlier.
 func (r replica) keep(o opening) (opening, error) {
 	list, listErr := r.text(keyJoin)
 	mode, modeErr := r.number(keyJoinMode)

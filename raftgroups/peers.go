@@ -63,7 +63,8 @@ func (h *Host) callPeers(ctx context.Context) {
 	}
 }
 
-// answers sends a host an empty batch of heartbeats, which every release answers with its ID.
+// answers reports whether another host responds. It sends an empty batch of heartbeats, which a host of any release
+// answers with its server ID.
 func (h *Host) answers(ctx context.Context, peer peerKey) bool {
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()

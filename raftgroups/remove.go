@@ -11,11 +11,12 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file removes a replica atomically. The snapshots can't be deleted in one step, so a removal mark in the shared
-// log decides: a replica without the mark is complete, and a replica with the mark is never started again.
+// This file removes a replica atomically. The snapshots can't be deleted in one step, so Remove first writes a removal
+// mark (a tombstone) to the shared log. A replica without the mark is complete, and a replica with the mark is never
+// started again.
 
-// keyRemoved is the StableStore key of the mark. Its value is the log's last index plus 1, which makes the mark void if
-// an earlier release, which ignores it, has gone on to store entries.
+// keyRemoved is the StableStore key that marks a replica as being removed. Its value is the log's last index plus 1. An
+// earlier release ignores the key and may store more entries; the value then no longer matches, and the mark is void.
 var keyRemoved = []byte("Removed")
 
 // Remove deletes this host's log, vote and snapshots of a group, whose node must be shut down. Unless the whole group is
@@ -25,8 +26,9 @@ var keyRemoved = []byte("Removed")
 // Remove again.
 func (h *Host) Remove(group string) error {
 	err := h.reserve(group, func() error {
-		// On a full disk the deletion has to make room first. If that is interrupted, checkWhole refuses the remains.
-		// A damaged replica needs no mark, because it is never started.
+		// On a full disk the removal mark can't be written until the deletion has freed space. If a deletion without
+		// the mark is interrupted, checkWhole refuses to start what remains. A damaged replica needs no mark, because
+		// it is never started.
 		if err := h.withReplica(group, replica.markRemoved); err != nil && !vfs.IsFull(err) && !errors.Is(err, sharedlog.ErrDamaged) {
 			return err
 		}
@@ -38,7 +40,7 @@ func (h *Host) Remove(group string) error {
 	return nil
 }
 
-// erase deletes a group's snapshots, and then its log with the mark.
+// erase deletes a group's snapshots, and then its log and stable values, which include the removal mark.
 func (h *Host) erase(group string) error {
 	h.forgetFaults(group)
 	dir := layout.GroupDir(h.config.Dir, group)
@@ -63,7 +65,7 @@ func (h *Host) finishRemovals() {
 	}
 }
 
-// finishRemoval erases a replica if it has the mark.
+// finishRemoval erases a replica if an interrupted Remove has marked it as being removed.
 func (h *Host) finishRemoval(group string) error {
 	isMarked := false
 	err := h.withReplica(group, func(r replica) error {

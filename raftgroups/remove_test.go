@@ -20,7 +20,7 @@ func (c *cluster) keepTrailing(entries uint64) {
 }
 
 // foundWithSnapshots creates a group on host a alone, with three commands and two snapshots, and shuts it down. The log
-// is compacted some time after the snapshots, as on a leader that sends one.
+// is compacted some time after the snapshots are taken, as on a leader that is sending a snapshot.
 func (c *cluster) foundWithSnapshots() (group string) {
 	group = c.found(1, "a")[0]
 	node := c.hosts["a"].Node(group)
@@ -143,7 +143,8 @@ var losses = map[string]func(drive *crashtest.Disk, dir string) error{
 	},
 }
 
-// expectHalfRemoved checks that a host refuses a replica, as often as it is asked, until Remove has deleted the rest.
+// expectHalfRemoved checks that every attempt to open a partly deleted replica fails, until Remove has deleted the
+// rest.
 func (c *cluster) expectHalfRemoved(id, group string) {
 	c.Helper()
 	m := c.hosts[id]

@@ -15,9 +15,9 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file checks that a replica's log and snapshots belong together. They are stored apart, and the Remove of earlier
-// releases deletes the snapshots first. A replica that has lost a snapshot must not vote: it has forgotten entries that
-// it has acknowledged.
+// This file checks that a replica's log and snapshots belong together. They are stored separately, and in earlier
+// releases an interrupted Remove could delete only the snapshots. A replica that has lost a snapshot must not vote,
+// because it has forgotten entries that it acknowledged.
 
 // replica is the stored state of one group on a host.
 type replica struct {
@@ -26,8 +26,8 @@ type replica struct {
 	dir   string
 }
 
-// HalfRemovedError says that a replica can't be started, because a snapshot is gone whose entries its log does not
-// have. [Host.Remove] deletes the rest.
+// HalfRemovedError says that a replica can't be started, because a snapshot is missing and the log no longer has the
+// entries that the snapshot covered. [Host.Remove] deletes the rest of the replica.
 type HalfRemovedError struct {
 	Dir string // the directory in which the snapshot is missing
 }
@@ -37,8 +37,9 @@ func (e *HalfRemovedError) Error() string {
 		"call Remove, and then Join if this host is to have the group; restore its files from a copy only if no other host has the data", e.Dir)
 }
 
-// DamagedReplicaError says that a replica can't be started, because damage in the shared log has hit its entries, its
-// term or its vote. It could otherwise break promises that it has forgotten. That lasts until [Host.Remove].
+// DamagedReplicaError says that a replica can't be started, because its entries, its term or its vote are damaged in
+// the shared log. If it ran, it could contradict votes and acknowledgements that it has forgotten. The replica is
+// refused until [Host.Remove] deletes it.
 type DamagedReplicaError struct {
 	Err error // the damage that was found
 }
@@ -85,7 +86,7 @@ func (r replica) number(key []byte) (uint64, error) {
 // position is the term and index of a snapshot's last entry.
 type position struct{ term, index uint64 }
 
-// positionOf reads the position in the ID of a snapshot. It returns zero for any other text.
+// positionOf parses the term and index out of a snapshot's ID. It returns zero if id is not a snapshot ID.
 func positionOf(id string) (p position) {
 	var msec int64
 	if _, err := fmt.Sscanf(id, "%d-%d-%d", &p.term, &p.index, &msec); err != nil || id != snapdir.NewID(p.term, p.index, msec) {
@@ -98,8 +99,8 @@ func (p position) isBefore(q position) bool {
 	return cmp.Or(cmp.Compare(p.term, q.term), cmp.Compare(p.index, q.index)) < 0
 }
 
-// newestSnapshot returns the ID of the newest snapshot that ends at or before an index, or noBase. It goes by the names
-// alone, because the node reports damaged snapshots.
+// newestSnapshot returns the ID of the newest snapshot that ends at or before the index upTo, or noBase if there is
+// none. It looks only at the snapshots' names, because the node itself reports damaged snapshots.
 func (r replica) newestSnapshot(upTo uint64) (string, error) {
 	entries, err := r.files.ReadDir(layout.GroupSnapshots(r.dir))
 	id := noBase
@@ -120,8 +121,8 @@ func (r replica) noteBase(last uint64) error {
 	return r.store.Set(keyBase, []byte(id))
 }
 
-// checkWhole returns a HalfRemovedError if the replica has lost a snapshot that it needs. A log that begins with the
-// first entry needs none.
+// checkWhole returns a HalfRemovedError if the replica has lost a snapshot that it needs. A log that begins at index 1
+// needs no snapshot.
 func (r replica) checkWhole(conf *raft.Config) error {
 	first, err := r.store.FirstIndex()
 	if err != nil || first == 1 {
@@ -145,15 +146,16 @@ func (r replica) checkWhole(conf *raft.Config) error {
 	return nil
 }
 
-// hasLostBase reports whether a replica with an empty log has lost the snapshot that stood for its entries.
+// hasLostBase reports whether a replica with an empty log has lost the snapshot that replaced its entries.
 func (r replica) hasLostBase(newest position, hasDir bool, conf *raft.Config) (bool, error) {
 	base, baseErr := r.text(keyBase)
 	received, receivedErr := r.text(keyReceived)
 	term, termErr := r.number(keyTerm)
 	received, _, _ = strings.Cut(received, "\n")
-	// A server that founded its group may have voted before storing its first entry, and must still start, because the
-	// group may need its vote. For a replica stored by an earlier release, only two signs tell such a server from one
-	// that lost its snapshot: its directory exists, and with TrailingLogs its own snapshots never empty the log.
+	// A server that bootstrapped its group may have voted before storing its first entry. It has a term but no log and
+	// no snapshot, and must still start, because the group may need its vote. If an earlier release stored the replica,
+	// only two facts show that it has not lost a snapshot: its snapshot directory exists, and TrailingLogs is above 0,
+	// so its own snapshots never empty the log.
 	isSuspect := term > 1 && newest == position{} && (!hasDir || base == "" && conf.TrailingLogs == 0)
 	return isSuspect || newest.isBefore(positionOf(base)) || newest.isBefore(positionOf(received)), errors.Join(baseErr, receivedErr, termErr)
 }

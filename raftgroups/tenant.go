@@ -13,15 +13,17 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// This file frees space on a tight disk. The group that holds the most bytes in the shared log takes a snapshot and
-// compacts its log, and snapshots older than a log's base are deleted. Groups take turns, so that the disk needs room
-// for one more snapshot and not for one of each.
+// This file frees space on a nearly full disk. The group that holds the most bytes in the shared log takes a snapshot
+// and compacts its log. Snapshots older than the one that a group's log continues (its base) are deleted. Groups take
+// turns, so the disk needs room for only one more snapshot, not one for each group.
 
 const (
-	// minHeld is the number of bytes in the log below which a snapshot's own files would take more than it frees.
+	// minHeld is how many bytes a group must hold in the shared log for a snapshot to be worthwhile. Below that, the
+	// snapshot's files would take more space than compacting the log frees.
 	minHeld = 16 << 10
 
-	// turnSilences is how long the other groups wait for the snapshot of one, in units of Config.Silence. Its FSM may hang.
+	// turnSilences is how long the other groups wait for one group's snapshot, in units of Config.Silence. The wait is
+	// limited because that group's FSM may hang.
 	turnSilences = 10
 
 	// firstPause and maxPause bound the backoff of a group whose snapshots free no space.
@@ -34,14 +36,14 @@ type tenant struct {
 	keeper    *spaceKeeper
 	store     *sharedlog.Store
 	snapshots *snapdir.Store
-	node      *raftnode.Node // set before the keeper knows the tenant
+	node      *raftnode.Node // set before the tenant is registered with keeper
 
 	base   atomic.Pointer[string] // the ID of the snapshot that the log continues; nil if there is none
 	isBusy atomic.Bool            // the node is still taking its snapshot or compacting its log
 
-	// Owned by the keeper.
-	sized, pruned *string // the last base whose size was read, and whose predecessors were deleted
-	expected      int64   // the size of the next snapshot: somewhat more than the base's
+	// Only the goroutine of spaceKeeper.run uses these fields.
+	sized, pruned *string // the values of base when its size was last read, and when older snapshots were last deleted
+	expected      int64   // the expected size of the next snapshot: somewhat more than that of the snapshot base
 	goal          uint64  // the last compaction counts as successful once the log begins at this index
 	retryAt       time.Time
 	turns         again.Backoff
@@ -90,7 +92,7 @@ func (k *spaceKeeper) all() []*tenant {
 	return slices.Collect(maps.Values(k.tenants))
 }
 
-// readSizes updates the expected sizes of the next snapshots, if any group has a new base.
+// readSizes updates the expected size of each group's next snapshot, if any group's log now continues a newer snapshot.
 func (k *spaceKeeper) readSizes() {
 	if !k.hasNewBase.Swap(false) {
 		return
@@ -111,16 +113,16 @@ func (k *spaceKeeper) endPauses() {
 	}
 }
 
-// chores are the next steps that free space. Either group may be nil.
+// chores names the groups that free disk space next. prune and compact may each be nil.
 type chores struct {
 	prune   *tenant           // the group whose old snapshots are deleted
 	compact *tenant           // the group that takes a snapshot and compacts its log
-	held    sharedlog.Holding // that group's entries in the shared log
-	aside   int64             // the space that commands must leave to the snapshots of the groups that wait for a turn
+	held    sharedlog.Holding // the entries that the group compact has in the shared log
+	aside   int64             // the bytes that commands must leave free for the snapshots of waiting groups
 }
 
-// plan chooses the next chores. A snapshot that is not expected to fit waits until the disk is full: the snapshot may
-// then use the margin, and nothing else can free space.
+// plan chooses the groups that free disk space next. A snapshot that is not expected to fit is put off until the disk
+// is full: the snapshot may then use the safety margin, and nothing else can free space.
 func (k *spaceKeeper) plan(stage vfs.DiskStage, isFull bool) (c chores) {
 	if !stage.Tight && !isFull {
 		return c
@@ -153,7 +155,8 @@ func (t *tenant) isReady(held sharedlog.Holding, now time.Time) bool {
 	return !t.isBusy.Load() && isRunning(t.node) && (held.First >= t.goal || !now.Before(t.retryAt))
 }
 
-// begin starts a goroutine that does the chores, and then has the keeper look again.
+// begin starts a goroutine that deletes old snapshots and compacts a log as c says, and then triggers a new measurement
+// of the disk.
 func (k *spaceKeeper) begin(c chores) {
 	var base string
 	if t := c.prune; t != nil {
@@ -184,7 +187,7 @@ func (k *spaceKeeper) begin(c chores) {
 func (k *spaceKeeper) giveTurn(t *tenant, held sharedlog.Holding) {
 	done := make(chan struct{})
 	t.isBusy.Store(true)
-	go func() { // ends with the node at the latest
+	go func() { // this goroutine ends at the latest when the node stops
 		defer close(done)
 		defer t.isBusy.Store(false)
 		vfs.CompactLog(t.node.Raft)

@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft/internal/sharedlog"
 )
 
-// This file is the host's own goroutine: it judges the disk once for all groups, and does the periodic work.
+// This file has the host's background goroutine, which detects a stalled or failed disk for all groups, and does the
+// periodic work.
 
 const (
 	// looksPerSilence is how many times the host checks its disk for a stall in each period of Config.Silence.
@@ -76,14 +77,14 @@ func (h *Host) activity() activity {
 	return activity{flushes, len(h.nodes)}
 }
 
-// abandon closes a host whose disk has failed (R16). The port goes first: the other hosts then elect new leaders as
-// promptly as if this process had ended.
+// abandon closes a host whose disk has failed (R16). It closes the network port first, so that the other hosts elect
+// new leaders as promptly as if this process had ended.
 func (h *Host) abandon(cause error) {
 	h.config.Logger.Error("the disk has failed, so all groups of this host stop: repair or replace it, and restart", "error", cause)
 	_ = h.network.Close()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	go h.Close(ctx) // Close waits for this goroutine; a later Close returns its error
+	go h.Close(ctx) // Close waits for the calling goroutine; a later call of Close returns the error
 }
 
 func (h *Host) reportDisk(stats sharedlog.Stats) {

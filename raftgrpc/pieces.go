@@ -18,8 +18,9 @@ import (
 // This file splits and reassembles data that exceeds gRPC's message limit: snapshots, and requests with large
 // entries or commands.
 
-// The sizes of pieces. Larger pieces are faster, but each must arrive within the timeout. Those of snapshots
-// are smaller because the leader may throttle a snapshot, and the receiver may give up after minStall.
+// These are the sizes in bytes of the pieces in which large requests and snapshots are sent. Larger pieces are faster,
+// but each must arrive within the timeout. Snapshot pieces are smaller because the leader may throttle a snapshot, and
+// the receiver may give up after minStall.
 const (
 	pieceSize         = 256 << 10
 	snapshotPieceSize = 64 << 10
@@ -152,8 +153,8 @@ const (
 	// maximum size.
 	maxRequest = raft.MaxEntrySize + maxEntryOverhead + maxRequestOverhead
 
-	// maxPieces bounds the total memory of requests being reassembled. A request may go on beyond the bound
-	// while it holds at least half of the total.
+	// maxPieces limits the total bytes of all requests that are being reassembled from pieces. A request may exceed the
+	// limit as long as it accounts for at least half of the total.
 	maxPieces = 64 << 20
 )
 
@@ -218,8 +219,8 @@ func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 	return whole, err
 }
 
-// countPiece adds n received bytes to the total held for reassembling large requests, t.pieces. request is the
-// size of its request so far; countPiece fails if that or the total exceeds its limit.
+// countPiece adds n received bytes to t.pieces, the total held for reassembling large requests. request is the size so
+// far of the request to which the bytes belong. countPiece fails if that size or the total exceeds its limit.
 func (t *Transport) countPiece(n, request int) error {
 	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // the largest request continues, or it could never complete
 		return status.Error(codes.ResourceExhausted, "other large requests are arriving, and use up this server's memory limit; try again")

@@ -16,11 +16,12 @@ import (
 // maxIdle is how many idle connections are kept for each server.
 const maxIdle = 3
 
-// maxUnused is how long an idle connection is kept. Its server may have left the cluster.
+// maxUnused is how long an idle connection is kept. There is a limit because the remote server may have left the
+// cluster.
 const maxUnused = 10 * time.Minute
 
-// answerWindow is the flow-control window for responses, which are small. Without a fixed window gRPC would
-// estimate one, at the cost of a ping for each response.
+// answerWindow is the flow-control window for responses, which are small. Without a fixed window gRPC would estimate
+// the window's size, at the cost of a ping for each response.
 const answerWindow = 64 << 10
 
 // A conn is a connection used by one call, pipeline or snapshot at a time. It is closed after an unanswered
@@ -31,13 +32,13 @@ type conn struct {
 	id         raft.ServerID // the intended server
 	addr       raft.ServerAddress
 	piped      bool      // the connection belongs to a pipeline
-	generation int       // how often the pool had been renewed at the dial; a later renewal prevents reuse
+	generation int       // the pool's generation at the dial; the connection is not reused once that changes
 	kept       time.Time // when the connection last became idle
 
 	open context.Context // canceled when the connection is closed
 	end  context.CancelCauseFunc
 
-	// appends is the stream that single AppendEntries calls reuse; nil before the first.
+	// appends is the stream that AppendEntries calls outside a pipeline reuse. It is nil until the first such call.
 	appends *stream
 }
 
@@ -172,8 +173,8 @@ func (p *connPool) closeIdle(id raft.ServerID) {
 	p.dropIdle(id)
 }
 
-// renew forces new connections: it closes idle ones and those of pipelines now, and the others when their calls
-// end.
+// renew forces new connections. It closes idle connections and pipeline connections now, and all others when their
+// calls end.
 func (p *connPool) renew() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

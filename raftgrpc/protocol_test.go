@@ -219,8 +219,8 @@ func TestPlainServer(t *testing.T) {
 	}
 }
 
-// A server of another implementation gets large entries in one message, so it needs grpc.MaxRecvMsgSize. Without that
-// option the error names it.
+// A server of another implementation gets large entries in one message, so it needs grpc.MaxRecvMsgSize. If the server
+// lacks that option, the sender's error recommends it.
 func TestPlainServerAndLargeEntries(t *testing.T) {
 	from := open(t)
 	entries := &raft.AppendEntriesRequest{RPCHeader: header, Term: 5, PrevLogEntry: 7, Entries: []*raft.Log{{Index: 8, Data: make([]byte, 5<<20)}}}

@@ -57,8 +57,8 @@ func (t *Transport) timeoutFor(req proto.Message) time.Duration {
 	return t.timeout * time.Duration(1+proto.Size(req)/pieceSize)
 }
 
-// send sends a message within timeout. answered means that the peer has already ended the call; the caller
-// learns why from receive.
+// send sends a message within timeout. The result answered is true if the peer has already ended the call; the caller
+// then calls receive to learn why.
 func (s *stream) send(m message, timeout time.Duration) (answered bool, err error) {
 	err = s.within(timeout, func() error { return s.SendMsg(m) })
 	if err == io.EOF {
@@ -76,7 +76,7 @@ func (s *stream) receive(m message, timeout time.Duration) error {
 	return s.to.check(m)
 }
 
-// exchange sends a request and waits for its answer. After an error the stream is out of use.
+// exchange sends a request and waits for its answer. After an error the stream must not be used again.
 func (s *stream) exchange(req, answer message) error {
 	err := s.within(s.t.timeoutFor(req), func() error {
 		if err := s.SendMsg(req); err != nil && err != io.EOF {

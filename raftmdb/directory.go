@@ -44,7 +44,7 @@ type directory struct {
 	path string
 	dir  *os.File
 	lock *os.File // closed after the environment: closing any descriptor of lock.mdb drops the process's locks on it
-	file vfs.File // data.mdb, opened before the first write so that it sees every writeback error
+	file vfs.File // data.mdb, opened before the first write so that its Sync reports every writeback error
 }
 
 // openDirectory locks the directory of an environment. It creates directory and environment if they are missing,
@@ -173,7 +173,7 @@ func (d *directory) create(sync bool) error {
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, dirMode)); err != nil {
 		return err
 	}
-	err := os.WriteFile(filepath.Join(dir, lockFile), make([]byte, lockSize), fileMode) // allocated as in prepare
+	err := os.WriteFile(filepath.Join(dir, lockFile), make([]byte, lockSize), fileMode) // LMDB maps this file; see prepare
 	if err == nil {
 		err = createEnv(dir, sync)
 	}
@@ -229,7 +229,7 @@ func (d *directory) probeSpace() error {
 	_, err = f.WriteAt(make([]byte, reserveSize), info.Size())
 	var number syscall.Errno
 	if errors.As(err, &number) {
-		err = number // the name of the temporary file would mislead
+		err = number // keep only the errno: the name of the temporary file would mislead
 	}
 	return errors.Join(err, f.Close(), osFiles.Remove(name))
 }

@@ -43,8 +43,9 @@ func (s *MDBStore) writeEntries(logs []*raft.Log, f func(txn) error) error {
 	return s.transact(f)
 }
 
-// ensureReserve returns an error unless space for term and vote remains after logs are stored, either in the file's
-// free pages or in the reserve. It looks at the free pages first: on a full disk each attempt to reserve is slow.
+// ensureReserve returns an error unless space for term and vote remains after logs are stored, either in the database's
+// free pages or in the file that reserves disk space. It looks at the free pages first, because on a full disk each
+// attempt to reserve space is slow.
 func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 	if s.reserve.IsKept() {
 		return nil
@@ -54,7 +55,7 @@ func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 		needed += len(l.Data) + len(l.Extensions)
 	}
 	var enough bool
-	err := s.readInSlot(func(tx txn) (err error) { // uses the writer's own slot, so that it never waits for readers
+	err := s.readInSlot(func(tx txn) (err error) { // uses the reader slot kept for the writer, so it never waits for readers
 		enough, err = tx.hasFreePages(uint64(needed/os.Getpagesize() + 1))
 		return err
 	})
@@ -95,9 +96,9 @@ func (s *MDBStore) commit(f func(txn) error) error {
 	return fmt.Errorf("raftmdb: writing to %s: %w", s.dir.data(), s.judge(err, number))
 }
 
-// judge classifies err, the failure of a write with the errno number, and returns it as the error of a broken
-// disk or of a full one. LMDB does not say whether a write or an fsync failed, but the kernel reports a failed
-// writeback once to every open descriptor of the file.
+// judge wraps err, a failed write whose errno is number, as the error of either a broken disk or a full disk. LMDB does
+// not say whether a write or an fsync failed, but the kernel reports a failed writeback once to every open descriptor
+// of the file.
 func (s *MDBStore) judge(err error, number syscall.Errno) error {
 	if s.dir.file.Sync() != nil {
 		return vfs.Broken(err)

@@ -67,9 +67,10 @@ func openReadOnly(path string) (*readOnlyStore, error) {
 	return s, nil
 }
 
-// checkUnused returns ErrLocked if another LMDB program has the environment in path open. It can't keep such a
-// program from starting later: that takes a write lock, and so write access to lock.mdb. The caller must hold the
-// directory's flock, because closing lock.mdb would drop the locks of an MDBStore in this process.
+// checkUnused returns ErrLocked if another LMDB program has the environment in path open. It can't keep such a program
+// from starting later, because that would need a write lock, and so write access to lock.mdb.
+// The caller must hold the directory's flock, because closing lock.mdb would drop the locks of an MDBStore in this
+// process.
 func checkUnused(path string) error {
 	f, err := os.Open(filepath.Join(path, lockFile))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -92,7 +92,8 @@ func expectInspect(t *testing.T, path string, wantExit int, want string) {
 	}
 }
 
-// writeDirectly runs a transaction on a named database as raft-mdb would, which leaves the file without a valid seal.
+// writeDirectly runs a transaction on a named database as raft-mdb would, without updating the checksum that Close
+// writes.
 func writeDirectly(t *testing.T, base, name string, f func(txn, database) error) {
 	t.Helper()
 	e, err := openEnv(filepath.Join(base, "mdb"), 1<<20, false)

@@ -168,7 +168,7 @@ func (e env) write(f func(txn) error) error {
 	return e.commit(0, f)
 }
 
-// readAndKeepDatabases calls f in a read transaction. If it returns nil, the databases that f has opened stay open.
+// readAndKeepDatabases calls f in a read transaction. If f returns nil, the databases that f has opened stay open.
 func (e env) readAndKeepDatabases(f func(txn) error) error { return e.commit(C.MDB_RDONLY, f) }
 
 // commit calls f in a transaction, which it commits if f returns nil and aborts otherwise.
@@ -179,7 +179,7 @@ func (e env) commit(flags C.uint, f func(txn) error) error {
 	}
 	ended := false
 	defer func() {
-		if !ended { // also if f panics, or the next writer would wait for ever
+		if !ended { // abort even if f panics; otherwise the next writer would wait for ever
 			C.mdb_txn_abort(tx.c)
 		}
 	}()

@@ -31,8 +31,8 @@ var (
 // defaultMapSize is the initial size of the memory map, as in raft-mdb.
 const defaultMapSize = 128 << 20
 
-// maxReaders limits concurrent read transactions; further readers wait. Each takes a slot in lock.mdb, which has one
-// more for the writer.
+// maxReaders limits concurrent read transactions; further readers wait. Each reader takes a slot in lock.mdb, and the
+// file has one extra slot for the writer.
 const maxReaders = 125
 
 // The named databases, in the order of their handles in [MDBStore].
@@ -159,12 +159,12 @@ func (s *MDBStore) openDatabases(tx txn) error {
 
 func lostDatabase(name string) error { return fmt.Errorf("the file has lost its database %q", name) }
 
-// Close waits for all calls and closes the files. It writes a checksum with which the next open detects damage
-// that is undetectable after a crash; see the package documentation.
+// Close waits for all calls and closes the files. It first writes a checksum of the term, the vote and the log indexes,
+// so that the next open can detect damage to them; see the package documentation.
 func (s *MDBStore) Close() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	_ = s.transact(s.seal) // the stored data is complete without a seal
+	_ = s.transact(s.seal) // the data is complete even if this checksum can't be written
 	s.mapped.Lock()
 	defer s.mapped.Unlock()
 	if s.unusable == ErrClosed {
@@ -187,8 +187,8 @@ func (s *MDBStore) readInSlot(f func(txn) error) error {
 	return guard(func() error { return s.run(s.env.read, f) })
 }
 
-// run runs a transaction, and retries it with a larger map if the map was full or another process has written
-// beyond it.
+// run runs a transaction. It retries with a larger memory map if the map was full, or if another process has written
+// beyond the map's end.
 func (s *MDBStore) run(transaction func(func(txn) error) error, f func(txn) error) error {
 	for {
 		err := s.runOnce(transaction, f)
@@ -280,7 +280,7 @@ func (s *MDBStore) Get(key []byte) ([]byte, error) {
 	var val []byte
 	err := s.read(func(tx txn) error {
 		v, err := tx.get(s.conf, key)
-		val = append([]byte(nil), v...) // v lies in the map
+		val = append([]byte(nil), v...) // v points into the memory-mapped file
 		return err
 	})
 	if err == errNotFound || err == errBadSize {

@@ -183,7 +183,7 @@ type tree struct {
 	name  string
 	count uint64 // entries found so far
 
-	// value, if not nil, checks the value of a key, which it can get from read.
+	// value, if not nil, checks the value that is stored under key. It calls read to get the value's bytes.
 	value func(key []byte, flags uint16, read func() ([]byte, error)) error
 }
 
@@ -217,14 +217,15 @@ func (p *pages) checkNamed(key []byte, flags uint16, read func() ([]byte, error)
 	if flags != isDatabase || len(b) != dbSize {
 		return fmt.Errorf("%q is not a database: this is the file of another program", key)
 	}
-	// Use new buffers: the caller still needs the pages in the present ones.
+	// Use new page buffers, because the caller still needs the pages that the current buffers hold.
 	below := *p
 	below.bufs = nil
 	return below.checkDatabase(fmt.Sprintf("database %q", key), readDB(b), 0, valuesOf(string(key)))
 }
 
-// valuesOf returns a check that the values in a named database belong there. A copy made while the store was in
-// use may have a page of the log in place of term and vote, and would otherwise open without them.
+// valuesOf returns a function that checks whether a value belongs in the named database. A file that was copied while
+// the store was in use may have a page of the log in place of term and vote. Without this check it would open with both
+// missing.
 func valuesOf(name string) func(key []byte, flags uint16, read func() ([]byte, error)) error {
 	return func(key []byte, flags uint16, read func() ([]byte, error)) error {
 		mayBeIndex := len(key) == 8
@@ -352,7 +353,7 @@ func (p *pages) checkTree(t *tree, id uint64, depth int, low, high []byte) error
 	if leaf {
 		kind, least = leafPage, 1
 	} else if t.flags == numberKeys {
-		least = 1 // LMDB leaves branches with one child in the free list
+		least = 1 // the free list's tree may have branch pages with only one child
 	}
 	begin, end := int(order.Uint16(b[12:])), int(order.Uint16(b[14:]))
 	if order.Uint64(b) != id || order.Uint16(b[10:]) != kind || begin > end || end > len(b) || begin < pageHead+2*least || begin%2 != 0 {

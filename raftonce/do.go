@@ -23,8 +23,9 @@ var (
 	// ErrForgotten means that a ticket is too old to tell whether it was used. The outcome of its command is unknown.
 	ErrForgotten = errors.New("raftonce: the ticket is too old to tell whether its command was applied: check the state before using a new one")
 
-	// ErrBadTicket means that a ticket is zero, or ahead of the log: made up, of another group, or from before a recovery.
-	// The refusal is not recorded, so the ticket counts as new once the log has passed its index.
+	// ErrBadTicket means that a ticket is zero, or that its log index is ahead of the log. Such a ticket was made up,
+	// belongs to another group, or dates from before a recovery. The refusal is not recorded, so the ticket counts as
+	// new once the log has passed its index.
 	ErrBadTicket = errors.New("raftonce: the ticket is missing or ahead of this log: get tickets from NewTicket on this cluster")
 )
 
@@ -83,11 +84,11 @@ func SetLimit(s Store, limit uint64) error {
 	return h.trimAndWrite(s)
 }
 
-// head describes the queue of the kept tickets, which are numbered in the order of their use.
+// head describes the queue of used tickets that a Store still remembers. They are numbered in the order of their use.
 type head struct {
 	first, next uint64 // the numbers of the oldest kept ticket, and of the next new one
 	limit       uint64
-	horizon     uint64 // the highest index of any forgotten ticket
+	horizon     uint64 // the highest log index in any ticket that has been forgotten
 }
 
 const (
@@ -115,7 +116,8 @@ func readHead(s Store) (head, error) {
 	return head{number(b), number(b[8:]), number(b[16:]), number(b[24:])}, nil
 }
 
-// remember stores the record of a new ticket. It reads the head anew, because apply may have called SetLimit.
+// remember stores the record of a new ticket. It reads the queue's bounds and limit from the Store again, because apply
+// may have called SetLimit.
 func remember(s Store, t Ticket, record []byte) error {
 	h, err := readHead(s)
 	if err != nil {
@@ -128,7 +130,7 @@ func remember(s Store, t Ticket, record []byte) error {
 	return h.trimAndWrite(s)
 }
 
-// trimAndWrite forgets the oldest tickets beyond the limit, and stores the head.
+// trimAndWrite deletes the oldest tickets until no more than the limit remain, and writes h to the Store.
 func (h head) trimAndWrite(s Store) error {
 	for ; h.next-h.first > h.limit; h.first++ {
 		key := queueKey(h.first)

@@ -16,12 +16,13 @@ import (
 	"github.com/hashicorp/raft/raftonce"
 )
 
-// bucketStore makes a bucket a raftonce.Store, for the length of its transaction.
+// bucketStore adapts a bbolt bucket to raftonce.Store. It is valid only during the bucket's transaction.
 type bucketStore struct{ *bbolt.Bucket }
 
 func (b bucketStore) Get(key []byte) ([]byte, error) { return b.Bucket.Get(key), nil }
 
-// boltCounter is the counter of the first example as a raft.DurableFSM. One bucket has its row, another the tickets.
+// boltCounter is a replicated counter in bbolt, and a raft.DurableFSM. One bucket holds the total, and another holds
+// the used tickets.
 type boltCounter struct{ *bbolt.DB }
 
 var rowKey, ticketsKey = []byte("row"), []byte("tickets")
@@ -63,7 +64,7 @@ func openBoltCounter(dir string) (*boltCounter, error) {
 func (c *boltCounter) Apply(entry *raft.Log) any {
 	var cmd command
 	if err := json.Unmarshal(entry.Data, &cmd); err != nil {
-		return err // every server rejects it alike
+		return err // every server rejects a malformed command in the same way
 	}
 	var result raftonce.Result
 	err := c.Update(func(tx *bbolt.Tx) error {
@@ -138,7 +139,8 @@ func (c *boltCounter) RestoreAt(snapshot io.ReadCloser, index, term uint64) erro
 // Restore is never called for a DurableFSM.
 func (c *boltCounter) Restore(snapshot io.ReadCloser) error { return c.RestoreAt(snapshot, 0, 0) }
 
-// A counter in bbolt, with its tickets in the same transaction. They outlast a restart.
+// This counter is kept in bbolt, and writes each ticket in the same transaction as the total. Used tickets are
+// therefore remembered after a restart.
 func Example_bbolt() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

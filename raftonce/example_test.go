@@ -38,7 +38,7 @@ type counter struct {
 func (c *counter) Apply(entry *raft.Log) any {
 	var cmd command
 	if err := json.Unmarshal(entry.Data, &cmd); err != nil {
-		return err // every server rejects it alike
+		return err // every server rejects a malformed command in the same way
 	}
 	result, err := raftonce.Do(&c.Tickets, cmd.Ticket, entry.Index, func() ([]byte, error) {
 		if cmd.Limit > 0 {
@@ -77,7 +77,7 @@ func start(dir string, fsm raft.FSM) *raftnode.Node {
 	return node
 }
 
-// add adds 5 under a ticket, and prints the result.
+// add proposes a command that adds 5 and carries the given ticket, and prints the result.
 func add(ctx context.Context, node *raftnode.Node, ticket raftonce.Ticket) {
 	response, _, err := raftonce.Propose(ctx, node, command{Ticket: ticket, Add: 5}.encode())
 	check(err)

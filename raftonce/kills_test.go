@@ -52,7 +52,7 @@ type world struct {
 	t         *testing.T
 	mayForget bool
 	kills     int
-	dirs      map[raft.ServerID]string // the databases; empty for counters in memory
+	dirs      map[raft.ServerID]string // each server's database directory; empty for counters in memory
 	starting  []raft.ServerID          // the servers whose FSMs are made next
 
 	killed                    sync.Map // the set of killed *raft.Raft
@@ -63,7 +63,7 @@ type world struct {
 	repeats, forgotten int // answers for tickets that had taken effect before
 }
 
-// effect is the entry that applied a ticket, and its result.
+// effect records which log entry applied a ticket's command, and the command's result.
 type effect struct {
 	index uint64
 	value string
@@ -118,7 +118,7 @@ type watchedBolt struct {
 
 func (c watchedBolt) Apply(entry *raft.Log) any { return c.w.watch(entry, c.boltCounter.Apply(entry)) }
 
-// watch checks that all servers apply a ticket at the same single entry.
+// watch checks that a ticket's command is applied by exactly one log entry, the same on all servers.
 func (w *world) watch(entry *raft.Log, response any) any {
 	var cmd command
 	result, ok := response.(raftonce.Result)

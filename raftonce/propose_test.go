@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// scriptedNode answers calls with its errors in turn, and then with the last one.
+// scriptedNode answers each call with the next of its errors, and repeats the last error when they run out.
 type scriptedNode struct {
 	errs     []error
 	response any

@@ -16,8 +16,9 @@ type Store interface {
 	Delete(key []byte) error
 }
 
-// Map is a [Store] in memory, through a pointer. The zero Map is empty and ready for use. A Map survives encoding/json
-// and encoding/gob; decode into a new one, since both merge. Like any map, it is not safe for concurrent use.
+// Map is a [Store] in memory; pass a *Map. The zero Map is empty and ready for use. A Map can be encoded with
+// encoding/json and encoding/gob. Decode into a new Map, because both packages keep the keys that a map already has.
+// Like any map, it is not safe for concurrent use.
 type Map map[string][]byte
 
 // Clone returns a copy for FSM.Snapshot, which may be encoded while Apply goes on with the original.

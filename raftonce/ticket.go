@@ -12,8 +12,9 @@ import (
 // service may hand to its own clients. The zero Ticket is refused.
 type Ticket [24]byte
 
-// NewTicket returns a unique ticket that is good on every server. It calls [raft.Raft.ReadIndex], and blocks and fails
-// as that does: the index of a lagging server would make a ticket that is too old from the start.
+// NewTicket returns a unique ticket that every server accepts. It calls [raft.Raft.ReadIndex], and blocks and fails as
+// ReadIndex does. A ticket holds a log index, and with the local index of a lagging server it could be too old from the
+// start.
 func NewTicket(ctx context.Context, node Node) (Ticket, error) {
 	var t Ticket
 	index, err := node.ReadIndex(ctx)

@@ -290,7 +290,7 @@ func TestCrashes(t *testing.T) {
 	t.Logf("%d states after a crash", states)
 }
 
-// found returns the latest of the models that a store matches.
+// found returns the last model in may whose expected content the store has.
 func found(s *Store, may []model) (model, error) {
 	first, _ := s.FirstIndex()
 	var errs []error

@@ -104,7 +104,7 @@ func TestFailedFlush(t *testing.T) {
 }
 
 // An earlier version that ignored a failed fsync may have acknowledged entries that exist only in the page cache. Open
-// writes those entries to the disk, even if the kernel reports the old fsync error to it.
+// writes those entries to the disk, even if the kernel still reports the old fsync error.
 func TestCacheAlone(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(middle, d)
@@ -274,7 +274,7 @@ func (r *reloads) Reload(name string) error {
 
 // This version opens the files of every released version without loss, and can append to them. The files come from
 // stores whose process was killed. In a directory named "V-after-downgrade", version V has truncated and continued the
-// log of a killed store of this version, and has left its mark behind.
+// log of a killed store of this version, without updating the file that records where the log ends.
 func TestReleasedVersions(t *testing.T) {
 	versions, err := os.ReadDir("testdata")
 	if err != nil || len(versions) == 0 {

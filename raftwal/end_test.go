@@ -35,8 +35,8 @@ func rewrite(t *testing.T, d *crashtest.Disk, name string, change func([]byte) [
 	return old
 }
 
-// checkEndIsKnown checks that a copy of the files of s is refused if the last record is damaged in any way, and that
-// the refusal offers to delete the mark only if the store then opens.
+// checkEndIsKnown checks that a copy of the files of s is refused if the last record is damaged in any way. The error
+// may suggest deleting the mark, the file that records where the log ends, only if the store then opens.
 func checkEndIsKnown(t *testing.T, s *Store, d *crashtest.Disk) {
 	t.Helper()
 	g := s.active()
@@ -87,8 +87,9 @@ func TestEndIsKnownAfterKill(t *testing.T) {
 	}
 }
 
-// A power cut may leave the mark stale, torn, unreadable or missing. The log still opens with all its entries. Open
-// also rewrites the mark at once, because a follower acknowledges the entries that it finds.
+// A power cut may leave the mark, the file that records where the log ends, stale, torn, unreadable or missing. The log
+// still opens with all its entries. Open also rewrites the mark at once, because a follower acknowledges the entries
+// that it finds.
 func TestMarkAfterPowerCut(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -130,7 +131,7 @@ func TestMarkAfterPowerCut(t *testing.T) {
 	check(unreadable)
 }
 
-// Close makes the mark durable, so a damaged last record is detected even after a power cut.
+// Close syncs the file that records where the log ends, so a damaged last record is detected even after a power cut.
 func TestEndIsKnownAfterCloseAndPowerCut(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -139,7 +140,8 @@ func TestEndIsKnownAfterCloseAndPowerCut(t *testing.T) {
 	checkEndIsKnown(t, s, d.Crash(crashtest.Nothing))
 }
 
-// A failure to write the mark makes no call fail. Once writing works again, the next record brings the mark up to date.
+// No call fails because the file that records where the log ends can't be written. Once writing works again, the next
+// record brings that file up to date.
 func TestMarkCannotBeWritten(t *testing.T) {
 	for _, failing := range []string{"create", "write"} {
 		for _, failure := range []syscall.Errno{syscall.ENOSPC, syscall.EIO, syscall.EMFILE} {
@@ -165,7 +167,8 @@ func TestMarkCannotBeWritten(t *testing.T) {
 	}
 }
 
-// Open fails if it has no file descriptor for the mark. It must not treat the mark as missing and replace it.
+// Open fails if it runs out of file descriptors when it opens the file that records where the log ends. It must not
+// treat that file as missing and replace it.
 func TestMarkCannotBeOpened(t *testing.T) {
 	d := newDisk()
 	d.Before = func(op, path string) error {
@@ -179,8 +182,8 @@ func TestMarkCannotBeOpened(t *testing.T) {
 	}
 }
 
-// Updating the mark costs one write after the record's fsync. With NoSync only Close writes the mark, because it could
-// reach the disk before the record.
+// Updating the file that records where the log ends costs one write after each record's fsync. With NoSync only Close
+// writes that file, because the update could reach the disk before the record.
 func TestCallsOfOneWrite(t *testing.T) {
 	for noSync, want := range map[bool]string{false: "write .wal, sync .wal, write closed", true: "write .wal"} {
 		d := newDisk()
@@ -201,7 +204,8 @@ func TestCallsOfOneWrite(t *testing.T) {
 	}
 }
 
-// A torn record has no effect, not even the deletion of a prefix that its intact head announces.
+// A torn record has no effect. Even if its header is intact and says that a prefix of the log is deleted, the prefix
+// stays.
 func TestTornRecordDeletesNothing(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)

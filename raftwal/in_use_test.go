@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// interrupted is a read-only file system that calls before ahead of each listing, open and read.
+// interrupted is a read-only file system that calls the function in its field before ahead of each listing, open and
+// read.
 type interrupted struct {
 	vfs.ReadOnly
 	before func()
@@ -69,7 +70,7 @@ func TestReadWhileInUse(t *testing.T) {
 			if err == nil {
 				err = errors.Join(reader.ReadLogs(reader.first, 15, func(*raft.Log) bool { return true }), reader.Close())
 			} else {
-				calls++ // later moments were not reached
+				calls++ // the reader stopped early, so the loop must go on to later moments
 			}
 			if err != nil && !errors.Is(err, tt.allowed) {
 				t.Errorf("the server %s before call %d: %v", name, moment, err)

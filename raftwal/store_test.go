@@ -137,8 +137,8 @@ func written(t testing.TB) (dir string, ends []int64) {
 	return dir, ends
 }
 
-// Open detects a damaged byte in any acknowledged record. If the mark is lost too, a damaged last record looks like a
-// torn write and is dropped.
+// Open detects a damaged byte in any acknowledged record. If the file that records where the log ends (the mark) is
+// lost too, a damaged last record looks like a torn write and is dropped.
 func TestDamage(t *testing.T) {
 	dir, ends := written(t)
 	name, mark := wal.SegmentName(dir, 1), filepath.Join(dir, wal.MarkName)
@@ -178,8 +178,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// If the last segment is truncated within a record, Open drops that record, unless the mark shows that it was durable.
-// Open then reports corruption, as it does for a missing segment.
+// If the last segment is truncated within a record, Open drops that record, unless the file that records where the log
+// ends shows that the record was durable. In that case Open reports corruption, as it does for a missing segment.
 func TestCut(t *testing.T) {
 	dir, ends := written(t)
 	name := wal.SegmentName(dir, 1)
@@ -317,7 +317,7 @@ func TestConcurrency(t *testing.T) {
 		must(t, err)
 		var e raft.Log
 		switch err := s.GetLog(last, &e); {
-		case last == 0 || err == raft.ErrLogNotFound: // it may have been deleted meanwhile
+		case last == 0 || err == raft.ErrLogNotFound: // the entry may have been deleted meanwhile
 		case err != nil || string(e.Data) != fmt.Sprint(last):
 			t.Fatalf("entry %d: %q, %v", last, e.Data, err)
 		}
@@ -522,8 +522,8 @@ func TestRoomForVotes(t *testing.T) {
 	must(t, store())
 }
 
-// Open reports corruption if a segment file is missing or the mark belongs to another store. A missing or damaged mark
-// is no error.
+// Open reports corruption if a segment file is missing, or if the mark, the file that records where the log ends,
+// belongs to another store. A missing or damaged mark is not an error.
 func TestMissingFiles(t *testing.T) {
 	other, _ := written(t)
 	for what, want := range map[string]bool{"last": false, "all": false, "swapped": false, "mark": true, "damaged mark": true} {
@@ -565,7 +565,7 @@ func TestFailedRoll(t *testing.T) {
 		must(t, err)
 		d.fail, d.err = call, syscall.ENOSPC
 		if err := s.StoreLog(&raft.Log{Index: 1}); err == nil || len(s.segments) > 0 {
-			return // the segment was begun
+			return // the new segment was created, so every step has been tried
 		}
 		files, err := d.ReadDir("d")
 		must(t, err)

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// A testCase is one workload together with the entrants that run it.
+// A testCase is one workload together with the entrants that run it: the libraries, each with a choice of store and
+// transport.
 type testCase struct {
 	table    string // Cases with the same table are printed together.
 	column   string // The column names the case within its table, and is empty if the table has one case.
@@ -22,8 +23,8 @@ type workload struct {
 	nodes, processes, groups, clients, writers, size, entries int
 }
 
-// An entrant is a peer with a choice of store, transport and method of reading. An empty field leaves the
-// peer's default.
+// An entrant is one competitor in a benchmark: a program in peers/ with a choice of store, transport and method of
+// reading. An empty field leaves the program's default.
 type entrant struct{ peer, store, transport, method string }
 
 // String returns the entrant's name in tables and flags, such as "ours+wal+tls".
@@ -74,8 +75,8 @@ const (
 	mib = 1 << 20
 )
 
-// allCases returns all cases in the order in which a round runs them. The limit is the first entrant wherever it
-// takes part, because a table gives each result as a ratio to the first entrant's.
+// allCases returns all cases in the order in which a round runs them. The baseline program peers/limit comes first in
+// every case that it runs, because a table gives each result as a ratio to the first entrant's result.
 func allCases() []testCase {
 	return slices.Concat(writeCases(), readCases(), taskCases(), groupCases())
 }
@@ -103,7 +104,7 @@ func writeCases() []testCase {
 	add("write-64KiB/wal", workload{size: 64 * kib}, libraries, 1, 64)
 	add("processes-64KiB/wal", workload{processes: 3, size: 64 * kib}, libraries, 64)
 	add("biglog/wal", workload{entries: 1_000_000}, []entrant{upstreamBolt, upstreamWAL, oursWAL}, 64)
-	for _, nodes := range []int{1, 3, 5, 7} { // The limit exists only for three nodes.
+	for _, nodes := range []int{1, 3, 5, 7} { // The baseline, peers/limit, runs only with three nodes.
 		all = append(all, testCase{"nodes/wal", fmt.Sprintf("n%d", nodes), workload{name: "write", nodes: nodes, clients: 64}, libraries[1:]})
 	}
 	return all
@@ -124,7 +125,7 @@ func readCases() []testCase {
 	}
 	add("read/quiet", workload{}, entrants)
 	add("read/processes", workload{processes: 3}, entrants)
-	add("read/writers", workload{writers: 16}, entrants[1:]) // The limit does not mix reads with writes.
+	add("read/writers", workload{writers: 16}, entrants[1:]) // The baseline, peers/limit, cannot mix reads with writes.
 	return all
 }
 
@@ -147,7 +148,7 @@ func groupCases() []testCase {
 		for _, groups := range []int{1, 100, 1000} {
 			w.processes, w.groups = 3, groups
 			entrants := []entrant{pebble, tan, oursShared}
-			if groups > 100 { // The store tan reserves about 64 MiB for each replica, which would fill most disks.
+			if groups > 100 { // Dragonboat's store "tan" reserves about 64 MiB for each replica, which would fill most disks.
 				entrants = []entrant{pebble, oursShared}
 			}
 			if w.name == "write" {

@@ -16,8 +16,8 @@ func TestCasesAreDistinct(t *testing.T) {
 	}
 }
 
-// The limit takes part in all writes of three nodes to an empty log and in all quiet reads. It comes first, so that
-// the tables show shares of it.
+// The baseline program peers/limit runs every case in which three nodes write to an empty log, and every case of reads
+// without writers. It comes first, so that the tables show the other results as fractions of its result.
 func TestLimitIsTheReference(t *testing.T) {
 	for _, c := range allCases() {
 		w := c.load
@@ -52,7 +52,8 @@ func TestSelection(t *testing.T) {
 	}
 }
 
-// A round runs each measurement once and keeps those of one workload together. Their order rotates between rounds.
+// A round runs each measurement once, and runs the measurements of one workload back to back. Their order rotates
+// between rounds.
 func TestPlan(t *testing.T) {
 	a, b := entrant{peer: "a", store: "bolt"}, entrant{peer: "b", store: "bolt"}
 	c := entrant{peer: "c", store: "bolt"}

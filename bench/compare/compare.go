@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A comparison runs cases round by round.
+// A comparison runs the selected benchmark cases repeatedly, once in each round, and collects the results.
 type comparison struct {
 	cases   []testCase
 	peers   map[string]peer

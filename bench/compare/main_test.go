@@ -29,8 +29,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// fakePeer appends a line for each write run to the file that fakeEnv names. It reports the number of clients as its
-// rate, and twice that with the store wal.
+// fakePeer stands in for a benchmark program. For each run of the workload write, it appends a line to the file that
+// fakeEnv names. The rate that it reports is the number of clients, or twice that number with the store wal.
 func fakePeer() {
 	load.Main(map[string]func(load.Flags) (load.Metrics, error){
 		"write": func(f load.Flags) (load.Metrics, error) {
@@ -56,7 +56,7 @@ func fakePeer() {
 	})
 }
 
-// hang listens on a new address, notes the address, and accepts connections forever.
+// hang listens on a new address, records the address for the test, and accepts connections forever.
 func hang() error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -88,8 +88,8 @@ func note(text string) error {
 	return errors.Join(err, file.Close())
 }
 
-// fakes returns fake peers with the given names, and a function that returns the lines that the peers have noted since
-// its last call.
+// fakes returns fake benchmark programs with the given names, and a function that returns the lines that those programs
+// have recorded since the function was last called.
 func fakes(t *testing.T, names ...string) (map[string]peer, func() string) {
 	path, err := os.Executable()
 	if err != nil {
@@ -295,7 +295,8 @@ func TestPeerRunEndsWithItsContext(t *testing.T) {
 	waitUntilClosed(address)
 }
 
-// A run fails if the peer leaves a process behind, and that process is killed so that it cannot disturb later runs.
+// A run fails if the benchmark program leaves a child process behind. The child is killed, so that it cannot disturb
+// later runs.
 func TestPeerRunKillsWhatThePeerStarted(t *testing.T) {
 	peers, noted := fakes(t, "ours")
 	_, err := peers["ours"].run(context.Background(), t.TempDir(), "-workload orphan", time.Second)

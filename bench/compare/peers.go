@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A peer is a program that measures one library, or the physical limit.
+// A peer is a benchmark program that measures one Raft library, or the fastest replication that the hardware allows.
 type peer struct {
 	path  string
 	build string // This is a hash of the executable.

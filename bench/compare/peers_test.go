@@ -94,7 +94,7 @@ func (tt peerTest) check(t *testing.T, p peer) {
 	}
 }
 
-// The peer of another checkout is built against the library in that directory.
+// With -checkout, the benchmark program is built against the library in the given directory.
 func TestCheckoutIsBuilt(t *testing.T) {
 	if testing.Short() {
 		t.Skip("the test builds a program")

@@ -1,13 +1,14 @@
 package main
 
-// A measurement is a peer with a command line. Several cases can share one measurement.
+// A measurement is a benchmark program (a peer) with its command line. Several cases can share one measurement.
 type measurement struct {
 	peer string
 	args string // The arguments lack -dir and -time.
 }
 
-// plan returns the measurements of a round, where the first round is 1. Each measurement appears once, and those of one
-// workload are adjacent. Their order rotates between rounds, because a run can be affected by the run before it.
+// plan returns the measurements of a round, where the first round is 1. Each measurement appears once, and the
+// measurements of one workload are adjacent. Their order rotates between rounds, because a run can be affected by the
+// run before it.
 func plan(cases []testCase, round int) []measurement {
 	var all []measurement
 	planned := map[measurement]bool{}

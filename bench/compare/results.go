@@ -98,8 +98,8 @@ func (res *results) read(n int, line []byte) error {
 	return nil
 }
 
-// openResults opens or creates the named file of results for appending. It fails if the file has another setting. With
-// an empty name the results are only kept in memory.
+// openResults opens or creates the named file of results for appending. It fails if the file's results were measured
+// under conditions other than s. With an empty name the results are only kept in memory.
 func openResults(name string, s setting) (*results, error) {
 	if name == "" {
 		return newResults(s), nil

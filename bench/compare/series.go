@@ -8,8 +8,8 @@ import (
 // A series maps the number of a round to the value that a metric had in that round.
 type series map[int]float64
 
-// over returns the ratio of a to b for each round that both have. Such ratios are steadier than the values, because
-// the runs of one round share the machine's condition of that minute.
+// over returns the ratio of a to b for each round that both have. Such ratios vary less than the values, because the
+// runs of one round are close in time and so meet a similar load on the machine.
 func (a series) over(b series) series {
 	ratios := series{}
 	for round, value := range a {

@@ -42,8 +42,8 @@ func writeList(w io.Writer, cases []testCase) error {
 	return err
 }
 
-// writeTables prints the results, details and ratios of the cases. The argument of names the peer or entrant that the
-// ratios compare with every other entrant.
+// writeTables prints the results, details and ratios of the cases. The parameter "of" names the peer or entrant that
+// the table of ratios compares with every other entrant.
 func writeTables(w io.Writer, cases []testCase, res *results, of string) error {
 	var b strings.Builder
 	s := res.setting
@@ -93,7 +93,8 @@ func mainMetric(cases []testCase, res *results) (metric, bool) {
 	return metric{}, false
 }
 
-// reference returns the series of the first entrant that has results in the case. That is the limit if it has run.
+// reference returns the per-round values to which a case's results are compared: those of the first entrant that has
+// results. That entrant is the baseline, peers/limit, if it has run.
 func reference(c testCase, res *results, m metric) series {
 	for _, e := range c.entrants {
 		if s := res.series(c.measurement(e), m.key); len(s) > 0 {

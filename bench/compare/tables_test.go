@@ -25,8 +25,9 @@ func resultsOf(c testCase, rates ...[]float64) *results {
 
 var threeEntrants = testCase{"write", "c1024", workload{name: "write"}, []entrant{limit, etcd, oursWAL}}
 
-// A shown rate is the limit's median times the shown share. Here etcd has the higher median rate of the two
-// libraries but the lower median share, so the table must give it the lower rate.
+// The table shows a library's rate as the baseline's median rate times the library's median share of that baseline.
+// Here etcd has the higher median rate of the two libraries but the lower median share, so the table must give etcd the
+// lower rate.
 func TestRatesFollowShares(t *testing.T) {
 	res := resultsOf(threeEntrants, []float64{1000, 2000, 4000}, []float64{400, 1000, 1200}, []float64{600, 900, 2000})
 	got := resultTable([]testCase{threeEntrants}, res, mainMetrics[0]).String()
@@ -41,7 +42,8 @@ func TestRatesFollowShares(t *testing.T) {
 	}
 }
 
-// With random results, and even with missing rounds, a higher rate never stands beside a lower share.
+// A table never shows one library with a higher rate than another but a lower share of the baseline's rate, even with
+// random results and missing rounds.
 func TestRatesNeverContradictShares(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {
@@ -77,7 +79,7 @@ func TestRatioTable(t *testing.T) {
 	}
 }
 
-// Another checkout is compared with this one only where both use the same store.
+// Two checkouts of this library are compared only where both use the same store.
 func TestPairs(t *testing.T) {
 	c := testCase{entrants: selection{checkouts: []string{"old"}}.withCheckouts([]entrant{etcd, oursWAL, oursBolt})}
 	const want = "[[ours+wal etcd+wal] [ours+wal old+wal] [ours+bolt etcd+wal] [ours+bolt old+bolt]]"

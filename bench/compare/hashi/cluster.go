@@ -76,7 +76,7 @@ func newCluster(lib Library, f load.Flags) (*cluster, error) {
 }
 
 // startCluster starts the cluster that f describes. When startCluster returns, the first node is the leader and all
-// nodes have applied their seed.
+// nodes have applied the commands with which their stores were prefilled.
 func startCluster(lib Library, f load.Flags) (*cluster, error) {
 	if f.Processes != 1 && f.Processes != f.Nodes {
 		return nil, fmt.Errorf("%d nodes in %d processes: %w", f.Nodes, f.Processes, load.ErrUnsupported)
@@ -116,7 +116,8 @@ func (c *cluster) spread() error {
 	return nil
 }
 
-// begin writes the seed of all nodes and starts them. The nodes work concurrently, because a large seed takes a while.
+// begin prefills the stores of all nodes and starts the nodes. They work concurrently, because writing much data takes
+// a while.
 func (c *cluster) begin() error {
 	var begins []func() error
 	for _, n := range c.nodes {
@@ -136,7 +137,7 @@ func (c *cluster) begin() error {
 	return err
 }
 
-// settle makes the first node the leader, and waits until all running nodes have applied their seed.
+// settle makes the first node the leader, and waits until all running nodes have applied their prefilled commands.
 func (c *cluster) settle() error {
 	if err := c.nodes[0].campaign(); err != nil {
 		return err

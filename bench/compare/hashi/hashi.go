@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// Library holds the parts of a peer that depend on the library under test.
+// Library holds the parts of the benchmark program that differ between the Raft libraries under test.
 type Library struct {
 	// Stores maps values of -store to stores. The stores mem and raft-wal are always available.
 	Stores map[string]OpenStore
@@ -50,7 +50,7 @@ type ReadMethod struct {
 	Read      func(*raft.Raft) error
 }
 
-// Main runs a peer for the given library. See [load.Main].
+// Main is the main function of the benchmark program for the given library. See [load.Main].
 func Main(lib Library) {
 	hosts.Serve(lib.OpenHost)
 	if load.IsChild() {

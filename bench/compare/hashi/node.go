@@ -32,7 +32,7 @@ type node struct {
 	connect   OpenTransport
 	open      OpenStore
 	flushes   Flushes
-	ballast   []byte // The ballast occupies spec.Memory MiB.
+	ballast   []byte // This unused allocation of spec.Memory MiB enlarges the heap.
 
 	// These fields are replaced at each start.
 	machine *load.Machine
@@ -99,7 +99,7 @@ func (n *node) start() (err error) {
 	return nil
 }
 
-// prepare opens the node's stores and writes the seed into them. The stores stay open.
+// prepare opens the node's stores and prefills them with the initial log or snapshot. The stores stay open.
 func (n *node) prepare() error {
 	if err := n.openDisk(); err != nil {
 		return err
@@ -107,7 +107,7 @@ func (n *node) prepare() error {
 	return n.Seed.write(n.store, n.store, n.snaps)
 }
 
-// begin writes the node's seed and starts the node.
+// begin prefills the node's stores and starts the node.
 func (n *node) begin() error {
 	if err := n.prepare(); err != nil {
 		return err

@@ -68,7 +68,7 @@ func (s corruptingStore) GetLog(index uint64, e *raft.Log) error {
 	return err
 }
 
-// A measurement fails if one node has applied other commands than the rest.
+// A measurement fails if one node has applied commands that differ from those of the other nodes.
 func TestDisagreement(t *testing.T) {
 	for _, processes := range []int{1, 3} {
 		_, err := write(corrupting, load.Flags{

@@ -9,15 +9,15 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A remote is a node in a child process. The child answers one question at a time.
+// A remote is a node in a child process. The child answers one request from the parent at a time.
 type remote struct {
 	spec  spec
 	child *load.Child
 }
 
-// A question tells a child what to do. Exactly one field is set.
+// A question is a request that tells a child process what to do. Exactly one field is set.
 type question struct {
-	Begin    *spec        // The child writes this node's seed and starts the node.
+	Begin    *spec        // The child prefills this node's stores and starts the node.
 	Resume   *spec        // The child starts this node with its existing files.
 	Write    []byte       // The child applies this command, which succeeds only on the leader.
 	HandOver *raft.Server // The child transfers its leadership to this server.
@@ -52,7 +52,7 @@ func (r *remote) call(q question) (answer, error) {
 	return a, nil
 }
 
-// begin calls [node.begin] in the child.
+// begin makes the child process prefill its node's stores and start the node.
 func (r *remote) begin() error {
 	_, err := r.call(question{Begin: &r.spec})
 	return err
@@ -72,7 +72,7 @@ func (r *remote) write(command []byte) error {
 	return err
 }
 
-// handOver calls [node.handOver] in the child.
+// handOver makes the node in the child process transfer its leadership to another server.
 func (r *remote) handOver(to raft.Server) error {
 	_, err := r.call(question{HandOver: &to})
 	return err

@@ -79,7 +79,7 @@ func newStoppedCluster(lib Library, f load.Flags, nodes int) (*cluster, error) {
 	return newCluster(lib, f)
 }
 
-// prepareAndClose writes the node's seed and closes its store, so that resume can start the node.
+// prepareAndClose prefills the node's stores and closes the log store, so that resume can start the node.
 func (n *node) prepareAndClose() error {
 	if err := n.prepare(); err != nil {
 		return err
@@ -121,8 +121,8 @@ func (c *cluster) timeCatchUp(f load.Flags, missing *node) (load.Metrics, error)
 	})
 }
 
-// resetPeakMemory frees the garbage from writing the seed and resets the process's peak resident memory, so that the
-// task's peak excludes the set-up.
+// resetPeakMemory frees the garbage left from prefilling the stores, and resets the process's peak resident memory, so
+// that the measured peak excludes the set-up.
 func resetPeakMemory() error {
 	debug.FreeOSMemory()
 	if err := os.WriteFile("/proc/self/clear_refs", []byte("5"), 0); err != nil {

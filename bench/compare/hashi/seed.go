@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A seed is the data that a node finds in its stores at its first start.
+// A seed describes the log or snapshot with which a node's stores are prefilled before its first start.
 type seed struct {
 	Servers []raft.Server // The first entry of the log is a configuration of these servers.
 	Entries int           // This many commands follow the configuration.
@@ -25,7 +25,7 @@ type seed struct {
 const (
 	seedTerm = 1
 
-	// The seed is stored in batches of at most this many entries and about this many bytes.
+	// The log is prefilled in batches of at most this many entries and about this many bytes.
 	batchEntries = 4096
 	batchBytes   = 4 << 20
 
@@ -33,7 +33,7 @@ const (
 	snapshotPiece = 64 << 10
 )
 
-// write writes the seed into empty stores.
+// write prefills empty stores with the term and the log or snapshot that p describes.
 func (p seed) write(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) error {
 	if err := stable.SetUint64([]byte("CurrentTerm"), seedTerm); err != nil {
 		return fmt.Errorf("setting the term: %w", err)
@@ -95,7 +95,7 @@ func (p seed) copyTo(w io.Writer) error {
 	return nil
 }
 
-// machine returns a machine that has applied all commands of the seed.
+// machine returns a state machine that has applied all the commands with which p prefills a node.
 func (p seed) machine() *load.Machine {
 	m := load.NewMachine()
 	c := newCommands(p.Size)

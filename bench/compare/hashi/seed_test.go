@@ -27,7 +27,7 @@ func (b *batches) StoreLogs(logs []*raft.Log) error {
 	return b.InmemStore.StoreLogs(logs)
 }
 
-// A seeded log has the configuration and then the commands in order, and is stored in batches of limited size.
+// A prefilled log has the configuration and then the commands in order, and is stored in batches of limited size.
 func TestSeedLog(t *testing.T) {
 	for _, p := range []seed{
 		{Servers: servers, Entries: 0, Size: 8},

@@ -95,7 +95,8 @@ func (c *Counting) SetUint64(key []byte, val uint64) error {
 	return c.store.SetUint64(key, val)
 }
 
-// CountSet counts one write to the stable store. A peer calls it from methods that only its own library has.
+// CountSet counts one write to the stable store. A store's wrapper calls it from methods that only one of the libraries
+// has, such as SetAll.
 func (c *Counting) CountSet() { c.flushes.add(c.costs.Set) }
 
 // OpenStore opens a store in an existing directory. The store adds its flushes to flushes.

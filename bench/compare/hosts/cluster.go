@@ -76,7 +76,8 @@ func (c *cluster) Propose(command []byte) error {
 	return c.first.Propose(int(c.turn.Add(1)%uint64(c.groups)), command)
 }
 
-// Machines implements [load.System]. It returns none: each host reports the sum of its groups through Remotes.
+// Machines implements [load.System]. It returns nil, because each host reports the combined state of its groups through
+// Remotes.
 func (c *cluster) Machines() []*load.Machine { return nil }
 
 // Flushes implements [load.System]. It returns 0: each host reports its flushes through Remotes.

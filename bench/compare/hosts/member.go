@@ -71,7 +71,7 @@ type response struct {
 	Report load.Report
 }
 
-// childArg distinguishes the children of this package from others that a peer may start.
+// childArg is the argument that tells this package's child processes from others that the benchmark program may start.
 const childArg = "host"
 
 func openRemote(spec Spec) (r remote, err error) {
@@ -111,8 +111,8 @@ func (r remote) Report() (load.Report, error) {
 
 func (r remote) Close() error { return r.child.Stop() }
 
-// Serve runs a host and then exits, if [Measure] started this process. Otherwise it returns at once. A peer calls
-// it first in main.
+// Serve runs a host and then exits, if [Measure] started this process. Otherwise it returns at once. A benchmark
+// program calls Serve first in main.
 func Serve(open Open) {
 	if !load.IsChild() || !slices.Contains(os.Args[1:], childArg) {
 		return

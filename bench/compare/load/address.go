@@ -19,7 +19,7 @@ func FreeAddresses(n int) ([]string, error) {
 			}
 			continue
 		}
-		defer l.Close() // The listeners stay open until the end, so that no port is drawn twice.
+		defer l.Close() // The listeners stay open until the end, so that no port is chosen twice.
 		addresses = append(addresses, l.Addr().String())
 	}
 	return addresses, nil

@@ -30,7 +30,7 @@ func (m *Machine) Wait(count uint64, timeout time.Duration) error {
 	return nil
 }
 
-// agree implements Agree for nodes in any process, and returns their common state.
+// agree waits until all nodes, in any process, have applied the same commands, and returns their common state.
 func agree(deadline time.Time, read func() ([]State, error)) (State, error) {
 	for {
 		nodes, err := read()

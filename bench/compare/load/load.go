@@ -99,8 +99,8 @@ func Write(sys System, o Options) (Metrics, error) {
 	return m, nil
 }
 
-// Read measures the function read, which the clients call with their numbers from 0. Meanwhile o.Writers goroutines
-// write commands, which are checked as in [Write].
+// Read measures the function read. Each client calls it with the client's own number, counted from 0. Meanwhile
+// o.Writers goroutines write commands, which are checked as in [Write].
 func Read(sys System, o Options, read func(client int) error) (Metrics, error) {
 	p, err := newProposals(sys, o.Size)
 	if err != nil {
@@ -216,7 +216,8 @@ func (p *proposals) check() error {
 	if err != nil {
 		return err
 	}
-	// The highest earlier count is the leader's, which includes all earlier commands. A follower may have lagged.
+	// The number of commands from before this run is the highest count in p.before. That is the leader's count; a
+	// follower may have lagged.
 	old := uint64(0)
 	for _, s := range p.before {
 		old = max(old, s.Count)

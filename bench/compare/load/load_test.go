@@ -96,7 +96,8 @@ func TestWrite(t *testing.T) {
 	t.Error(deviation)
 }
 
-// deviates describes the first count of a run with the fake that is wrong, or returns "".
+// deviates checks the metrics of a run on the fake system. It describes the first wrong one, or returns "" if all are
+// right.
 func deviates(m map[string]float64) string {
 	if m["flushes"] < 2.9 || m["flushes"] > 3.1 || m["perflush"] < 0.9 || m["perflush"] > 1.1 {
 		return fmt.Sprintf("%.2f flushes per operation, %.2f entries per flush, want 3 and 1", m["flushes"], m["perflush"])

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A loop is one run of a closed loop.
+// A loop is one run under closed-loop load: each client starts its next operation when its previous one has returned.
 type loop struct {
 	options Options
 	usage   func() (Usage, error)
@@ -57,8 +57,8 @@ func (l *loop) run() (Metrics, error) {
 	}
 }
 
-// client calls op until the loop is over or op fails. The end of an operation is the
-// beginning of the next, so each costs one reading of the clock.
+// client calls op until the loop is over or op fails. The end time of one operation is the start time of the next, so
+// each operation reads the clock only once.
 func (l *loop) client(i int, op func(int) error, latencies *histogram) {
 	start := time.Now()
 	last := time.Duration(0)

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Flags holds the command line of a peer. The help texts in parse describe the fields.
+// Flags holds the command line of a benchmark program in peers/. The help texts in parse describe the fields.
 type Flags struct {
 	Workload  string
 	Store     string
@@ -39,8 +39,8 @@ func (f Flags) Options() Options {
 	}
 }
 
-// ErrUnsupported means that a peer lacks the requested workload, store, method or transport. The comparison then leaves
-// the run out instead of counting it as failed.
+// ErrUnsupported means that a benchmark program lacks the requested workload, store, method or transport. The
+// comparison then leaves the run out instead of counting it as failed.
 var ErrUnsupported = errors.New("not supported")
 
 // Unsupported is the exit status of a program whose workload returned [ErrUnsupported].

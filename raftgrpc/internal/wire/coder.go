@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// A coder visits all fields of a message in turn. Depending on its mode it sums their sizes, encodes them,
-// decodes the one that matches the current input field, or finds the header.
+// A coder visits all fields of a message in turn. Depending on its mode it sums their sizes, encodes them, decodes the
+// field whose number matches the current input, or finds the message's RPCHeader.
 type coder struct {
 	mode  coding
 	size  int             // the encoded size of the fields visited so far, when sizing
@@ -173,7 +173,8 @@ func (c *coder) bytes(number protowire.Number, v *[]byte) {
 	}
 }
 
-// byteSlices sizes, encodes or decodes a repeated protobuf field of byte strings. Empty ones are sent too.
+// byteSlices sizes, encodes or decodes a repeated protobuf field of byte strings. Empty strings in the list are encoded
+// too.
 func (c *coder) byteSlices(number protowire.Number, list *[][]byte) {
 	switch c.mode {
 	case reading:

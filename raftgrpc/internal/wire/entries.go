@@ -59,8 +59,8 @@ func sizeEntry(e *raft.Log) int {
 		protowire.SizeTag(entryAppendedAt) + protowire.SizeBytes(sizeTime(e.AppendedAt))
 }
 
-// appendEntry appends the protobuf encoding of a log entry to b. Its time is sent even if it is zero: other
-// implementations take a missing one for 1970.
+// appendEntry appends the protobuf encoding of a log entry to b. The entry's timestamp is sent even if it is zero,
+// because other implementations read a missing timestamp as the year 1970.
 func appendEntry(b []byte, e *raft.Log) []byte {
 	b = appendUint(b, entryIndex, e.Index)
 	b = appendUint(b, entryTerm, e.Term)

@@ -22,7 +22,7 @@ func newKind[T any](generated proto.Message, visit func(*coder, *T)) *Kind[T] {
 	return &Kind[T]{visit, generated.ProtoReflect()}
 }
 
-// Message returns body as a protobuf message: it is encoded from body, and decoded into it.
+// Message wraps body as a protobuf message. Encoding that message reads from body, and decoding writes into body.
 func (k *Kind[T]) Message(body *T) *Message[T] {
 	m := &Message[T]{Body: body, kind: k}
 	m.reflection = reflection{k.generated, m}
@@ -98,8 +98,9 @@ func (m *Message[T]) generated() protoreflect.Message {
 	return g
 }
 
-// reflection implements protoreflect.Message for a Message. Descriptors come from the generated type, field
-// values from a copy in that type that is made on demand, and encoding and decoding from the Message itself.
+// reflection implements protoreflect.Message for a Message. It takes descriptors from the type that protoc generated.
+// It takes field values from a copy of the message in that type, made on demand. The Message itself does the encoding
+// and decoding.
 type reflection struct {
 	protoreflect.Message
 	of interface {

@@ -194,12 +194,12 @@ func FuzzMessages(f *testing.F) {
 		s := all[int(kind)%len(all)]
 		got, want := s.empty(), s.generated.ProtoReflect().New().Interface()
 		var err error
-		const constant, perByte = 256 << 10, 2 * memoryPerByte // slices grow
+		const constant, perByte = 256 << 10, 2 * memoryPerByte // twice the decoder's budget, because growing a slice allocates again
 		if took := allocated(func() { err = proto.Unmarshal(b, got) }); took > constant+perByte*uint64(len(b)) {
 			t.Errorf("%d bytes took %d bytes of memory", len(b), took)
 		}
 		if _, isPiece := got.(*Message[Data]); isPiece || err != nil {
-			return // a piece keeps only some fields, so it cannot be compared
+			return // a Data message keeps only some fields, so it cannot be compared
 		}
 		if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, want); err != nil {
 			t.Fatalf("accepted, but: %v", err)

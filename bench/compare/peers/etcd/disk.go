@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// A disk is raft's append thread. It saves entries and the hard state, and then delivers the responses. All appends
-// that arrive during one save share the next save.
+// A disk is the goroutine that etcd's raft calls the append thread. It saves entries and the hard state, and then
+// delivers the responses. All appends that arrive during one save are written together by the next save.
 type disk struct {
 	appends *mailbox[raftpb.Message]
 	deliver func(...raftpb.Message)

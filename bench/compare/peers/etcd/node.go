@@ -138,7 +138,7 @@ func (n *node) start() error {
 	return nil
 }
 
-// spawn runs a part of the node in a goroutine. If the part fails, all calls fail with its error.
+// spawn runs the function part in a goroutine. If part fails, all proposals on this node fail with its error.
 func (n *node) spawn(part func() error) {
 	n.running.Go(func() {
 		err := part()

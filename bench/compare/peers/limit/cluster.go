@@ -30,7 +30,8 @@ func (c *cluster) start(s spec, processes int) error {
 	startFollower := c.startChild
 	if processes == 1 {
 		startFollower = c.startGoroutine
-		// A follower keeps its Go processor while it blocks in the kernel, so each follower gets an extra one.
+		// A follower occupies one of the GOMAXPROCS slots even while it blocks in the kernel, so add a slot for each
+		// follower.
 		old := runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 2)
 		c.stops = append(c.stops, func() error { runtime.GOMAXPROCS(old); return nil })
 	}

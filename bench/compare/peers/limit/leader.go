@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A batch holds the calls that share a frame and a flush.
+// A batch holds the client calls that are sent in one message (a frame) and written with one flush.
 type batch struct {
 	number   int // Batches are numbered from 1.
 	frame    []byte
@@ -33,7 +33,7 @@ type leader struct {
 	nextGroup int
 	buffers   [][]byte // These buffers are free for new frames.
 
-	// Batches use these fields one at a time, in order.
+	// Only one batch at a time uses these fields, in the order of the batches.
 	acked [2]int // Each follower has acknowledged this many frames.
 	acks  [256]byte
 }

@@ -56,7 +56,7 @@ func (h *host) Propose(group int, command []byte) error {
 
 func (h *host) Flushes() uint64 { return h.groups.Status().Disk.Syncs }
 
-// Close leaves no time to transfer leaderships, because the other hosts are closing too.
+// Close stops the host without waiting for leadership transfers, because the other hosts are closing too.
 func (h *host) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 	defer cancel()
