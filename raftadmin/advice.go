@@ -14,7 +14,8 @@ import (
 
 // This file builds the sentences of advice in a Report.
 
-// longElection is the time without a leader after which the report advises more than to wait.
+// longElection is how long a cluster may be without a leader before the report advises the operator to investigate
+// instead of waiting.
 const longElection = time.Minute
 
 const recoveryAdvice = "stop all servers, and run `raftctl recover DIR...`, which finds the most complete log."
@@ -64,7 +65,8 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 // isDisputing reports whether the leader contradicts entries that this server knows to be committed.
 func (s *Server) isDisputing() bool { return s.Status != nil && s.Status.DisputedIndex > 0 }
 
-// adviseDisputes returns the operator's two options for each server that may have the last copy of committed entries.
+// adviseDisputes returns advice on each server that may have the last copy of committed entries. The operator can keep
+// either those entries or the cluster's later writes.
 func adviseDisputes(servers []Server) (advice []string) {
 	for _, s := range servers {
 		if s.isDisputing() {

@@ -189,8 +189,8 @@ func TestFailedBackupKeepsOlderFile(t *testing.T) {
 	fails("./to/b.snap @n1", "would fill the disk")
 }
 
-// The Raft port refuses every step of a backup or restore unless the server requires TLS certificates. The test bypasses
-// raftctl's own check.
+// The Raft port refuses every backup or restore request unless the server requires TLS certificates. The test sends the
+// requests directly, because raftctl itself would refuse to send them without TLS.
 func TestRaftPortKeepsBackups(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {

@@ -17,7 +17,7 @@ func TestPageRenewsItself(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		about string
-		then  http.HandlerFunc // answers all requests but the first
+		then  http.HandlerFunc // answers every request after the first request
 		want  string
 	}{
 		{"a server dies", func(w http.ResponseWriter, r *http.Request) {

@@ -15,8 +15,9 @@ import (
 
 // client is raftctl's connection to a running cluster.
 type client interface {
-	// report returns the current state of the cluster. If several URLs were given, it ignores those that take longer
-	// than patience to answer, unless all do. If the servers are hosts and no group is selected, the error is errHosts.
+	// report returns the current state of the cluster. If several URLs were given, it ignores the URLs that take longer
+	// than patience to answer, unless all of them are that slow. If the servers are hosts of many groups and no group is
+	// selected, the error is errHosts.
 	report(patience time.Duration) (Report, error)
 
 	// apply carries out a change of the members or the leader, and waits for it to finish. r is the result of the
@@ -26,16 +27,17 @@ type client interface {
 	// hosts returns the state of all hosts and groups. Call it after report has returned errHosts.
 	hosts() (*hostsReport, error)
 
-	// removeFrom takes a host out of a group that has a leader in the latest result of hosts. It is safe for concurrent use.
+	// removeFrom removes the host id from group g. g must come from the latest call of the method hosts, and must have a
+	// leader. removeFrom is safe for concurrent use.
 	removeFrom(ctx context.Context, g *groupVerdict, id raft.ServerID) error
 
-	// drain tells a host to transfer all its leaderships or, with undo, that it may lead again. It does not wait for the
-	// transfers.
+	// drain tells a host to hand over the leadership of all its groups. With undo, it allows the host to lead again.
+	// drain does not wait for the leadership transfers.
 	drain(ctx context.Context, h *hostVerdict, undo bool) error
 
-	// download writes the backup of a group to w, and upload restores a backup. g is a group from the latest result of
-	// hosts, or nil for the cluster of the latest report. An error of upload matches raft.ErrNoEffect if nothing has
-	// changed. Both methods are safe for concurrent use with different groups.
+	// download writes the backup of group g to w, and upload restores a backup. g comes from the latest call of the
+	// method hosts, or is nil for a single cluster. An error of upload matches raft.ErrNoEffect if nothing has changed.
+	// Both methods are safe for concurrent use with different groups.
 	download(ctx context.Context, g *groupVerdict, w io.Writer) error
 	upload(g *groupVerdict, archive io.Reader) error
 

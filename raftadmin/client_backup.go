@@ -72,8 +72,9 @@ func (c *httpClient) upload(g *groupVerdict, archive io.Reader) error {
 	}
 }
 
-// leaderURL returns the leader's URL if the operator has named it, or else the URL that delivered the status. It finds
-// the leader by the metrics, which all releases serve, because a status does not say which server produced it.
+// leaderURL returns the leader's URL if the operator has named it, or else the URL that delivered the status report. To
+// find the leader, it reads raft_is_leader from each server's metrics, which all releases serve. The status report can't
+// be used for that, because it does not say which server produced it.
 func (c *httpClient) leaderURL() *url.URL {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
@@ -128,7 +129,8 @@ func (c *raftClient) withLeader(g *groupVerdict, use func(backupcall.Caller) err
 	return use(backupCaller(patient.trans, address))
 }
 
-// followLeader returns the address of the present leader, given that of an earlier one. It waits for an election to end.
+// followLeader returns the address of the current leader, given the address of an earlier leader. If an election is in
+// progress, followLeader waits for its result.
 func followLeader(trans raft.Transport, address raft.ServerAddress) (raft.ServerAddress, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), pieceTimeout)
 	defer cancel()

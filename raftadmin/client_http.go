@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/raft/internal/dial"
 )
 
-// httpClient reaches a cluster through the [Handler] of a server. It serves clusters that use another transport,
-// such as gRPC, and operators who can't reach the Raft ports.
+// httpClient reaches a cluster through the [Handler] of a server. It is needed for clusters that use a transport other
+// than TCP, such as gRPC, and for operators who can't reach the Raft ports.
 type httpClient struct {
 	http     *http.Client
 	token    string
@@ -61,8 +61,8 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 // urlTimeout is how long a handler has to deliver its report. The handler itself may wait for statusTimeout.
 const urlTimeout = 2 * statusTimeout
 
-// report fetches the cluster's status from all URLs at once, and returns the first report unless the reports together
-// show a conflict.
+// report fetches the cluster's status from all URLs at once. It returns the first report that arrives, unless the reports
+// show a conflict such as two leaders or two clusters. In that case the returned report describes the conflict.
 func (c *httpClient) report(patience time.Duration) (Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), urlTimeout)
 	defer cancel()
@@ -140,7 +140,7 @@ func (c *httpClient) adviseByURL(advice []string) {
 // whether the handlers belong to one cluster, which no single handler can know.
 func answersIn(reports []Report) (all []answer) {
 	add := func(a answer) {
-		a.askedAfter = statusTimeout // each handler has waited until its answers agreed
+		a.askedAfter = statusTimeout // each handler has already waited for the servers' answers to agree
 		i := slices.IndexFunc(all, func(b answer) bool {
 			return a.status != nil && b.status != nil && a.address == b.address && a.status.Cluster == b.status.Cluster &&
 				a.status.Leader.Since.Equal(b.status.Leader.Since)
@@ -236,7 +236,9 @@ func (c *httpClient) open(ctx context.Context, method string, target *url.URL, c
 	if contentType != "" {
 		req.Header.Set("Content-Type", contentType)
 	}
-	if contentType == archiveType { // ask the server first, because an error response during the upload may be lost with the connection
+	// Wait for the server's go-ahead before uploading a backup, because an error response that is sent during the upload
+	// may be lost when the connection closes.
+	if contentType == archiveType {
 		req.Header.Set("Expect", "100-continue")
 	}
 	if c.token != "" {

@@ -16,7 +16,7 @@ import (
 // raftClient reaches a cluster through the Raft ports of its servers.
 type raftClient struct {
 	network *raft.NetworkTransport // makes only outgoing connections
-	trans   raft.Transport         // carries the requests: network itself, or its transport for the selected group
+	trans   raft.Transport         // carries the requests; it is the field network, or with -group that group's transport
 	opts    *options
 	servers []raft.ServerAddress
 	latest  Report // the latest result of report
@@ -60,7 +60,8 @@ func (c *raftClient) report(time.Duration) (Report, error) {
 			return Report{}, cmp.Or(err, errHosts)
 		}
 	}
-	if ctx.Err() != nil { // no server has answered in time; a short extra wait shows which time out and which refuse connections
+	// No server has answered in time. Ask again briefly, to learn which servers time out and which refuse connections.
+	if ctx.Err() != nil {
 		ctx, cancel = context.WithTimeout(context.Background(), refreshInterval)
 		defer cancel()
 	}

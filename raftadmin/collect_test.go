@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// A server that fails just before the collection is reported as failed, although the others notice only later.
+// A server that fails just before the statuses are collected is reported as failed, although the other servers notice the
+// failure only later.
 func TestCollectAwaitsAgreement(t *testing.T) {
 	const noticed = 500 * time.Millisecond
 	const withoutN1 = "Writes work without n1. One more failure stops them."

@@ -37,7 +37,8 @@ func (f *guardedFSM) Digest() (string, func(context.Context) ([]byte, error)) {
 	return "drift", func(context.Context) ([]byte, error) { return state, nil }
 }
 
-// raftctl and the host's routes report a diverged replica and a halted replica, by Raft address and by URL.
+// raftctl and the host's HTTP routes report a replica whose state has diverged and a replica that has halted. The test
+// addresses the hosts both by Raft address and by URL.
 func TestGuardsOnHosts(t *testing.T) {
 	t.Parallel()
 	all := []string{"n1", "n2", "n3"}

@@ -17,9 +17,9 @@ import (
 	"github.com/hashicorp/raft/internal/layout"
 )
 
-// This file distinguishes lost or damaged files from files that a service keeps in its own format. An operator discards
-// a damaged directory, so raftctl reports damage only with evidence that the files are, or were, in a format that it
-// knows.
+// This file distinguishes lost or damaged files from files that a service keeps in its own format. An operator will
+// discard a directory that raftctl calls damaged. raftctl therefore reports damage only if there is evidence that the
+// files are, or were, in a format that raftctl knows.
 
 // errUnknownLog means that raftctl has found no log. The service may keep the log in a store of its own.
 var errUnknownLog = errors.New("no log was found in a format that raftctl knows")
@@ -108,7 +108,7 @@ func (s *stored) hasOwnSnapshots() bool {
 
 // isFileSnapshot reports whether the named snapshot, which may be damaged, was written by the FileSnapshotStore of this
 // library or of hashicorp/raft. Other stores name their snapshots in the same way, and most write a meta.json too, but
-// theirs has no checksum of state.bin.
+// their meta.json has no checksum of state.bin.
 func (s *stored) isFileSnapshot(name string) bool {
 	dir, meta := filepath.Join(s.snapshots, snapshotsName, name), s.snapshotMeta(name)
 	switch files, _ := os.ReadDir(dir); {

@@ -14,8 +14,8 @@ const (
 	hexGroupsPath = "groups-hex"
 )
 
-// groupPath returns the escaped path of a group's routes. Proxies and routers decode slashes, resolve dots and refuse
-// control characters, so such names are written in hexadecimal.
+// groupPath returns the escaped URL path of a group's routes. A name with slashes, dot segments or control characters is
+// written in hexadecimal, because proxies and routers would rewrite or refuse it.
 func groupPath(name string) string {
 	if name == "." || name == ".." || strings.Contains(name, "/") || strings.ContainsFunc(name, unicode.IsControl) {
 		return hexGroupsPath + "/" + hex.EncodeToString([]byte(name)) + "/"

@@ -30,9 +30,10 @@ import (
 //	POST transfer  transfers leadership: a form with id=ID, or none to let the leader choose
 //	POST compare   compares the members' states, see [raft.Raft.CompareStates]: a form with timeout=DURATION, or none
 //
-// Only the leader accepts restore, but with restore?lead=1 another voter takes the leadership first. Every other route
-// works on any server. The first four routes are public. They reveal the IDs, addresses and errors of servers but none
-// of the service's data. The others require Authorize, and reject cross-origin requests from browsers.
+// Only the leader accepts restore. With restore?lead=1, a voter that is not the leader first takes over the leadership.
+// Every other route works on any server. The first four routes are public. They reveal the IDs, addresses and errors of
+// servers but none of the service's data. The other routes require Authorize, and reject cross-origin requests from
+// browsers.
 type Handler struct {
 	Raft *raft.Raft
 

@@ -59,8 +59,8 @@ func (d *download) Write(p []byte) (int, error) {
 }
 
 // sizedDownload is a download that sets Content-Length; it implements archive.Announcer. It is used for HTTP/1.0, which
-// many proxies speak. There a response without a length ends when the connection closes, so a truncated backup would
-// look complete.
+// many proxies speak. In HTTP/1.0, a response without a length ends when the connection closes, so a truncated backup
+// would look complete.
 type sizedDownload struct{ *download }
 
 func (d sizedDownload) Announce(length int64) {

@@ -76,8 +76,8 @@ func TestBackupDownload(t *testing.T) {
 	}
 }
 
-// A browser gets a backup only if its request provably comes from the same site; other clients always get one. Without
-// TLS, a browser's GET has neither Sec-Fetch-Site nor Origin, so the Referer decides.
+// A browser gets a backup only if its request provably comes from the same site. Clients that are not browsers are exempt
+// from this check. Without TLS, a browser's GET has neither Sec-Fetch-Site nor Origin, so the handler checks the Referer.
 func TestBackupForBrowsers(t *testing.T) {
 	node := openNode(t, raftnode.Config{ID: "n1", Raft: quickAlone()})
 	_, _, err := node.Propose(t.Context(), []byte("x"))

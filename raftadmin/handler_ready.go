@@ -24,8 +24,9 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, "ready")
 }
 
-// checkReady returns nil if the server has applied every entry that was committed before the call. The leader's commit
-// index alone does not show that: it is too low until the leader has committed an entry of its own term.
+// checkReady returns nil if the server has applied every entry that was committed before the call. A comparison with the
+// leader's commit index is not enough, because that index is too low until the leader has committed an entry of its own
+// term.
 func checkReady(ctx context.Context, r *raft.Raft) error {
 	own := r.Status()
 	switch {
@@ -43,7 +44,9 @@ func checkReady(ctx context.Context, r *raft.Raft) error {
 		return errors.New("this server has no leader")
 	}
 	index, err := r.ReadIndex(ctx)
-	if err == nil && isStaging(r.Status()) { // a server that is not a voter yet is not ready: an orchestrator would count on its vote, and stop another server
+	// A server that is not a voter yet must not report ready. An orchestrator would count on its vote, and might stop
+	// another server.
+	if err == nil && isStaging(r.Status()) {
 		return errors.New("this server is up to date, but is not a voter yet")
 	}
 	if errors.Is(err, raft.ErrNotLeader) { // the leader or the transport does not support forwarding

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// history is the part of the status page that covers the time since the server's start, but at most an hour,
-// so that the reader sees when a problem began.
+// history is the part of the status page with the charts and the leader changes, which show when a problem began. It
+// covers the time since the server's start, but at most an hour.
 type history struct {
 	Curves     []curve
 	Since, Age string         // the start of the curves' time axis, as a time of day and as the duration until now

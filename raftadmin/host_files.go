@@ -96,7 +96,8 @@ func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 	return len(host.problems) == 0, t.Flush()
 }
 
-// confirmHost repeats readHost until the result is stable, because a running host changes its files during the read.
+// confirmHost calls readHost repeatedly until the result is stable, because a running host changes its files while they
+// are being read.
 func confirmHost(dir string) (host *inspection, groups []*inspection, err error) {
 	host, err = confirm(func() (host *inspection, err error) {
 		host, groups, err = readHost(dir)
@@ -105,8 +106,8 @@ func confirmHost(dir string) (host *inspection, groups []*inspection, err error)
 	return host, groups, err
 }
 
-// readHost verifies the stored files of every group in a host's directory, in one pass. host collects the
-// problems of the shared log and of all groups.
+// readHost verifies the stored files of every group in a host's directory, in one pass. The result host has the problems
+// of the shared log and of all groups together.
 func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 	host = new(inspection)
 	log, err := sharedlog.Open(layout.SharedLog(dir), sharedlog.Options{ReadOnly: true})

@@ -33,9 +33,10 @@ import (
 type HostHandler struct {
 	Host *raftgroups.Host
 
-	// Authorize returns nil if a request may download or replace a group's data, or change its members or leader.
-	// PathValue("group") of the request names the group. To drain a host, a request must be allowed for each of that
-	// host's groups, or for the empty name if it has none.
+	// Authorize returns nil if a request may download or replace a group's data, or change the group's members or leader.
+	// The request's PathValue("group") names the group. For a request to drain a host, Authorize is called once for each
+	// of that host's groups, and every call must return nil. If the host has no groups, Authorize is called with the
+	// empty name.
 	Authorize func(*http.Request) error
 }
 

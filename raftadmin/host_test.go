@@ -19,8 +19,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// raftctl transfers the leadership of a group on two hosts, reports the loss of one host, and recovers the group on the
-// other.
+// For a group that runs on two hosts, raftctl transfers the leadership, reports the loss of one host, and recovers the
+// group on the remaining host.
 func TestGroups(t *testing.T) {
 	t.Parallel()
 	const group = "a/b c"
@@ -132,8 +132,8 @@ func TestJudgeHost(t *testing.T) {
 	}
 }
 
-// A host gets a warning if it can't reach a peer that is running, because no group reveals a partition between two
-// followers. A host gets no warning for a peer that is down.
+// A host gets a warning if it can't reach a peer that is running, because the status of the groups does not show a
+// partition between two followers. A host gets no warning for a peer that is down.
 func TestHostThatGetsNoAnswer(t *testing.T) {
 	for silent, want := range map[raft.ServerID]Level{"runs": Warning, "down": Good} {
 		status, err := json.Marshal(raftgroups.Status{Silent: []raft.ServerID{silent}})

@@ -13,7 +13,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file backs up and restores all groups of hosts. Such a backup is a directory with one archive for each group.
+// This file backs up and restores all Raft groups that a set of hosts runs. Such a backup is a directory with one archive
+// for each group.
 
 const (
 	archiveSuffix = ".snap"
@@ -23,7 +24,8 @@ const (
 	parallelArchives = 4
 )
 
-// archiveName returns the name of a group's file in a backup. It is escaped like the group's directory on a host.
+// archiveName returns the name of a group's file in a backup. The group's name is escaped in the same way as in the name
+// of the group's directory on a host.
 func archiveName(group string) string {
 	return filepath.Base(layout.GroupDir("", group)) + archiveSuffix
 }

@@ -20,7 +20,7 @@ import (
 // errHosts is the error of client.report if the servers are hosts, and no group is selected.
 var errHosts = errors.New("these are hosts of many groups: this command needs -group NAME")
 
-// reachesHosts reports whether the first server that answers is a host.
+// reachesHosts reports whether the first server that answers is a host of many groups, rather than a single Raft server.
 func (c *raftClient) reachesHosts(ctx context.Context) (bool, error) {
 	trans, err := c.network.Group(hostcall.Heartbeats)
 	if err != nil {
@@ -30,7 +30,7 @@ func (c *raftClient) reachesHosts(ctx context.Context) (bool, error) {
 	return hostcall.AreHosts(ctx, trans, c.servers), nil
 }
 
-// asHostCaller calls use with a Caller over the client's connections.
+// asHostCaller calls the function use with a hostcall.Caller that sends its requests over the client's connections.
 func (c *raftClient) asHostCaller(use func(hostcall.Caller) error) error {
 	trans, err := c.network.Group(hostcall.Group)
 	if err != nil {
@@ -143,7 +143,8 @@ func (c *httpClient) fetchHosts(handler *url.URL) (*hostsReport, error) {
 	for i := range r.Groups {
 		r.Groups[i].Name, _ = groupIn(r.Groups[i].Path)
 	}
-	slices.SortFunc(r.Groups, func(a, b groupVerdict) int { return compareNatural(a.Name, b.Name) }) // the host may use another order
+	// Sort the groups here, because the host may have sent them in another order.
+	slices.SortFunc(r.Groups, func(a, b groupVerdict) int { return compareNatural(a.Name, b.Name) })
 	c.adviseByURL(r.Advice)
 	return r, nil
 }

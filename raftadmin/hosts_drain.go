@@ -46,8 +46,9 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 	return 0, c.awaitDrained(client, h.ID)
 }
 
-// connectToHosts returns a client and its first report, for a command that works only on whole hosts. If the operator
-// has named a single cluster or group, the error ends with instead, which names the command to use.
+// connectToHosts returns a client and its first report, for a command that works only on whole hosts. It fails if the
+// operator has named a single cluster or group. The parameter instead is appended to that error, and says which command
+// the operator should use.
 func connectToHosts(opts *options, servers []string, instead string) (client, *hostsReport, error) {
 	if opts.hasGroup {
 		return nil, nil, lineErrorf("this command is for whole hosts, and does not accept -group: %s", instead)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// This file has the parts that all raftctl commands share when they work on every group of hosts.
+// This file has the helpers for the raftctl commands that repeat an action for every Raft group on a set of hosts.
 
 // progressInterval is the time between the progress lines of a command for all groups.
 const progressInterval = 2 * time.Second

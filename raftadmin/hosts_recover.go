@@ -11,12 +11,12 @@ import (
 	"github.com/hashicorp/raft/internal/sharedlog"
 )
 
-// This file implements raftctl recover for all groups of hosts. Each group is recovered like a single cluster, so
-// different groups may continue from different directories.
+// This file implements raftctl recover for all Raft groups on a set of hosts. Each group is recovered like a single
+// cluster, so different groups may be recovered from different hosts' directories.
 
 // hostsRecovery is the plan for the groups in the directories of the surviving hosts.
 type hostsRecovery struct {
-	chosen   map[string]*recovery // the replica from which each group continues as its only member
+	chosen   map[string]*recovery // by group, the replica that becomes the group's only member
 	skipped  int                  // the number of groups that need no recovery
 	failures map[string]error     // the reason why a group can't be recovered, by group
 	outdated map[string][]string  // the directories whose replica of a group is obsolete after the recovery, by group
@@ -51,7 +51,7 @@ func (c *command) recoverHosts(opts *options, dirs []string, isConfirmed bool) e
 	return c.reportFailures(p.failures)
 }
 
-// readCopies verifies the directories of hosts, and returns the copies of each group.
+// readCopies verifies the hosts' directories, and returns the replicas found in them, by group.
 func readCopies(dirs []string) (map[string][]recovery, error) {
 	copies := map[string][]recovery{}
 	for _, dir := range dirs {
@@ -72,7 +72,7 @@ func readCopies(dirs []string) (map[string][]recovery, error) {
 	return copies, nil
 }
 
-// plan decides whether one group needs a recovery, and from which of its copies.
+// plan decides whether one group needs a recovery and, if so, which of the group's replicas to recover from.
 func (p *hostsRecovery) plan(group string, copies []recovery) error {
 	var all []recovery
 	var outdated []string
@@ -137,8 +137,8 @@ func (c *command) describePlan(p *hostsRecovery, dirs []string) {
 	}
 }
 
-// describeOutdated lists the copies of groups that the recovery has made obsolete. It never advises emptying a
-// directory, because the same directory may have the only current copy of other groups.
+// describeOutdated lists the replicas that the recovery has made obsolete. It never advises emptying a directory, because
+// the same directory may have the only current replica of other groups.
 func (c *command) describeOutdated(p *hostsRecovery, dirs []string) {
 	for _, dir := range dirs {
 		var groups []string
@@ -157,7 +157,7 @@ func (c *command) describeOutdated(p *hostsRecovery, dirs []string) {
 // parallelRecoveries is the number of groups that are recovered at a time. They share the fsyncs of their log.
 const parallelRecoveries = 32
 
-// carryOut recovers the chosen groups, except those of which a member still runs.
+// carryOut recovers the groups in p.chosen. It skips a group if one of the group's members is still running.
 func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 	probes, err := askMembers(p, opts)
 	if err != nil {

@@ -50,7 +50,8 @@ func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) 
 	return nil
 }
 
-// removeAgain repeats a removal with a newer report. A group that is missing from that report keeps its earlier error.
+// removeAgain retries the removal of host id, using the newer report r. earlier has the errors of the first attempt, by
+// group. A group that is missing from r, or has no leader, keeps its earlier error.
 func (c *command) removeAgain(client client, r *hostsReport, id raft.ServerID, earlier map[string]error) map[string]error {
 	failures := c.removeFrom(client, r, id)
 	for group, err := range earlier {

@@ -17,12 +17,13 @@ import (
 // This file builds one report on all hosts and their groups. Each host describes all its groups in one answer, and the
 // function judge rates each group like a single cluster.
 
-// hostsReport is what raftctl status prints for hosts, and what a HostHandler serves at hosts.
+// hostsReport describes all hosts and their groups. raftctl status prints it, and a HostHandler serves it at the route
+// "hosts".
 type hostsReport struct {
 	Health  Health         `json:"health"`
 	Summary string         `json:"summary"`
 	Hosts   []hostVerdict  `json:"hosts"`
-	Groups  []groupVerdict `json:"groups"` // sorted by compareNatural, on which the method group relies
+	Groups  []groupVerdict `json:"groups"` // sorted by compareNatural; the lookup in hostsReport.group needs that
 	Advice  []string       `json:"advice"`
 	At      time.Time      `json:"at"`
 }
@@ -46,7 +47,7 @@ type hostVerdict struct {
 
 	Certificate *raft.Certificate `json:"certificate,omitempty"` // nil without TLS, or if the host has not answered
 
-	troubled    int      // the number of groups in which the host's level is not Good
+	troubled    int      // the number of groups in which this host's replica is not rated Good
 	hasBadDates bool     // the handshake with the host fails because of a certificate's dates
 	damaged     []string // the groups whose data on the host is damaged
 }
@@ -129,8 +130,8 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 	return r
 }
 
-// withoutSilent returns a Caller that does not wait again for the hosts that failed in an earlier survey. It returns
-// their earlier errors at once.
+// withoutSilent returns a Caller that skips the hosts whose earlier status request has failed. For such a host, the
+// Caller returns the earlier error at once instead of waiting again.
 func withoutSilent(call hostcall.Caller, earlier []hostcall.Answer) hostcall.Caller {
 	return func(ctx context.Context, target raft.ServerAddress, req hostcall.Request) (hostcall.Page, error) {
 		if err := errorAt(earlier, target); err != nil {
@@ -181,7 +182,8 @@ func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 	return g
 }
 
-// addHosts adds a row to the report for each host that has answered, and for each member of a group that has not.
+// addHosts adds a row to the report for each host that has answered, and for each host that is a member of a group but
+// has not answered.
 func (r *hostsReport) addHosts(answers []hostcall.Answer) {
 	for _, a := range answers {
 		if a.Err == nil && r.host(a.ID) == nil {
@@ -226,7 +228,9 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 		return h
 	}
 	h.Disk, h.Certificate, h.damaged = &status.Disk, status.Certificate, sortedNames(status.Damaged)
-	status.Silent = slices.DeleteFunc(status.Silent, func(id raft.ServerID) bool { // ignore the silent peers that are down, because they have their own rows
+	// Of the peers that this host can't reach, keep only those that are running. A peer that is down has its own row in
+	// the report.
+	status.Silent = slices.DeleteFunc(status.Silent, func(id raft.ServerID) bool {
 		return !slices.ContainsFunc(all, func(other hostcall.Answer) bool { return other.Err == nil && other.ID == id })
 	})
 	if h.Level, h.State = judgeHost(&status); h.Level == Good && h.Draining {
@@ -237,8 +241,8 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 	return h
 }
 
-// silentHost returns the row for a host that is a member but has not answered. err is nil if another host has answered
-// at its address.
+// silentHost returns the report's row for a host that is a member but has not answered. err is the error of the status
+// request, or nil if a different host has answered at the member's address.
 func silentHost(s *Server, err error) hostVerdict {
 	h := hostVerdict{ID: s.ID, Address: s.Address, Level: Bad, Error: "another host has its address"}
 	if err != nil {

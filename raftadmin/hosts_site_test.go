@@ -104,8 +104,8 @@ func (s *hostSite) host(id string) *raftgroups.Host {
 	return h
 }
 
-// start starts a host as a service would. For each group it opens the stored replica, or else joins the group if the
-// group lists this host, or else founds the group.
+// start starts a host as a service would. For each group, the host opens its stored replica if it has one. Otherwise the
+// host joins the group if it is listed as a member, or else founds the group if it is one of the founders.
 func (s *hostSite) start(id string) error {
 	config := raftgroups.Config{ID: id, Dir: s.dirOf(id), Advertise: s.address(id), Silence: time.Second, Logger: slog.New(slog.DiscardHandler)}
 	config.Tune = s.tune

@@ -20,8 +20,8 @@ type answer struct {
 	err     error              // matches errors.ErrUnsupported if the server runs but can't report its status
 	isNamed bool               // the operator has named this address; it was not found in a configuration
 
-	// askedAfter is the time from the start of the collection to the request. If a LastContact in status is shorter than
-	// askedAfter, the contacted server was still alive during the collection.
+	// askedAfter is how long after the first status request of this report the request to this server was sent. If a
+	// LastContact in status is shorter than askedAfter, the contacted peer was still alive after that first request.
 	askedAfter time.Duration
 }
 
@@ -31,7 +31,7 @@ type view struct {
 	now     time.Time
 	answers []answer       // the answers, except those from servers of other clusters
 	others  []*side        // the other clusters that have answered
-	cluster raft.ClusterID // 0 if no server has reported it
+	cluster raft.ClusterID // the cluster ID; 0 if no server has reported it
 	latest  *raft.Status   // the most up-to-date status, which determines the members and the leader
 	leader  *raft.Status   // the leader's status; nil if there is no leader or it has not reported one
 	last    uint64         // the leader's last index or, without the leader's status, the highest of any server
@@ -122,8 +122,8 @@ func isNewer(a, b *raft.Status) bool {
 	return cmp.Or(cmp.Compare(a.Leader.Term, b.Leader.Term), cmp.Compare(a.LastIndex, b.LastIndex)) > 0
 }
 
-// hasLeader reports whether the cluster has a live leader: the leader has answered, or a follower has heard from
-// it during the collection.
+// hasLeader reports whether the cluster has a live leader: the leader has answered, or a follower has heard from the
+// leader while the statuses were being collected.
 func (v *view) hasLeader() bool {
 	l := v.latest.Leader
 	if v.leader != nil || l.ID == "" {
@@ -135,9 +135,9 @@ func (v *view) hasLeader() bool {
 }
 
 // isSettled reports whether the answers agree on a leader and on which servers are alive. The answers disagree during an
-// election, and just after a server has died: it does not answer, but the others have not noticed yet. A second leader,
-// or a follower that rejects entries, also makes the result false. Both are normal for a moment after an election, so
-// they are reported only if they last.
+// election, and just after a server has died: that server does not answer, but the others have not noticed yet. isSettled
+// is also false if there is a second leader, or a follower that rejects entries. Both conditions are normal for a moment
+// after an election, so they are reported only if they last.
 func (v *view) isSettled() bool {
 	if slices.ContainsFunc(v.answers, func(a answer) bool { return a.status != nil && (v.isRival(a.status) || v.hasDuplicateID(a)) }) {
 		return false
@@ -156,8 +156,9 @@ func isRejecting(r *raft.Replication) bool {
 	return r != nil && r.Phase == phaseProbing && r.Behind > 0
 }
 
-// isInDoubt reports whether a member has answered neither the status request nor its leader during the collection, although the
-// leader still considers it reachable. r is the leader's view of the member, if any, and a is the member's answer.
+// isInDoubt reports whether a member may have died without its leader noticing yet. That is the case if the leader still
+// considers the member reachable, but the member has answered neither the status request nor the leader while the
+// statuses were being collected. r is the leader's view of the member, if any, and a is the member's answer.
 func (v *view) isInDoubt(r *raft.Replication, a answer) bool {
 	if r == nil || r.Phase == phaseUnreachable || a.isAlive() {
 		return false
@@ -223,7 +224,8 @@ func (v *view) server(m raft.Member) Server {
 	case s.Level == Bad:
 	case outdated != "":
 		s.Level, s.State, s.defect = Bad, outdated, tooOld
-	case s.Voter && a.status != nil && a.status.LastIndex == 0 && v.last > 1 && !v.hasLeader(): // a cluster whose logs have only entry 1 is still being founded
+	// While v.last is at most 1, the cluster is still being founded, and an empty log is normal.
+	case s.Voter && a.status != nil && a.status.LastIndex == 0 && v.last > 1 && !v.hasLeader():
 		s.Level, s.State, s.defect = Bad, "has lost its data, and with it its vote", emptied
 	case isRejecting(r):
 		s.Level, s.State, s.defect = Bad, "rejects the leader's entries", rejecting

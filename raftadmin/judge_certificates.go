@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft/internal/attest"
 )
 
-// This file judges the servers' TLS certificates. An expiry does not break open connections, so it causes failures only
-// at a restart. A certificate that will expire soon gets advice but does not change the verdict, because some
-// certificates are issued for only a few hours.
+// This file judges the servers' TLS certificates. An expired certificate does not break open connections, so it causes
+// failures only at a restart. For a certificate that will expire soon, the report gives advice but does not lower the
+// cluster's health, because some certificates are issued for only a few hours.
 
 // certificateOf returns a server's certificate, or the zero value if none is known.
 func certificateOf(s *raft.Status) raft.Certificate {
@@ -30,9 +30,9 @@ func orNone(c *raft.Certificate) raft.Certificate {
 	return *c
 }
 
-// checkReconnect returns an error if a bad certificate would keep the member id from reconnecting after a restart. The
-// bad certificate may be the member's own or the leader's, or so many voters may have one that the others are not a
-// majority.
+// checkReconnect returns an error if a bad certificate would keep the member id from reconnecting after a restart. That
+// is the case if the member's own certificate is bad, if the leader's is bad, or if the other voters with good
+// certificates are not a majority.
 func checkReconnect(servers []Server, id raft.ServerID) error {
 	var refused []Server
 	isNeeded, q := false, quorumOf(servers)

@@ -33,7 +33,7 @@ func TestJudgeCertificates(t *testing.T) {
 		cluster       cluster
 		health        Health
 		restart       string
-		want, refusal string // want is a part of the report, and refusal a part of the answer to raftctl status -restart n3
+		want, refusal string // substrings expected in the report and in the output of raftctl status -restart n3
 	}{
 		{"soon", healthy(3).change(1, soon), Well, "n1 n2 n3", "Renew the certificate of n1: SOON.", ""},
 		{"own", healthy(3).change(3, expired), Degraded, "", "a restarted server could not reconnect.", "n3 could not reconnect: EXPIRED"},
@@ -97,7 +97,8 @@ func (f *certificateFiles) issue(name string, days int) string {
 	return attest.Date(end)
 }
 
-// await repeats raftctl status, with the operator's certificate, until it has the exit status and prints want.
+// await repeats raftctl status, with the operator's certificate, until the command exits with the status exit and prints
+// want.
 func (f *certificateFiles) await(exit int, want string, args ...string) {
 	f.t.Helper()
 	args = append([]string{"status", "-tls", f.path("ops") + "," + f.path("ca")}, args...)
@@ -147,7 +148,7 @@ func TestCertificateOfServerExpires(t *testing.T) {
 	}
 	web := httptest.NewServer(handler)
 	defer web.Close()
-	f.await(0, "All is well.", web.URL) // opens the connections that outlive the certificate
+	f.await(0, "All is well.", web.URL) // opens connections that stay open after n3's certificate expires
 	f.expire(join[2], web.URL, func() string { return request(handler, "GET", "/raft/metrics", nil).Body.String() })
 
 	want := "the certificate in " + f.path("n3") + " expired on " + f.issue("n3", -1)

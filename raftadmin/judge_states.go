@@ -10,8 +10,8 @@ import (
 // This file judges the comparisons of the servers' state machines. A diverged server still takes part in writes, so its
 // level is Warning.
 
-// differingSets returns the sets of members with equal states that a comparison has found, or nil if there is only one
-// set. Servers that were removed after the comparison are ignored, because an idle cluster is not compared again.
+// differingSets returns the members grouped by equal state, as found by the comparison c, or nil if all have the same
+// state. Servers that were removed after the comparison are ignored, because an idle cluster is not compared again.
 func differingSets(c *raft.Comparison, members []raft.Member) (sets [][]raft.ServerID) {
 	if c == nil {
 		return nil
@@ -44,11 +44,12 @@ func latestComparison(servers []Server) (latest *raft.Comparison) {
 type stateFindings struct {
 	latest    *raft.Comparison
 	diverged  []raft.ServerID   // the members that differ from a majority
-	undecided [][]raft.ServerID // the sets of equal members, if they differ and none is a majority
+	undecided [][]raft.ServerID // the members grouped by equal state, if states differ and none has a majority
 }
 
-// compareStates sums up the comparisons that the servers report. A member counts as diverged if its own status says so,
-// or if the latest comparison does: the member may have missed that comparison's result.
+// compareStates sums up the state comparisons that the servers report. A member counts as diverged if its own status says
+// so. It also counts as diverged if only the latest comparison says so, because the member may have missed that
+// comparison's result.
 func (v *view) compareStates(servers []Server) stateFindings {
 	f := stateFindings{latest: latestComparison(servers)}
 	for _, s := range servers {

@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// compared gives all servers the verdict of a comparison at entry 17, and marks the diverged ones.
+// compared adds the result of a state comparison at entry 17 to every server's status. diverged lists the IDs of the
+// diverged servers, and each of sets lists servers with equal states.
 func (c cluster) compared(diverged string, sets ...string) cluster {
 	ids := func(text string) (all []raft.ServerID) {
 		for _, id := range strings.Fields(text) {

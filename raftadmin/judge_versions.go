@@ -10,7 +10,8 @@ import (
 
 // This file judges the versions of the service that the servers run; see [raft.Raft.RequireVersion].
 
-// isTooOld reports whether a server knows that the cluster requires a higher version than its own.
+// isTooOld reports whether a server's own status shows that its version is lower than the version that the cluster
+// requires.
 func isTooOld(s *raft.Status) bool { return s.Version < s.RequiredVersion }
 
 // describeTooOld describes a member that gets no entries because its version is too low. It returns "" for any other

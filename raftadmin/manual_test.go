@@ -104,7 +104,7 @@ func needTools(t *testing.T, names ...string) {
 	}
 }
 
-// site stands in for the manual's machines n1 to n4. The directory dir/ID is a machine's /var/lib.
+// site simulates the machines n1 to n4 that the manual's examples use. The directory dir/ID is a machine's /var/lib.
 type site struct {
 	t         *testing.T
 	dir       string
@@ -221,7 +221,8 @@ func (s *site) run(t *testing.T, dir, block string) {
 	}
 }
 
-// awaitHealth waits until the running servers are exactly the members, and all are healthy voters that lack nothing.
+// awaitHealth waits until the running servers are exactly the members, and all are healthy voters that have caught up
+// with the leader.
 func (s *site) awaitHealth() {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)

@@ -201,7 +201,7 @@ const (
 type groupFaults struct {
 	hasStoreError bool
 	disputedIndex uint64             // the highest DisputedIndex of any group
-	fsm           map[string]float64 // the highest value of each of fsmMetrics that any group knows
+	fsm           map[string]float64 // for each metric in fsmMetrics, the highest value among the groups
 }
 
 func faultsOf(host *raftgroups.Host) (f groupFaults) {

@@ -84,8 +84,8 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	return 0, nil
 }
 
-// refuseUnchecked returns the error for a directory that raftctl could not check in full. Such a directory may have the
-// most complete log, or may be damaged.
+// refuseUnchecked returns the error for a directory that raftctl could not check in full. A recovery can neither use nor
+// ignore such a directory, because it may be damaged, or may have the most complete log.
 func refuseUnchecked(path, parts string) error {
 	return lineErrorf("nothing was changed: %s was not checked in full (%s), so raftctl can't tell which server has the most complete log. "+
 		"Recover with the service's own means, which call raft.RecoverCluster on its stores", path, parts)
@@ -195,7 +195,7 @@ func countSurvivors(best *recovery, all []recovery) (lost []string, left, voters
 	whole := slices.DeleteFunc(slices.Clone(all), func(r recovery) bool { return r.isDamaged() })
 	for _, r := range whole {
 		if r.id == "" && r.path != best.path {
-			left++ // the directory records no ID: assume that it belongs to another voter
+			left++ // the directory records no server ID: assume that it belongs to another voter
 		}
 	}
 	for _, s := range best.plan.Configuration.Servers {

@@ -11,8 +11,8 @@ import (
 // This file keeps raftctl recover from spreading a diverged state unnoticed. After a recovery, all other servers copy
 // the recovered server's state, and that server is no longer marked as diverged.
 
-// checkMark decodes the stable value Diverged, with which a comparison marks a server whose state differs, and records
-// it in l.
+// checkMark decodes the value of the stable store's key Diverged, and records it in l. That key is set when a comparison
+// of states finds that this server's state differs.
 func (l *inspection) checkMark(value string) {
 	var mark *raft.Comparison
 	if err := json.Unmarshal([]byte(value), &mark); err != nil && value != "" {
@@ -32,9 +32,9 @@ func (l *inspection) trust() int {
 	return 1
 }
 
-// checkState returns a warning if the chosen directory belongs to a diverged server. If a directory of a server that has
-// not diverged was named too, it returns an error instead, because the operator must choose between the later writes and
-// the agreed state.
+// checkState returns a warning if the directory chosen for the recovery belongs to a server whose state has diverged. If
+// the operator has also named the directory of a server that has not diverged, checkState returns an error instead. The
+// operator must then choose between the diverged server's later writes and the state that the majority agreed on.
 func (r *recovery) checkState(all []recovery) (warning string, err error) {
 	if r.divergedAt == 0 {
 		return "", nil

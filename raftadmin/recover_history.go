@@ -9,8 +9,8 @@ import (
 // This file checks that the directories given to raftctl recover come from the same history of one cluster. Indexes and
 // terms of different histories can't be compared, and servers of different histories don't form a majority together.
 
-// recoveryLeap is the increase of the term that reveals a recovery. Every recovery raises the term by more than this,
-// and elections never add that much.
+// recoveryLeap is a threshold for detecting a past recovery from the difference between two terms. Every recovery raises
+// the term by more than recoveryLeap, and elections never add that much.
 const recoveryLeap = 1 << 22
 
 // checkOneHistory returns an error if some directories are from before a recovery and some from after it, or if they
@@ -68,9 +68,9 @@ func shareMember(a, b *raft.RecoveryPlan) bool {
 	})
 }
 
-// hasForcedMembers reports whether the snapshot of a is at least as new as the latest configuration of b, but lists
-// different members. Only RecoverCluster with an FSM causes that: it keeps the cluster ID and the term, and gives its
-// configuration the index 1.
+// hasForcedMembers reports whether the members in directory a were overwritten by RecoverCluster with an FSM. Such a
+// recovery keeps the cluster ID and the term, and gives the new configuration the index 1. It is recognized because a's
+// snapshot is at least as new as b's latest configuration, but lists different members.
 func hasForcedMembers(a, b *raft.RecoveryPlan) bool {
 	if a.ConfigurationIndex != 1 || a.SnapshotIndex < max(1, b.ConfigurationIndex) {
 		return false
@@ -82,7 +82,7 @@ func hasForcedMembers(a, b *raft.RecoveryPlan) bool {
 	return differences > 0
 }
 
-// countMissing returns the number of members of a that b lacks.
+// countMissing returns the number of servers that are in a's configuration but not in b's.
 func countMissing(a, b *raft.RecoveryPlan) (n int) {
 	for _, s := range a.Configuration.Servers {
 		if !slices.ContainsFunc(b.Configuration.Servers, func(t raft.Server) bool { return s.ID == t.ID }) {

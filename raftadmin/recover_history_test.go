@@ -21,7 +21,7 @@ func TestCheckOneHistory(t *testing.T) {
 	overwritten.ConfigurationIndex, compacted.SnapshotIndex = 30, 40
 	for _, tt := range []struct {
 		about string
-		a, b  raft.RecoveryPlan // a has the latest entry
+		a, b  raft.RecoveryPlan // two servers' directories, of which a has the more recent last entry
 		want  string
 	}{
 		{"one cluster", plan(ours, 9, all...), plan(ours, 5, all...), ""},

@@ -33,7 +33,7 @@ func (l *inspection) readRemains() (logStore, error) {
 	}
 }
 
-// intactPrefix returns the entries of a damaged log that continue the newest intact snapshot.
+// intactPrefix returns the undamaged entries of a damaged log that follow the newest intact snapshot without a gap.
 func (l *inspection) intactPrefix(remains logStore) *salvage.Prefix {
 	if len(l.whole) == 0 {
 		return salvage.IntactPrefix(remains, raft.SnapshotMeta{})
@@ -103,8 +103,8 @@ func entryRange(first, last uint64) string {
 	return fmt.Sprintf("entries %d to %d", first, last)
 }
 
-// salvage recovers the server in a copy of the intact part of its log, and then puts the copy in the log's place. It
-// returns the directory to which it has moved the damaged files.
+// salvage recovers a server whose log is damaged. It copies the intact part of the log, runs the recovery on the copy,
+// and replaces the log with the copy. It returns the directory to which it has moved the damaged files.
 func (r *recovery) salvage() (originals string, err error) {
 	log, err := filepath.EvalSymlinks(r.log)
 	if err != nil {
@@ -112,15 +112,15 @@ func (r *recovery) salvage() (originals string, err error) {
 	}
 	dir := filepath.Dir(log)
 	if r.kind == layout.WAL {
-		dir = log // may be a mount point, or have the snapshots too
+		dir = log // work inside the log's directory, which may be a mount point or also contain the snapshots
 		unlock, err := wal.Format{ErrLocked: r.inUse()}.Lock(dir)
 		if err != nil {
 			return "", err
 		}
 		defer unlock()
 	}
-	// The old and the new log are kept two directories down, so that no later command mistakes them for the server's
-	// log.
+	// The damaged log and its repaired copy are kept two directory levels below dir, so that no later command mistakes
+	// either of them for the server's log.
 	work, err := os.MkdirTemp(dir, "damaged-"+time.Now().UTC().Format("20060102-150405")+"-")
 	if err != nil {
 		return "", err
@@ -141,7 +141,7 @@ func (r *recovery) salvage() (originals string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("%w: move the files in %s back to %s, and try again", err, originals, dir)
 	}
-	_ = os.RemoveAll(copied) // only a lock and reserved space are left
+	_ = os.RemoveAll(copied) // only a lock file and a reserve file are left in this directory
 	return originals, nil
 }
 
@@ -153,7 +153,7 @@ func (r *recovery) recoverCopy(dir, name string) error {
 		return err
 	}
 	defer remains.Close()
-	var keys []string // the service may have stable values of its own
+	var keys []string // the keys of the stable store, which may include the service's own keys
 	if w, ok := remains.(*salvage.WAL); ok {
 		keys = w.Keys()
 	} else if keys, err = r.stableKeys(); err != nil {
@@ -174,7 +174,7 @@ func (r *recovery) recoverCopy(dir, name string) error {
 	return errors.Join(err, store.Close())
 }
 
-// stableKeys returns the keys of all stable values in a log that opens.
+// stableKeys returns all keys of the stable store. It works only if the log store can be opened.
 func (s *stored) stableKeys() (keys []string, err error) {
 	if s.kind != layout.Bolt {
 		w, err := salvage.ReadWAL(s.log)
@@ -197,8 +197,8 @@ func (s *stored) stableKeys() (keys []string, err error) {
 	return keys, err
 }
 
-// replaceWAL replaces the raftwal files in dir with the files in copied. It moves the new mark file first, so that no
-// server mistakes the directory for an empty log if a crash interrupts the moves.
+// replaceWAL replaces the raftwal files in dir with the files in copied. It moves the new mark file (wal.MarkName) before
+// the segments. If a crash interrupts the moves, that file keeps a server from mistaking the directory for an empty log.
 func replaceWAL(dir, copied, originals string) error {
 	var segments []string
 	for _, d := range []string{dir, copied} {

@@ -11,14 +11,15 @@ import (
 
 // side holds the answers of the servers of one cluster.
 type side struct {
-	cluster raft.ClusterID // 0 if none of the servers has an ID
-	answers []answer       // each has a status
+	cluster raft.ClusterID // the cluster ID; 0 if none of the servers reports one
+	answers []answer       // only successful answers, so no status is nil
 }
 
 // splitByCluster separates the answers of the cluster that the operator means from the answers of other clusters. Failed
 // requests, and servers that have never been in a cluster, count as part of the operator's cluster.
 //
-// The result does not depend on the order of the answers, because the first address may be the wrong one.
+// The result does not depend on the order of the answers, because the first address that the operator has named may
+// belong to another cluster.
 func splitByCluster(answers []answer) (own []answer, others []*side) {
 	var placed []answer
 	for _, a := range answers {
@@ -39,7 +40,7 @@ func splitByCluster(answers []answer) (own []answer, others []*side) {
 // sidesOf groups answers by cluster ID. A server without a cluster ID is put with a cluster that shares a member with
 // it, preferably a cluster that has the same leader.
 func sidesOf(answers []answer) (sides []*side) {
-	slices.SortStableFunc(answers, func(a, b answer) int { // servers with an ID come first
+	slices.SortStableFunc(answers, func(a, b answer) int { // servers with a cluster ID come first
 		return cmp.Or(cmp.Compare(b.status.Cluster, a.status.Cluster), cmp.Compare(a.address, b.address))
 	})
 	for _, a := range answers {
@@ -85,8 +86,9 @@ func (s *side) isNamed() bool {
 	return slices.ContainsFunc(s.answers, func(a answer) bool { return a.isNamed })
 }
 
-// isListed reports whether the configurations of the servers that the operator has named contain most addresses of the
-// cluster s. That is false for a neighbouring cluster that has only taken over one address, however large it is.
+// isListed reports whether most member addresses of the cluster s appear in the configurations of the servers that the
+// operator has named. The result is false for an unrelated cluster, however large, that has only taken over one member's
+// address.
 func (s *side) isListed(all []answer) bool {
 	members, listed := s.latest().Members, 0
 	for _, m := range members {

@@ -36,7 +36,7 @@ type stored struct {
 	isPart    bool        // the user has named only the log, so the snapshots may be elsewhere
 }
 
-// logStore is a store for both the log and the stable values.
+// logStore combines a raft.LogStore and a raft.StableStore.
 type logStore interface {
 	raft.LogStore
 	raft.StableStore

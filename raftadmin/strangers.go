@@ -11,7 +11,7 @@ import (
 // This file finds the servers that answer but must not be treated as members, and builds the advice on them. Such a
 // server may have the only copy of acknowledged writes, so the advice is never to delete its data.
 
-// otherCluster is in the text of every error by which a server refuses another cluster.
+// otherCluster is a substring of every error with which a server refuses a request from another cluster.
 const otherCluster = "belongs to another cluster"
 
 // finding is a reason why one or more servers must not be treated as members.
@@ -62,7 +62,7 @@ func (v *view) member(id raft.ServerID) *raft.Member {
 	return nil
 }
 
-// isRival reports whether a server leads although the cluster follows another.
+// isRival reports whether the server with status s claims to be the leader, although the cluster has a different leader.
 func (v *view) isRival(s *raft.Status) bool {
 	l := v.latest
 	return s.Role == raft.RoleLeader && (!hasSameLeader(s, l) || l.Role == raft.RoleLeader && !s.Leader.Since.Equal(l.Leader.Since))
@@ -81,11 +81,13 @@ func (v *view) hasDuplicateID(a answer) bool {
 			return b.status.Address != s.Address
 		}
 	}
-	return s.Leader.ID == "" && m.Replication != nil && m.Replication.Phase != phaseUnreachable // the leader reaches a server with this ID, but it is not this server
+	// If the answering server knows no leader, but the leader reaches a member with this ID, they are two different
+	// servers.
+	return s.Leader.ID == "" && m.Replication != nil && m.Replication.Phase != phaseUnreachable
 }
 
-// wasRemoved reports whether a server that is not a member is known to have been one, because it shares the cluster's ID
-// or leader.
+// wasRemoved reports whether a server outside the configuration is a former member. A server counts as a former member if
+// it has the same cluster ID or the same leader as the cluster.
 func (v *view) wasRemoved(s *raft.Status) bool {
 	if s.Cluster == v.cluster && (s.Cluster != 0 || s.Role == raft.RoleRemoved) {
 		return true
@@ -117,7 +119,7 @@ func inParentheses(id raft.ClusterID) string {
 	return fmt.Sprintf(" (ID %v)", id)
 }
 
-// locate returns "ID at ADDRESS" for each server, once.
+// locate returns "ID at ADDRESS" for each server, without duplicates.
 func locate(answers []answer) (names []string) {
 	for _, a := range answers {
 		names = append(names, fmt.Sprintf("%s at %s", a.status.ID, a.address))

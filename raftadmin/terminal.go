@@ -10,9 +10,10 @@ import (
 	"github.com/hashicorp/raft/internal/printable"
 )
 
-// This file keeps IDs, names of groups and errors, which may contain any character, from controlling the operator's terminal.
+// This file escapes raftctl's output. Server IDs, group names and errors may contain any character, and must not be able
+// to send control sequences to the operator's terminal.
 
-// terminal is an output of raftctl. It escapes control characters other than newline and tab.
+// terminal wraps raftctl's standard output or standard error. It escapes control characters other than newline and tab.
 type terminal struct {
 	mu *sync.Mutex // shared by the outputs of one command
 	w  io.Writer
@@ -40,7 +41,7 @@ func cells(texts ...string) string {
 }
 
 // printLine formats one line of output and ends it with a newline. It escapes newlines and tabs in the arguments, so that
-// an ID can't pass for another line.
+// a server ID with a newline can't forge an extra line of output.
 func printLine(w io.Writer, format string, args ...any) {
 	fmt.Fprintln(w, printable.Line(fmt.Sprintf(format, args...)))
 }

@@ -28,12 +28,13 @@ type inspection struct {
 	checked  uint64               // last index that was read; less than last if too many entries are missing
 	terms    [2]uint64            // terms of the first and the last entry
 	written  time.Time            // when the leader appended the last entry
-	whole    []*raft.SnapshotMeta // intact snapshots, newest first
+	whole    []*raft.SnapshotMeta // the intact snapshots, newest first
 	notes    []string             // findings that are unusual but harmless
 	changed  bool                 // a running server changed the log during the read, so the findings mean nothing
 	problems []string             // findings of damage
 
-	// unchecked says which parts were not found or not understood, and why. These may well be intact.
+	// unchecked says which parts of the server's files were not found or not understood, and why. Those parts may well be
+	// intact.
 	unchecked []string
 
 	// hasForeignSnapshots says that the service has state in a format of its own, which may cover any part of the log.
@@ -48,8 +49,8 @@ type inspection struct {
 	// divergedAt is the entry at which a comparison has marked the server as diverged, or 0.
 	divergedAt uint64
 
-	// unsalvageable is the reason why a recovery can't use any of the damaged files. If it is nil, plan describes their
-	// intact part.
+	// unsalvageable is the reason why a recovery can't use any of the damaged files. If unsalvageable is nil, the field
+	// plan describes the intact part of the files.
 	unsalvageable error
 }
 
@@ -180,7 +181,7 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 	return nil
 }
 
-// checkValues reads the term, the vote, the ID, the required version and the mark of divergence from the stable store.
+// checkValues reads the term, the vote, the server ID, the required version and the key Diverged from the stable store.
 func (l *inspection) checkValues(store raft.StableStore) {
 	number := func(key string) uint64 {
 		n, err := store.GetUint64([]byte(key))
@@ -207,8 +208,8 @@ func (l *inspection) checkValues(store raft.StableStore) {
 	}
 }
 
-// checkVersion decodes the stable value RequiredVersion. The value has two big-endian numbers, of which the first is the
-// version that a server needs to start on these files.
+// checkVersion decodes the value of the stable store's key RequiredVersion. The value has two big-endian numbers, of
+// which the first is the version that a server needs to start on these files.
 func (l *inspection) checkVersion(value string) {
 	switch len(value) {
 	case 0:
@@ -297,7 +298,8 @@ func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
 	return true
 }
 
-// keepsValuesElsewhere reports whether an intact log has no term at all, as when a service has a separate stable store.
+// keepsValuesElsewhere reports whether the log store has entries but neither a current term nor a server ID. That happens
+// when a service uses a separate stable store.
 func (l *inspection) keepsValuesElsewhere() bool {
 	return l.isOpen && l.group == "" && l.term == 0 && l.id == "" && l.last > 0
 }

@@ -31,7 +31,8 @@ func subject(names []string, singular, plural string) string {
 	return and(names) + " " + plural
 }
 
-// cause returns the innermost message of an error. The outer ones repeat addresses that the report already shows.
+// cause returns the message of the innermost wrapped error. The wrapping errors only repeat addresses that the report
+// already shows.
 func cause(err error) string {
 	if err == nil {
 		return "no answer"

@@ -93,8 +93,9 @@ func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
 	return nil
 }
 
-// markDefaultLog records in dir whether the server uses the default log. With that mark, raftctl inspect can tell a lost
-// log from a log in a store that it does not know. Errors are ignored, because the server itself does not need the mark.
+// markDefaultLog records with a marker file in dir whether the server uses the default log store. The file lets raftctl
+// inspect distinguish a lost log from a log in a custom store. Errors are ignored, because the server itself does not
+// need the file.
 func markDefaultLog(dir string, isUsed bool) {
 	switch mark := filepath.Join(dir, layout.OwnMarkName); {
 	case isUsed:

@@ -77,10 +77,10 @@ func TestVotesOnFullBtrfs(t *testing.T) {
 				must(t, err)
 				must(t, do(s), s.Close())
 			}
-			use(func(s store) error { // leaves free pages in a Bolt file
+			use(func(s store) error { // writing and deleting a large entry leaves free pages in a Bolt file
 				return errors.Join(s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 4<<20)}), s.DeleteRange(1, 1))
 			})
-			must(t, os.RemoveAll(filepath.Join(dir, "log.reserve"))) // a file that hashicorp/raft has written has no reserve file
+			must(t, os.RemoveAll(filepath.Join(dir, "log.reserve"))) // simulate a log written by hashicorp/raft, which has no reserve file
 			use(func(s store) error { return s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 512<<10)}) })
 			for term := range uint64(3) {
 				fillUp(t, dir)
@@ -90,7 +90,8 @@ func TestVotesOnFullBtrfs(t *testing.T) {
 	}
 }
 
-// On a full btrfs, space that a reserve file releases can be used at once, before the whole reserve is released.
+// On a full btrfs, when part of a reserve file (preallocated disk space) is released, other files can use that part at
+// once. They need not wait until the whole reserve is released.
 func TestReserveOnFullBtrfs(t *testing.T) {
 	const part = 4 * reserve.Piece
 	dir := btrfsDisk(t)

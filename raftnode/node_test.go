@@ -87,8 +87,8 @@ func propose(t *testing.T, node *raftnode.Node, command string) {
 	}
 }
 
-// A server that has lost its disk rejoins the cluster of the majority of its Join list, and not another cluster that is
-// on the list by mistake.
+// A server that has lost its disk rejoins the cluster to which most servers on its Join list belong. It does not join
+// another cluster whose server is on the list by mistake.
 func TestStrayOnTheList(t *testing.T) {
 	addrs, dir := freeAddrs(t, 4), t.TempDir()
 	slices.Sort(addrs)

@@ -101,7 +101,7 @@ func serveValues(addr, dir string, join []string) {
 }
 
 // smallDisk creates a detached tmpfs, which cannot outlive the test. It returns a path that child processes can use, and
-// a function that changes the size. If inodes is 0, their number is unlimited.
+// a function that resizes the tmpfs. inodes limits the number of inodes; 0 means no limit.
 func smallDisk(t *testing.T, inodes int) (dir string, resize func(size int)) {
 	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -201,7 +201,9 @@ func TestSmallDisks(t *testing.T) {
 	_, refused := writeWhile(t, "overwriting", all, oldKey, func(ok, _ int) bool {
 		return len(all)*ok*valueSize < diskSize || time.Now().Before(end)
 	})
-	if refused > 0 && *overwriteFor > 0 { // without -space.duration, writes may be refused because a busy machine takes snapshots too slowly
+	// Refused writes fail the test only with -space.duration. In a short run, a busy machine may take snapshots too
+	// slowly to free the space in time.
+	if refused > 0 && *overwriteFor > 0 {
 		t.Fatal("writes were refused although the state fits")
 	}
 	filled, _ := writeWhile(t, "filling", all, newKey, func(_, full int) bool { return full < 30 })

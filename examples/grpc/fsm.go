@@ -14,7 +14,7 @@ import (
 // tickets is the replicated state, a [raft.FSM]. Raft changes it while clients read it.
 type tickets struct {
 	mu      sync.RWMutex
-	given   []string          // the request IDs in the order of their tickets; the first has ticket 1
+	given   []string          // the request IDs in ticket order: given[0] has taken ticket 1
 	numbers map[string]uint64 // tickets by the ID of the request
 }
 
@@ -59,7 +59,7 @@ type snapshot []string // the request IDs in tickets.given when the snapshot was
 
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
 	if err := json.NewEncoder(sink).Encode(s); err != nil {
-		return err // Raft cancels the sink
+		return err // Raft cancels the snapshot sink when Persist fails
 	}
 	return sink.Close()
 }

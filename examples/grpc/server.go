@@ -76,8 +76,8 @@ func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir
 		err = node.Err()
 	case err = <-served:
 	}
-	// Shut Raft down first: that closes the transport and ends the other servers' streams, for which GracefulStop would
-	// wait.
+	// Shut Raft down before the gRPC server. That closes the transport and ends the streams from the other servers;
+	// otherwise GracefulStop would wait for those streams.
 	err = errors.Join(err, node.Shutdown().Error())
 	server.GracefulStop()
 	return err

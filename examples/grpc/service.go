@@ -31,7 +31,8 @@ func (s *service) Take(_ context.Context, request *pb.TakeRequest) (*pb.Ticket, 
 	if len(id) == 0 || len(id) > maxRequestID {
 		return nil, status.Errorf(codes.InvalidArgument, "request_id has %d bytes, but must have 1 to %d", len(id), maxRequestID)
 	}
-	// Only the ID goes into the log, because the client's request may carry megabytes of unknown fields.
+	// Only the request ID goes into the Raft log, because the client's request may carry megabytes of unknown protobuf
+	// fields.
 	command, err := proto.Marshal(&pb.TakeRequest{RequestId: id})
 	if err != nil {
 		return nil, err
@@ -55,8 +56,8 @@ func (s *service) Last(ctx context.Context, _ *pb.LastRequest) (*pb.Ticket, erro
 	return &pb.Ticket{Number: s.state.last()}, nil
 }
 
-// failure converts an error of Raft into the error for the client. A write that certainly had no effect gets a redirect.
-// Any other write may still be applied, by this leader or the next.
+// failure converts an error of Raft into the error for the client. If the write certainly had no effect, the client is
+// redirected to the leader. After any other error, this leader or the next may still apply the write.
 func (s *service) failure(err error) error {
 	switch err {
 	case raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout:

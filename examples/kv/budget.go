@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 )
 
-// errBusy is the answer when a budget is used up.
+// errBusy is the error for a write that is refused because the memory budget for uploads is used up.
 var errBusy = unavailable("too many bytes of values are being written at once: retry later")
 
 // A budget limits the memory used by values that are being uploaded and replicated. It refuses a request instead of

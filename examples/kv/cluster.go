@@ -118,8 +118,8 @@ func (s *service) leave(w http.ResponseWriter, r *http.Request) error {
 	return s.changed(w, err)
 }
 
-// changed answers a request to change the members with the result err. If the change has failed because this node is not
-// the leader, the error names the leader.
+// changed writes the HTTP response to a membership change; err is the result of the change. If the change has failed
+// because this node is not the leader, the error names the leader.
 func (s *service) changed(w http.ResponseWriter, err error) error {
 	if errors.Is(err, raft.ErrNotLeader) {
 		return unavailable("%w: the leader is %q", err, s.node.Status().Leader.ID)

@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// op is the operation of a command. The numbers are stored on disk, so never reuse one. A new operation needs a higher
-// version, and its handler must require that version of all nodes before it proposes the command; see deletePrefix.
+// op is the operation of a command. The numbers are stored on disk, so never reuse one. To add an operation, raise
+// ownVersion, and make the HTTP handler call RequireVersion before it proposes the new command; see deletePrefix.
 type op byte
 
 const (
@@ -47,7 +47,8 @@ var (
 	errNewCommand = errors.New("a newer version of this program has written the command: upgrade this node")
 )
 
-// appendCommand appends a command without its value to b. The caller appends the value itself, which avoids a copy.
+// appendCommand appends the encoding of a command to b, except for the command's value. The caller appends the value
+// itself, which avoids a copy.
 func appendCommand(b []byte, o op, key string) []byte {
 	b = append(b, byte(o))
 	b = binary.AppendUvarint(b, uint64(len(key)))

@@ -7,9 +7,9 @@ import (
 	"fmt"
 )
 
-// A digest is a hash of a set of key-value pairs that does not depend on their order. It is the sum of the SHA-256 of
-// each pair, in four lanes of 64 bits that wrap around. Adding or removing a pair therefore takes constant time, and two
-// nodes with the same pairs have the same digest.
+// A digest is a hash of a set of key-value pairs that does not depend on their order. It is the sum of the SHA-256 hashes
+// of all pairs; each hash is added as four 64-bit integers that wrap around. Adding or removing a pair therefore takes
+// constant time, and two nodes with the same pairs have the same digest.
 //
 // A digest detects accidental differences between nodes. It does not resist an attacker who chooses keys and values to
 // produce a collision.
@@ -58,5 +58,5 @@ func (d digest) String() string {
 	return hex.EncodeToString(b[:])
 }
 
-// etag is the digest of one key and value as an HTTP entity tag.
+// etag formats the digest of one key-value pair as an HTTP ETag.
 func (d digest) etag() string { return fmt.Sprintf("%q", d.String()) }

@@ -9,8 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// DELETE /keys is refused until all nodes are upgraded, while other requests work. Only its first success raises the
-// required version. The test also checks that a comparison finds a node whose state was changed outside Raft.
+// DELETE /keys is refused until all nodes are upgraded, while other requests work. The cluster's required version rises
+// only when a DELETE /keys first succeeds. The test also checks that a comparison of the nodes' states finds a node whose
+// state was changed outside Raft.
 func TestDeletePrefixPassesTheGate(t *testing.T) {
 	nodes := startCluster(t, func(c *config) {
 		if c.id == "n3" {

@@ -129,7 +129,7 @@ func TestBudget(t *testing.T) {
 	if code, text, _ := n.do("PUT", "/kv/a", "eleven byte"); code != 503 || !strings.Contains(text, `"none"`) {
 		t.Errorf("a write beyond the budget returns %d %s, want 503 without effect", code, text)
 	}
-	for range 3 { // each write releases its share of the budget, so all three fit
+	for range 3 { // each write releases its share of the memory budget, so all three writes succeed
 		n.must(204, "PUT", "/kv/a", "ten bytes.")
 	}
 }

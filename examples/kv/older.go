@@ -68,8 +68,9 @@ const (
 	announcePause = 200 * time.Millisecond
 )
 
-// joinList returns the Raft addresses of the cluster's nodes. If -join lacks this node's own Raft address, its entries
-// are taken to be HTTP addresses: a node without data then asks them for the members, until one answers.
+// joinList returns the Raft addresses of the cluster's nodes. If -join lacks this node's own Raft address, the addresses
+// in -join are treated as HTTP addresses. A node without data then asks each of them for the list of members, until a
+// node answers.
 func joinList(ctx context.Context, conf *config, store store, self raft.ServerAddress, log *slog.Logger) ([]string, error) {
 	if len(conf.join) == 0 || slices.Contains(conf.join, string(self)) {
 		return conf.join, nil
@@ -141,9 +142,9 @@ func (s *service) announced(id raft.ServerID) string {
 	return string(e.value)
 }
 
-// announce writes this node's HTTP address to the replicated state after the start, and again whenever the state has
-// another address, until ctx ends. A node without peers writes nothing, because it can join a cluster only while its log
-// is almost empty.
+// announce writes this node's HTTP address to the replicated state at startup, and again whenever the stored address
+// differs, until ctx ends. A node without peers writes nothing, because a node can join a cluster only while its log is
+// almost empty.
 func (s *service) announce(ctx context.Context) {
 	tick := time.NewTicker(announcePause)
 	defer tick.Stop()
@@ -180,12 +181,12 @@ func (s *service) propose(ctx context.Context, commands ...command) error {
 	return nil
 }
 
-// forwardedHeader marks a request that a node has forwarded. A request is forwarded only once, because it would loop
-// while nodes disagree on the leader.
+// forwardedHeader marks a request that a node has forwarded. A request is forwarded only once; otherwise it could loop
+// between nodes that disagree on the leader.
 const forwardedHeader = "Kv-Forwarded-By"
 
-// orLeader forwards a request to the leader by HTTP if it has failed here with ErrNotLeader. Otherwise it returns err.
-// body is the request's body.
+// orLeader forwards a request to the leader by HTTP if err, the result of handling the request on this node, is
+// ErrNotLeader. Any other err is returned unchanged. body is the request's body.
 func (s *service) orLeader(w http.ResponseWriter, r *http.Request, body []byte, err error) error {
 	leader := s.node.Status().Leader.ID
 	if !errors.Is(err, raft.ErrNotLeader) || leader == "" || leader == s.node.Status().ID || r.Header.Get(forwardedHeader) != "" {

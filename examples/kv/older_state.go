@@ -30,9 +30,9 @@ func (c command) modernize() command {
 //	seal (32 bytes)
 const olderMagic = "kvsnap1\n"
 
-// olderState reads the part of a first-version snapshot that follows the magic, and returns the seal that the snapshot
-// should have. The seal is the sum of the hashes of the index, the addresses and the keys, each prefixed with a letter
-// for its kind.
+// olderState reads a snapshot of this program's first version into s, starting after the magic string. It returns the
+// checksum (seal) that the snapshot should end with. That checksum is the sum of the hashes of the index, the addresses
+// and the key-value pairs, each prefixed with a letter for its kind.
 func (d *decoder) olderState(s *state) [sha256.Size]byte {
 	var sum digest
 	add := func(kind byte, key string, value []byte) {

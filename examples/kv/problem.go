@@ -63,9 +63,9 @@ func problemOf(err error) *problem {
 	return &problem{status: http.StatusServiceUnavailable, outcome: outcomeUnknown, err: err}
 }
 
-// writeProblem answers a request that has failed. It answers even a cancelled request, because net/http would otherwise
-// send 200, and a client that has only half-closed its connection is still reading. Only requests that may change the
-// state get an outcome.
+// writeProblem writes the error response for a failed request. It responds even to a cancelled request, because net/http
+// would otherwise send 200, and a client that has only half-closed its connection is still reading. The response has an
+// outcome ("none" or "unknown") only if the request may change the state.
 func writeProblem(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Context().Err() != nil {
 		w.Header().Set("Connection", "close") // net/http has cancelled later requests of this connection, too

@@ -26,7 +26,7 @@ const (
 	shutdownTimeout = 10 * time.Second // limits the wait for requests in progress when the node stops
 )
 
-// A service combines a Raft node, the replicated state, and the HTTP server that turns requests into calls of both.
+// A service combines a Raft node, the replicated state, and the HTTP server through which clients use them.
 type service struct {
 	conf   config
 	node   *raftnode.Node
@@ -38,7 +38,7 @@ type service struct {
 	mux      *http.ServeMux
 	http     *http.Server
 	addr     net.Addr   // the address on which the HTTP server listens
-	httpAddr string     // the HTTP address that other nodes are told
+	httpAddr string     // the HTTP address that this node advertises to other nodes
 	failed   chan error // receives the error with which the HTTP server has stopped
 
 	others *http.Transport    // the transport for HTTP requests to other nodes
@@ -46,7 +46,7 @@ type service struct {
 	tasks  sync.WaitGroup
 }
 
-// handler is like an http.HandlerFunc, but returns an error, for which the caller writes the response.
+// handler is like an http.HandlerFunc, but returns an error. The caller turns that error into the HTTP response.
 type handler func(http.ResponseWriter, *http.Request) error
 
 // startService starts a node and its HTTP server. It returns before the node has found a cluster.

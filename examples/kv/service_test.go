@@ -140,7 +140,8 @@ func TestRunExitCodes(t *testing.T) {
 	}
 }
 
-// A node that was stopped cleanly restarts with all its keys, and does not count its own snapshot as installed.
+// A node that was stopped cleanly restarts with all its keys, and does not count its own snapshot as one received from a
+// leader.
 func TestRestart(t *testing.T) {
 	conf := testConfig(t, "n1")
 	conf.raft.SnapshotThreshold, conf.raft.TrailingLogs = 10, 1

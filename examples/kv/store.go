@@ -28,7 +28,7 @@ type storeKind struct {
 	open func(dataDir, name string) (store, error)
 }
 
-// storeKinds maps the values of -store to their implementations. The build tag lmdb adds one more.
+// storeKinds maps the values of -store to their implementations. The build tag lmdb adds the LMDB store.
 var storeKinds = map[string]storeKind{
 	"bolt": {"raft.db", func(dir, name string) (store, error) { return raftboltdb.NewBoltStore(filepath.Join(dir, name)) }},
 	"wal":  {"wal", func(dir, name string) (store, error) { return raftwal.Open(filepath.Join(dir, name)) }},

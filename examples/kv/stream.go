@@ -30,7 +30,7 @@ type advertised string
 func (advertised) Network() string  { return "tcp" }
 func (a advertised) String() string { return string(a) }
 
-// Addr is the address that other nodes are told.
+// Addr returns the address that this node advertises to other nodes.
 func (s *peerStream) Addr() net.Addr {
 	if s.conf.raftAdvertise != "" {
 		return advertised(s.conf.raftAdvertise)

@@ -10,20 +10,21 @@ import (
 // about a thousandth of the keys; the values are not copied.
 const shardCount = 1024
 
-// A table maps keys to values and owns both. Values are immutable: a write
-// replaces the slice and never changes its bytes. So freeze is a copy of 1024
-// pointers, whatever the table's size.
+// A table maps keys to values and owns both. Values are immutable: a write replaces the slice and never changes its
+// bytes. The method freeze, which takes a snapshot, therefore copies only one pointer for each of the 1024 shards,
+// whatever the table's size.
 //
 // A table is not safe for concurrent use. The result of freeze may be read concurrently with any use of the table.
 type table struct {
 	seed   maphash.Seed
 	shards [shardCount]shard
-	keys   int   // the number of clients' keys; the keys of addressKey are not counted
+	keys   int   // the number of clients' keys, without the internal keys that hold nodes' HTTP addresses
 	bytes  int64 // the total size of the clients' keys and values
 	sum    digest
 
-	// clientSum is like sum, but without the keys of addressKey. Versions of this program store different addresses, so
-	// those keys may differ between correct nodes.
+	// clientSum is the digest of the clients' keys and values. Unlike sum, it omits the internal keys that hold the
+	// nodes' HTTP addresses. Versions of this program store different addresses, so these keys may differ between correct
+	// nodes.
 	clientSum digest
 }
 

@@ -28,8 +28,8 @@ func (t grpcTransport) Close() error {
 	return err
 }
 
-// listen creates the transport between nodes, which is a [raftgrpc.Transport] with the build tag grpc. That lets
-// testing/suites/process run the same fault tests on gRPC as on TCP.
+// listen creates the transport between nodes. With the build tag grpc, this is a [raftgrpc.Transport], so that
+// testing/suites/process can run the same fault tests on gRPC as on TCP.
 func listen(conf *config, log *slog.Logger) (raft.Transport, error) {
 	if conf.tlsCert != "" {
 		return nil, errors.New("-tls-cert: a program built with the tag grpc does not support TLS between nodes")

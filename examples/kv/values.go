@@ -86,8 +86,9 @@ func (s *service) put(w http.ResponseWriter, r *http.Request, key string) error 
 	return s.orLeader(w, r, cmd[len(appendCommand(nil, opPut, key)):], s.write(w, r, cmd))
 }
 
-// deletePrefix serves DELETE /keys?prefix=P. Older nodes can't apply its command, so it calls RequireVersion first.
-// Nodes can be downgraded to an older program only until the first such request succeeds.
+// deletePrefix serves DELETE /keys?prefix=P. Older nodes can't apply an opDeletePrefix command, so deletePrefix calls
+// RequireVersion first. After the first such request has succeeded, nodes can no longer be downgraded to an older
+// program.
 func (s *service) deletePrefix(w http.ResponseWriter, r *http.Request) error {
 	prefix := r.URL.Query().Get("prefix")
 	if prefix == "" || len(prefix) > maxKey {

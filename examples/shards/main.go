@@ -6,7 +6,8 @@
 //	curl -X PUT -d blue 127.0.0.1:8001/keys/colour
 //	curl 127.0.0.1:8002/keys/colour
 //
-// A process that is not among HOSTS starts without shards. Move one to it while clients write:
+// A process that is not among HOSTS starts without shards. These commands move shard 17 to such a process while clients
+// write:
 //
 //	./shards -dir data4 -raft 127.0.0.1:7004 -http 127.0.0.1:8004 $HOSTS &
 //	curl -X PUT 127.0.0.1:8004/shards/17
@@ -45,12 +46,12 @@ type service struct {
 	tables sync.Map // from the name of a shard to its *table
 }
 
-// start opens the stored shards, joins the shards that list this host as a member, and returns the HTTP routes. At the
-// first start of a founding host there are no such shards, so it creates all of them.
+// start opens the stored shards, joins the shards that list this host as a member, and returns the HTTP routes. A
+// founding host that still has no shards after that is starting for the first time, and creates all shards.
 func (s *service) start() (http.Handler, error) {
 	stored := map[string][]string{}
 	for _, name := range s.host.Groups() {
-		stored[name] = nil // a stored shard is opened without a list
+		stored[name] = nil // opening a stored shard needs no list of hosts
 	}
 	err := s.openAll(s.host.Open, stored)
 	refillErr := s.refill()
@@ -84,7 +85,7 @@ func (s *service) refill() error {
 	return errors.Join(err, s.openAll(s.host.Join, missing))
 }
 
-// keepRefilling repeats refill until all hosts have answered, or this one has stopped.
+// keepRefilling retries refill until all other hosts have answered, or until this host has stopped.
 func (s *service) keepRefilling(err error) {
 	for pause := time.Second; err != nil; pause = min(2*pause, time.Minute) {
 		select {

@@ -118,7 +118,7 @@ func (c *Conn) leave(server, leader string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.leader != server: // a concurrent call has already switched
+	case c.leader != server: // a concurrent call has already switched to another server
 	case leader != "":
 		c.leader = leader
 	default:

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	notLeader     = "NOT_LEADER" // the Reason of the ErrorInfo in a refusal
-	leaderAddress = "leader"     // the metadata key under which that ErrorInfo has the leader's address
+	notLeader     = "NOT_LEADER" // the ErrorInfo.Reason in the gRPC error that Redirect returns
+	leaderAddress = "leader"     // the key of the leader's address in ErrorInfo.Metadata
 )
 
 // Redirect returns the error with which a server refuses a call, for example because it is not the leader. The error

@@ -38,8 +38,8 @@ func newClient(addrs []string, connections int) *client {
 // errWrong marks a response that a retry would not change.
 var errWrong = errors.New("unexpected answer")
 
-// put writes a value; when it returns nil the write was acknowledged. first says
-// which node to try first.
+// put writes a value, and returns nil if the write was acknowledged. The argument first selects the node that is tried
+// first.
 func (c *client) put(ctx context.Context, first int, key string, value []byte) error {
 	_, err := c.retry(ctx, first, func(ctx context.Context, addr string) ([]byte, error) {
 		return c.do(ctx, http.MethodPut, keyURL(addr, key, ""), value)
@@ -154,7 +154,7 @@ func (c *client) status(ctx context.Context, addr string) (st nodeStatus, err er
 	return st, c.getJSON(ctx, "http://"+addr+"/status", &st)
 }
 
-// hash asks for a node's state hash when it has applied the log up to index.
+// hash returns the state hash of the node at addr, after that node has applied the log up to index.
 func (c *client) hash(ctx context.Context, addr string, index uint64) (h nodeHash, err error) {
 	return h, c.getJSON(ctx, fmt.Sprintf("http://%s/hash?at_least=%d", addr, index), &h)
 }

@@ -32,8 +32,8 @@ func goRoot(ctx context.Context) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// collect lists all files in root/src. While it has fewer than minKeys files or minBytes bytes, it adds the other
-// directories of root, one at a time. The result is shuffled with a fixed seed.
+// collect lists all files in root/src. As long as the list has fewer than minKeys files or minBytes bytes, collect adds
+// the other directories of root, one at a time. The result is shuffled with a fixed seed.
 func collect(root string, minKeys int, minBytes int64) ([]item, error) {
 	dirs, err := directories(root)
 	if err != nil {

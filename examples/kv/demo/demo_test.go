@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// tree makes a directory with n small files below src and one large one beside it.
+// tree makes a directory with n small files below src, and one large file outside src.
 func tree(t *testing.T, n int) string {
 	t.Helper()
 	root := t.TempDir()
@@ -75,8 +75,8 @@ func TestDemo(t *testing.T) {
 	checkCleanedUp(t, out.String(), 3, 0)
 }
 
-// A demo that ends early fails, and leaves no process and no data behind. It keeps the nodes' logs unless the user has
-// interrupted it.
+// A demo that ends early fails, and leaves no process and no data behind. The nodes' logs are kept, unless the user has
+// interrupted the demo.
 func TestDemoEndsEarly(t *testing.T) {
 	if testing.Short() {
 		t.Skip("this test starts three processes, so -short skips it")
@@ -179,7 +179,7 @@ func TestCollect(t *testing.T) {
 		want     int // the number of files, or 0 if collect must fail
 	}{
 		{1, 1, 50},  // all files of src are taken
-		{51, 1, 51}, // the missing file comes from another directory
+		{51, 1, 51}, // src has only 50 files, so one more comes from another directory
 		{1, 1_000_000, 51},
 		{52, 1, 0},
 		{1, 10_000_000, 0},

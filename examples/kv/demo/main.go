@@ -93,7 +93,7 @@ func perform(ctx context.Context, opts options, out *printer) error {
 	case ctx.Err() != nil:
 		err = fmt.Errorf("interrupted: %w", context.Cause(ctx))
 	case running.Err() != nil:
-		err = context.Cause(running) // the error from d.run is only a consequence of this cause
+		err = context.Cause(running) // report why the run was cancelled; the error from d.run is only a consequence
 	}
 	if err != nil {
 		out.line("FAILED: %v", err)

@@ -7,8 +7,8 @@ import (
 	"net"
 )
 
-// The nodes' ports are below the ephemeral range, so that no outgoing connection takes the port of a node while it is
-// dead.
+// The nodes' ports are below the ephemeral range, so that no outgoing connection takes the port of a node while that node
+// is down.
 const (
 	firstPort = 20_000
 	lastPort  = 29_999

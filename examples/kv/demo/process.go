@@ -132,8 +132,8 @@ func (d *demo) newProcesses() ([]*process, error) {
 	return all, nil
 }
 
-// nodeFlags returns the flags that all nodes share. They make snapshots so frequent that the entries which the dead node
-// misses are compacted before it returns.
+// nodeFlags returns the flags that all nodes share. The flags make snapshots frequent, so that the leader compacts the
+// entries that the killed node lacks before that node restarts.
 func (d *demo) nodeFlags() []string {
 	return []string{
 		"-stop-on-eof",

@@ -101,7 +101,7 @@ func (d *demo) readStale(ctx context.Context, p *process) error {
 	return nil
 }
 
-// compare compares the hashes of the three states at the same index.
+// compare checks that the three nodes have the same state hash at the same log index.
 func (d *demo) compare(ctx context.Context) error {
 	_, st, err := d.findLeader(ctx)
 	if err != nil {
