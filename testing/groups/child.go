@@ -33,7 +33,7 @@ import (
 
 // This file is the process of one host. Its parent calls it by net/rpc over standard input and output.
 
-// childVariable is the environment variable that makes the program a host, with a childConfig as JSON.
+// childVariable names the environment variable that makes this program run as a host. Its value is a childConfig as JSON.
 const childVariable = "RAFT_GROUPS_CHILD"
 
 type childConfig struct {
@@ -110,7 +110,8 @@ func (c *Child) start() error {
 	})
 }
 
-// sharedLog opens a host whose groups take snapshots often enough for a run of minutes to send some.
+// sharedLog opens a host whose groups share one log. The groups take snapshots often, so that even a run of a few
+// minutes sends snapshots to followers.
 func (c *Child) sharedLog() (opener, error) {
 	var disk vfs.FS // nil selects the real file system
 	if c.MayFill {
@@ -220,7 +221,7 @@ func (c *Child) Leaders(_ bool, leaders *[]raft.LeaderInfo) error {
 
 const clients = 1000
 
-// Write runs the clients of the groups that this host leads, and returns the number of their writes of 256 bytes.
+// Write runs clients that send 256-byte commands to the groups that this host leads, and returns the number of writes.
 func (c *Child) Write(_ bool, total *int64) error {
 	defer c.profile()()
 	var done sync.WaitGroup
@@ -240,7 +241,7 @@ func (c *Child) Write(_ bool, total *int64) error {
 // Idle waits, and reports the processor time, the descriptors and the memory that the idle process uses.
 func (c *Child) Idle(_ bool, report *string) error {
 	for range 4 {
-		debug.FreeOSMemory() // the runtime would free this memory within minutes; each collection halves idle stacks
+		debug.FreeOSMemory() // free now what the runtime would free within minutes; each garbage collection halves idle stacks
 	}
 	defer c.profile()()
 	var memory runtime.MemStats

@@ -96,7 +96,7 @@ func (c *cluster) awaitGroups() error {
 	})
 }
 
-// isFatal reports whether an operation on a running host must not be repeated after an error.
+// isFatal reports whether an operation's error must fail the run, rather than lead to a retry.
 func isFatal(err error) bool {
 	return errors.Is(err, errNotLinearizable) || errors.Is(err, child.ErrHangs) || errors.Is(err, rpc.ErrShutdown)
 }

@@ -17,8 +17,9 @@ const (
 	heapBudgets = 3 // during each fault, the clients write this many times the memory budget
 )
 
-// heap gives the last host three faults in turn, while the other hosts take writes: a restart, a full disk and a slow
-// network. The scenario fails if the heap of another host grows by twice the budget before the last host has caught up.
+// heap injects three faults into the last host, one after the other, while the other hosts take writes: a restart, a
+// full disk and a slow network. The scenario fails if the heap of a healthy host grows by twice the memory budget
+// before the last host has caught up.
 func (c *cluster) heap() error {
 	victim := &c.processes[len(c.processes)-1]
 	for _, trouble := range []struct {

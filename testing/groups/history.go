@@ -24,7 +24,7 @@ type history struct {
 	returned map[int64]bool
 }
 
-// begin records the start of an operation, and returns its lowest correct result.
+// begin records the start of an operation, and returns the lowest counter value that the operation may correctly return.
 func (h *history) begin(writes bool) (floor int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

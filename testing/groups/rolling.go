@@ -18,15 +18,17 @@ import (
 
 // This file restarts one host after the other, as an operator does for an upgrade.
 
-// raftctlVariable is the environment variable that makes the program raftctl.
+// raftctlVariable names the environment variable that makes this program run as raftctl.
 const raftctlVariable = "RAFT_GROUPS_RAFTCTL"
 
 const (
-	// balanceSilences is the time that the leaders get to spread again: a minute with the default Silence.
+	// balanceSilences is how long the leaders may take to spread over the hosts again, in multiples of the option
+	// Silence. By default that is a minute.
 	balanceSilences = 20
 
-	// With evenGroups or more groups, each host's share of the leaders and the time of raftctl status have these limits.
-	// Fewer groups are not checked, because the hash that places leaders spreads them less evenly.
+	// With at least evenGroups groups, each host must lead between minShare and maxShare of them, and raftctl status
+	// must finish within statusLimit. Smaller runs are not checked, because the hash that places leaders spreads them
+	// less evenly.
 	evenGroups         = 1000
 	minShare, maxShare = 0.28, 0.39
 	statusLimit        = 3 * time.Second

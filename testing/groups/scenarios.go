@@ -17,7 +17,7 @@ import (
 )
 
 func (c *cluster) idle() error {
-	time.Sleep(2 * c.Silence) // leaders release their replicators
+	time.Sleep(2 * c.Silence) // wait until the idle leaders have stopped replicating
 	var reports [len(c.processes)]string
 	err := forEach(len(reports), func(i int) error { return c.processes[i].call("Idle", true, &reports[i]) })
 	for _, report := range reports {
@@ -35,14 +35,14 @@ func (c *cluster) write() error {
 		return err
 	})
 	for g := range c.histories {
-		c.histories[g].possible += total.Load() + clients // these writes were not counted by group
+		c.histories[g].possible += total.Load() + clients // any of the writes may have gone to this group
 	}
 	fmt.Fprintf(c.out, "write: %.0f writes a second by %d clients\n", float64(total.Load())/c.Time.Seconds(), clients)
 	return err
 }
 
-// failover applies a fault to the leader of the first group, and reports when another host knows a new leader for each
-// group that the victim has led.
+// failover injects a fault into the host that leads the first group. It prints how long it takes until another host
+// knows a new leader for every group that the faulty host led.
 func (c *cluster) failover(name string, fault func(*process) error) error {
 	time.Sleep(c.Silence) // a follower that has just found its leader alive does not probe it again
 	before, err := c.processes[0].leaders()

@@ -29,7 +29,7 @@ func (c *Child) Trouble(t Trouble, _ *bool) error {
 	return nil
 }
 
-// line limits how fast a host receives.
+// line simulates a slow network link: it limits how fast a host receives data.
 type line struct {
 	rate atomic.Int64
 	busy sync.Mutex

@@ -64,12 +64,11 @@ func (b *build) binary(ctx context.Context, pkg string) (string, error) {
 	return binary, nil
 }
 
-// limit is the timeout of a stage. A stage normally takes seconds, so a timeout counts as
-// catching the mutant.
+// limit is the timeout of one test run (a stage). A run normally takes seconds, so a timeout counts as catching the mutant.
 const limit = 4 * time.Minute
 
-// run runs a stage with the named mutant switched on, or with none if the name is empty. It
-// returns the failure, or "" if the tests pass.
+// run runs the tests of s with the named mutant switched on, or with no mutant if the name is empty. It returns the
+// failure, or "" if the tests pass.
 func (b *build) run(ctx context.Context, s stage, mutant string) (caughtBy string, err error) {
 	binary, err := b.binary(ctx, s.pkg)
 	if err != nil {
@@ -97,7 +96,7 @@ func (b *build) run(ctx context.Context, s stage, mutant string) (caughtBy strin
 
 var (
 	failedTest = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
-	testName   = regexp.MustCompile(`^(Test|Fuzz|Example)`) // matches the verdicts that name a test
+	testName   = regexp.MustCompile(`^(Test|Fuzz|Example)`) // matches a failure summary that is the name of a test
 )
 
 // verdict summarizes the output of failed tests: it returns the name of the innermost failed

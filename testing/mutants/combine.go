@@ -14,10 +14,10 @@ import (
 // mutants gets a Go variable of the same name.
 const switchName = "MUTANT"
 
-// combine returns a source file that contains all the given mutants, each behind a switch,
-// because building takes longer than most tests. A mutant becomes a copy of its function, and
-// the original calls the copy when the switch names it. Mutants that cannot be switched this
-// way are returned in left.
+// combine returns a source file that contains all the given mutants, each behind a run-time switch, because building
+// takes longer than most tests. Each mutant becomes a mutated copy of the function that it changes, and the original
+// function calls that copy when the switch names the mutant. Mutants that cannot be switched this way are returned in
+// left.
 func combine(source string, all []mutant) (combined string, left []mutant, err error) {
 	original, err := parseDecls(source)
 	if err != nil {
@@ -111,9 +111,9 @@ func switched(original, changed []decl, name string) ([]insertion, bool) {
 	return edits, len(edits) > 0
 }
 
-// callOf returns a statement with which f passes its arguments to the function other and
-// returns. It reports false if a parameter has no name, or if f calls recover, which works
-// only directly in the deferred function.
+// callOf returns a statement for the body of f that calls the function named other with f's arguments, and then
+// returns. callOf reports false if a parameter has no name, or if f calls recover, which works only directly in the
+// deferred function.
 func callOf(f *ast.FuncDecl, other string) (call string, ok bool) {
 	ok = !recovers(f.Body)
 	names := func(l *ast.FieldList) (all []string) {

@@ -8,13 +8,13 @@ import (
 	"sync"
 )
 
-// hintsFile names, relative to the root of the repository, the test that last caught each mutant. Running that
-// test first takes a fraction of the time of a search. A missing or outdated hint only costs time.
+// hintsFile is the path, from the root of the repository, of the file that lists which test last caught each mutant.
+// Running that test first is much quicker than running all tests. A missing or outdated hint only costs time.
 const hintsFile = "testing/mutants/hints.txt"
 
 const hintsHead = "# mutant, package, and the test that last caught the mutant. Written by `make mutants`.\n"
 
-// hint is a test or subtest of a package.
+// hint names the test or subtest that last caught a mutant, and its package.
 type hint struct{ pkg, test string }
 
 // stage returns the stage that runs this test alone.

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// Hints survive saving and loading. A hinted test runs before the full search, and does not
-// replace that search.
+// Hints survive saving and loading. The test that a hint names runs first, and does not replace the run of all tests.
 func TestHints(t *testing.T) {
 	kept, removed := mutant{name: "kept", file: "a.go"}, mutant{name: "removed", file: "a.go"}
 	h, err := readHints(filepath.Base(hintsFile))

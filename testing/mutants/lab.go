@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// lab tests mutants of the repository at root. Its files are in dir.
+// lab tests mutants of the repository at root. It keeps its working files in dir.
 type lab struct {
 	root, dir string
 	together  *build          // the build with all mutants that can be switched at run time
@@ -71,9 +71,8 @@ type stage struct {
 // slowTests matches the slowest tests of the root package, apart from the simulator.
 const slowTests = "^(FuzzNode|TestLeaderBoundsWhatItHolds|TestLogValuesAreReadable|TestDocumentedLogLines|Test.*Crash.*)$"
 
-// stages returns the test runs that may catch a mutant, the quickest first: the test that
-// caught it last time, the tests of its own package, those of the root package, and those of
-// whole nodes and hosts.
+// stages returns the test runs that may catch a mutant, the quickest first: the test that caught the mutant last time,
+// the tests of the mutated package, the tests of the root package, and the tests of whole nodes and hosts.
 func (l *lab) stages(m mutant) (all []stage) {
 	if l.tests != "" {
 		return []stage{{".", []string{"-test.short=false", "-test.run", l.tests}}}

@@ -37,8 +37,8 @@ func main() {
 	}
 }
 
-// check tests the mutants that match which, against the tests that match tests, or against all
-// tests if that is empty. It returns an error if a mutant survives.
+// check runs the mutants that match the pattern which, against the tests that match the pattern tests. If tests is
+// empty, all tests run. check returns an error if a mutant survives.
 func check(ctx context.Context, which, tests string, parallel int) error {
 	match, err := regexp.Compile(which)
 	if err != nil {

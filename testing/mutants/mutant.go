@@ -83,7 +83,7 @@ func (m mutant) apply(source string) (string, error) {
 	return strings.Join(slices.Replace(lines, at, at+len(m.old), m.new...), "\n"), nil
 }
 
-// matches reports whether lines begin with the ones that are to be replaced.
+// matches reports whether the given source lines begin with the lines that the mutant replaces.
 func (m mutant) matches(lines []string) bool {
 	if len(lines) < len(m.old) {
 		return false

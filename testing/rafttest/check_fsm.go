@@ -16,10 +16,10 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// CheckFSM tests an implementation of [raft.FSM], and of those of [raft.BatchingFSM], [raft.ConfigurationStore],
-// [raft.DurableFSM] and [raft.ComparableFSM] that it has; it logs the others. Each check is a subtest of t. It gets
-// fresh FSMs from newFSM, and closes those that are an [io.Closer]. For a DurableFSM pass [FSMDirectory], which
-// adds checks of the state that a killed process leaves on disk.
+// CheckFSM tests an implementation of [raft.FSM], including the optional interfaces [raft.BatchingFSM],
+// [raft.ConfigurationStore], [raft.DurableFSM] and [raft.ComparableFSM]; it logs which of them the FSM lacks. Each
+// check is a subtest of t, gets fresh FSMs from newFSM, and closes them if they implement [io.Closer]. For a
+// DurableFSM pass [FSMDirectory], which adds checks of the state that a killed process leaves on disk.
 //
 // command returns one command of a random workload, and must take all its randomness from rng. Choose
 // commands whose order affects both the state and the results. A [raft.Halt] fails a check.
@@ -53,10 +53,10 @@ func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand)
 	})
 }
 
-// checksFor returns the checks of the interfaces that the FSMs of newFSM implement, and logs the other interfaces.
+// checksFor returns the checks for the interfaces that the FSMs from newFSM implement, and logs which interfaces they lack.
 func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*fsmProbe] {
 	var fsm raft.FSM
-	_ = caught(func() error { fsm = newFSM(); return sim.CloseFSM(fsm) }) // the checks report such a failure
+	_ = caught(func() error { fsm = newFSM(); return sim.CloseFSM(fsm) }) // the checks themselves will report an error or a panic
 	_, isBatching := fsm.(raft.BatchingFSM)
 	_, isStore := fsm.(raft.ConfigurationStore)
 	_, isDurable := fsm.(raft.DurableFSM)
@@ -79,7 +79,7 @@ func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*f
 		}
 		t.Logf("not checked: the FSM is not a %s", extension.name)
 		for _, c := range extension.checks {
-			if o.deviations[c.name].rare { // such a deviation need not occur
+			if o.deviations[c.name].rare { // a RareDeviation may name a check that does not run
 				delete(o.deviations, c.name)
 			}
 		}
@@ -371,7 +371,7 @@ func (m *fsmProbe) applyBatch(fsm raft.BatchingFSM, log []*raft.Log) []any {
 	return results
 }
 
-// refuseHalt fails the check if one of the results for a log is a Halt.
+// refuseHalt fails the check if the FSM has returned a raft.Halt for any of the log entries.
 func (m *fsmProbe) refuseHalt(log []*raft.Log, results ...any) {
 	if h, i := halt.Find(results); h != nil {
 		m.fatalf("the FSM halts at the command %s: %v\nThat would stop every server. For a command that all servers reject alike, return an ordinary response.",

@@ -14,8 +14,7 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// This file compares copies of an FSM that are given the same commands, as the servers of a
-// cluster are.
+// This file compares instances of an FSM that apply the same commands, as the servers of a cluster do.
 
 // muchLater is how far virtual time advances to expose an FSM that reads the clock: far enough to change every
 // field of a date and of a time of day.
@@ -42,8 +41,8 @@ func (m *fsmProbe) effectLater(age time.Duration, log []*raft.Log) (e effect) {
 	return e
 }
 
-// later calls do in a synctest bubble whose clock has advanced by age, and closes the FSMs that it makes. It does not
-// wait for goroutines that an FSM leaves running after Close.
+// later calls do in a synctest bubble whose clock has advanced by age, and then closes the FSMs that do has created.
+// later does not wait for goroutines that an FSM leaves running after Close.
 func (m *fsmProbe) later(age time.Duration, do func()) {
 	done := make(chan struct{})
 	go func() {
@@ -85,8 +84,8 @@ func (m *fsmProbe) checkClock() {
 	}
 }
 
-// effectsApart applies a log in two ways and describes the first command after which the outcomes differ, or
-// returns "" if they agree.
+// effectsApart applies the same log with the functions one and other. It describes the first command after which their
+// results or states differ, or returns "" if they agree.
 func effectsApart(log []*raft.Log, one, other func([]*raft.Log) effect) string {
 	a, b := one(log), other(log)
 	if diff := resultsApart(log, a.results, b.results); diff != "" {
@@ -127,8 +126,8 @@ func (m *fsmProbe) checkCommands() {
 	}
 }
 
-// another makes an FSM with newFSM and registers it for closing. It fails the check if the FSM is nil or the
-// same as the previous one.
+// another makes an FSM with newFSM and registers it for closing. It fails the check if newFSM returns nil, or returns
+// the same FSM as in its previous call.
 func (m *fsmProbe) another(newFSM func() raft.FSM) raft.FSM {
 	fsm := newFSM()
 	if fsm == nil {

@@ -68,7 +68,7 @@ var digestChecks = []check[*fsmProbe]{
 				m.sameResults("with digests between the commands, and without", log, m.apply(with, log), m.apply(without, log))
 				m.digest(with)
 				_, sum := m.capture(with)
-				_, _ = sum(cancelled) // the node drops this result
+				_, _ = sum(cancelled) // a node ignores the result of a canceled digest too
 			}
 			m.sameState("the state", m.state(with), m.state(without))
 			m.restore(with, m.snapshot(without))
@@ -77,7 +77,7 @@ var digestChecks = []check[*fsmProbe]{
 	},
 }
 
-// fsmDigest is the result of Digest and its sum.
+// fsmDigest is a computed digest of an FSM's state: the scheme that Digest returns, and the hash from its sum function.
 type fsmDigest struct{ scheme, sum string }
 
 func (d fsmDigest) String() string { return fmt.Sprintf("%.32x of the scheme %q", d.sum, d.scheme) }
@@ -138,13 +138,14 @@ func (m *fsmProbe) checkDigestMoment() {
 	defer func() { <-done }()
 	select {
 	case <-isAhead:
-	case <-time.After(time.Second): // Apply may wait for sum, as for a read transaction of bbolt
+	case <-time.After(time.Second): // Apply is allowed to block until sum has run, as it may for an open bbolt read transaction
 	}
 	m.sameDigest("that was computed after later commands", m.compute(scheme, sum), want)
 }
 
-// checkDigestFollows gives two copies different commands at one index, so that positions and counts in their snapshots
-// stay equal.
+// checkDigestFollows checks that digests differ exactly when states differ. Two FSMs start from the same state and
+// apply different commands at the same index, so that any log positions and entry counts in their snapshots stay
+// equal.
 func (m *fsmProbe) checkDigestFollows() {
 	a, b := m.newFSM(), m.newFSM()
 	others := m.log(2, 100)

@@ -18,8 +18,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file checks that a DurableFSM reports its position correctly, even after its process was killed in the
-// middle of a call.
+// This file checks that a DurableFSM reports the index and term of its last durable entry correctly, even after its
+// process was killed in the middle of a call.
 
 // FSMDirectory sets the function with which [CheckFSM] opens a [raft.DurableFSM] in a directory, as a service
 // does at startup. The directory exists, and is empty at first. An FSM that is an [io.Closer] is closed before the
@@ -89,7 +89,7 @@ func (m *fsmProbe) checkLastDurable() {
 		before = last
 	}
 	snapshot := m.snapshot(fsm)
-	for _, at := range []entryPosition{{1000, 9}, {7, 1}} { // a forked history can move the position backward
+	for _, at := range []entryPosition{{1000, 9}, {7, 1}} { // a snapshot from a diverged history may have a lower index and term
 		m.must(fsm.RestoreAt(io.NopCloser(bytes.NewReader(snapshot)), at.Index, at.Term), "RestoreAt")
 		if last := m.lastDurable(fsm); last != at {
 			m.errorf("after RestoreAt with %+v LastDurable returns %+v", at, last)
@@ -138,7 +138,7 @@ func (m *fsmProbe) checkKilledRestoring() {
 	for i, size := range []int{200, 300} {
 		original := m.newFSM()
 		m.apply(original, m.durableLog(size))
-		at := entryPosition{uint64(1000 * (i + 1)), uint64(50 + i)} // deliberately not the position that the snapshot may record
+		at := entryPosition{uint64(1000 * (i + 1)), uint64(50 + i)} // deliberately differs from any index and term inside the snapshot
 		file := filepath.Join(m.dir, fmt.Sprint("snapshot", i))
 		m.must(os.WriteFile(file, m.snapshot(original), 0o600), "write a snapshot")
 		v.Snapshots = append(v.Snapshots, victimSnapshot{file, at})
@@ -156,7 +156,7 @@ func (m *fsmProbe) checkKilledRestoring() {
 	}
 }
 
-// directory makes an empty directory for a DurableFSM, or skips the check if it cannot open one.
+// directory makes an empty directory for a DurableFSM. It skips the check if the option FSMDirectory was not given.
 func (m *fsmProbe) directory() string {
 	if m.openFSM == nil {
 		m.skipf("the option FSMDirectory is missing")
@@ -220,8 +220,8 @@ func (m *fsmProbe) kill(v victim) {
 	}
 }
 
-// beVictim calls the FSM until the process is killed, if this is a child process started for that purpose.
-// Otherwise it does nothing.
+// beVictim does nothing, unless this is a child process that was started to be killed. In such a process it calls the
+// FSM repeatedly until the kill.
 func beVictim(t *testing.T, command func(rng *rand.Rand) []byte, o *checkOptions) {
 	task := os.Getenv(victimKey)
 	if task == "" || o.openFSM == nil {
@@ -262,7 +262,7 @@ func (v victim) live(log []*raft.Log, o *checkOptions) error {
 			return err
 		}
 	}
-	time.Sleep(time.Minute) // the log ran out first: wait for the scheduled kill
+	time.Sleep(time.Minute) // all entries were applied before the scheduled kill, so wait for the kill
 	return errors.New("the process could not kill itself")
 }
 

@@ -53,7 +53,7 @@ func newFile(fault string) raft.FSM {
 	return f
 }
 
-// write saves the current state to the file, with last as its position.
+// write saves the current state to the file, and records last as the index and term of the last applied entry.
 func (f *fileFSM) write(last entryPosition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

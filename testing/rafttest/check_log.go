@@ -454,7 +454,8 @@ func (l *logProbe) checkConcurrency() {
 		keep   = 40 // entries that stay when a prefix is deleted
 		redone = 4  // entries that are deleted from the end, and written anew
 	)
-	// The entries from low to high always exist. No entry up to gone or above top exists.
+	// The entries from index low to index high always exist. No entry exists at or below the index gone, or above the
+	// index top.
 	var low, high, gone, top atomic.Uint64
 	var stop atomic.Bool
 	low.Store(1)
@@ -542,7 +543,7 @@ func (l *logProbe) checkConcurrency() {
 		top.Store(next + batch - 1)
 		l.put(next, next+batch-1, term)
 		next += batch
-		high.Store(next - 1 - redone) // the later entries may be deleted below
+		high.Store(next - 1 - redone) // the entries after this index may be deleted by the code below
 		if first := low.Load(); next > first+2*keep {
 			low.Store(next - keep)
 			l.remove(first, next-keep-1)

@@ -137,8 +137,8 @@ func readsRanges(store raft.LogStore) (raft.RangeLogStore, bool) {
 	return ranges, true
 }
 
-// verifyRange checks that ReadLogs returns the expected entries from first to last. The parameter enough is the
-// number of entries after which it stops reading.
+// verifyRange checks that ReadLogs returns the expected entries from first to last. The parameter enough is the number
+// of entries after which verifyRange tells ReadLogs to stop.
 func (l *logProbe) verifyRange(first, last uint64, enough int) {
 	what := fmt.Sprintf("after %s: ReadLogs(%d, %d) for %d entries", l.history(), first, last, enough)
 	next, more := first, true

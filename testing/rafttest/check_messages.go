@@ -164,7 +164,7 @@ func (n *transportProbe) diff(got, want any) string {
 	return diffMessage(got, want)
 }
 
-// withoutMissing returns a copy of want in which the optional fields that are zero in got are zero too.
+// withoutMissing returns a copy of the message want, and clears in the copy each optional field that is zero in got.
 func withoutMissing(got, want reflect.Value, isOptional func(reflect.StructField) bool) any {
 	less := reflect.New(want.Type())
 	less.Elem().Set(want)

@@ -71,8 +71,8 @@ type check[R any] struct {
 	run       func(R)
 }
 
-// suite is the list of conformance checks for one interface, such as LogStore. Each check sets up its own
-// instance of the implementation.
+// suite is the list of conformance checks for one interface, such as LogStore. Each check sets up a fresh instance of
+// the implementation under test.
 type suite []check[*probe]
 
 // bindChecks builds a suite whose checks each run on a fresh result of setUp.
@@ -131,7 +131,7 @@ type verdict struct {
 	skipped  string // the reason, if the check was skipped
 }
 
-// report formats the findings of a failed check together with its contract.
+// report formats the failure messages of a check, together with the contract that the check tests.
 func (v verdict) report(c check[*probe]) string {
 	return fmt.Sprintf("%s\ncontract:  %s\notherwise: %s", strings.Join(v.findings, "\n"), c.contract, c.otherwise)
 }

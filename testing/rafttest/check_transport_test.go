@@ -191,8 +191,8 @@ func futures(group int, change func([]raft.AppendFuture)) func(raft.AppendPipeli
 	}
 }
 
-// faultyTransports returns the conformance suite for the faulty transports that open makes.
-// Each wraps an InmemTransport, which is also passed to note.
+// faultyTransports returns the conformance suite for the faulty transports that open makes. Each faulty transport
+// wraps an InmemTransport, and the callback note is called with that InmemTransport.
 func faultyTransports(open func() faultyTransport, note func(*raft.InmemTransport)) suite {
 	return transportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
 		all, err := openInmem(n, timeout)
@@ -206,8 +206,8 @@ func faultyTransports(open func() faultyTransport, note func(*raft.InmemTranspor
 	})
 }
 
-// delivering returns the conformance suite for transports on which deliver builds the RPC that
-// the receiver of an AppendEntries gets.
+// delivering returns the conformance suite for a faulty transport. For each AppendEntries request, the transport calls
+// deliver to build the RPC that the receiver gets.
 func delivering(deliver func(request any, answer chan raft.RPCResponse) raft.RPC) suite {
 	return transportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
 		all, err := openInmem(n, timeout)
@@ -232,8 +232,7 @@ func TestCheckTransportFindsFaults(t *testing.T) {
 		faults = append(faults, fault{name: name, found: found, suite: faultyTransports(open, func(*raft.InmemTransport) {})})
 		return &faults[len(faults)-1]
 	}
-	// addHang adds a fault that hangs. After the check, closing the underlying transports ends
-	// the hang.
+	// addHang adds a test case with a transport that hangs. After the check, closing the underlying transports ends the hang.
 	addHang := func(name string, open func(released <-chan struct{}) faultyTransport, found map[string]string) {
 		var mu sync.Mutex
 		var opened []*raft.InmemTransport

@@ -85,7 +85,7 @@ type Cluster struct {
 	conf     raft.Config
 	longstop time.Duration
 	network  *Network
-	seeds    *rand.Rand // draws the seeds of the disks
+	seeds    *rand.Rand // generates the random seeds of the disks
 	made     int        // how many servers have been created
 
 	mu     sync.Mutex

@@ -22,7 +22,7 @@ func TestClusterIDSurvivesCrash(t *testing.T) {
 			}
 			return nil
 		})
-		c.WaitForApplied(acknowledge(c, "second")) // a server stores the ID before later entries
+		c.WaitForApplied(acknowledge(c, "second")) // a server stores the cluster ID before it applies later entries
 		for _, n := range c.Nodes() {
 			n.Crash()
 		}

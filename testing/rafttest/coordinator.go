@@ -2,8 +2,8 @@ package rafttest
 
 import "github.com/hashicorp/raft"
 
-// coordinate gives a server whose configuration names a Group a [raft.Coordinator] of its own, as if it were on a
-// host of many groups. The Coordinator shares the server's endpoint, and so the faults of its network.
+// coordinate creates a [raft.Coordinator] for a server whose configuration names a Group, as if the server ran on a
+// host of many groups. The Coordinator uses the server's transport, so the same network faults affect both.
 func (r *run) coordinate(conf *raft.Config) (err error) {
 	if conf.Group == "" || conf.Coordinator != nil {
 		return nil
@@ -21,8 +21,8 @@ func (r *run) closeCoordinator() {
 	}
 }
 
-// coordinatorEndpoint is the transport given to a server's Coordinator: the server's own, except that its
-// forward handler receives only batched heartbeats.
+// coordinatorEndpoint is the transport of a server's Coordinator. It wraps the server's transport, but a handler set
+// with SetForwardHandler receives only batched heartbeats.
 type coordinatorEndpoint struct{ *endpoint }
 
 func (e coordinatorEndpoint) SetForwardHandler(cb func(raft.RPC)) {

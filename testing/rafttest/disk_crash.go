@@ -33,14 +33,14 @@ func (b *boot) crashed() bool {
 
 // write is a pending change to one of the underlying stores.
 type write struct {
-	// do performs a fraction of the write, and returns how many parts it wrote out of how many.
+	// do performs the given fraction of the write. It returns the number of parts written and the total number of parts.
 	do func(fraction) (done, total int, err error)
 
 	stable  bool // the write goes to the stable store
 	instant bool // the write is exempt from the disk's simulated latency
 
-	// prepare is called before do, and returns a function that undoes the write. If prepare is nil, the write
-	// makes itself and all earlier ones durable, even with SetLying.
+	// prepare is called before do, and returns a function that undoes the write. If prepare is nil, this write and all
+	// earlier writes become durable, even with SetLying.
 	prepare func() (revert func())
 }
 
@@ -81,7 +81,7 @@ func (d *Disk) write(b *boot, w *write, count *int) error {
 	if !ok {
 		return ErrCrashed
 	}
-	time.Sleep(latency) // not a timer with a channel: a synctest bubble copes with few of those
+	time.Sleep(latency) // avoids a timer with a channel, because a synctest bubble copes badly with many such timers
 	d.gate.Pass(b.dead)
 	how, err := d.reach(b, w)
 	if err == ErrCrashed {
@@ -108,8 +108,8 @@ func (d *Disk) begin(b *boot, w *write, count *int) (time.Duration, bool) {
 	return d.latency.draw(d.rng), true
 }
 
-// reach decides, for a write whose simulated delay is over, the fraction that takes effect and the error to
-// inject. After a crash it returns ErrCrashed, because the crash itself applies the pending writes.
+// reach is called when the simulated delay of a write is over. It returns the fraction of the write that takes effect,
+// and the error to inject. After a crash it returns ErrCrashed, because the crash itself applies the pending writes.
 func (d *Disk) reach(b *boot, w *write) (fraction, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -14,7 +14,7 @@ func (d *Disk) LogStore() raft.LogStore {
 	return store
 }
 
-// extended returns s with the optional interfaces of the underlying store.
+// extended wraps s so that it implements the same optional interfaces as the underlying store.
 func (s *diskLogs) extended() raft.LogStore {
 	monotonic, isMonotonic := s.disk.logs.(raft.MonotonicLogStore)
 	tracker, isTracker := s.disk.logs.(raft.CommitTrackingLogStore)
@@ -100,8 +100,8 @@ func (s *diskLogs) StoreLogs(logs []*raft.Log) error {
 	})
 }
 
-// store writes entries to the underlying log store. all says that the batch is complete; only then is the
-// staged commit index written too, because it may lie beyond the end of a torn batch.
+// store writes entries to the underlying log store. The parameter all is true if logs is the whole batch. Only then is
+// the staged commit index written too, because that index may lie beyond the end of a partly written batch.
 func (s *diskLogs) store(logs []*raft.Log, all bool) error {
 	commit := s.boot.staged.Swap(0)
 	if !all {
@@ -131,9 +131,9 @@ func (s *diskLogs) beforeStore(logs []*raft.Log) (revert func()) {
 	}
 }
 
-// DeleteRange deletes entries so that a torn deletion leaves no gap: backward if the range includes the last
-// entry, otherwise forward. The whole log is deleted backward too, since it may conflict with the leader's,
-// and then its tail must not survive.
+// DeleteRange deletes entries in an order that leaves no gap if it is interrupted: backward if the range includes the
+// last entry, otherwise forward. A deletion of the whole log also runs backward: the log may conflict with the
+// leader's log, and then its newest entries must not survive.
 func (s *diskLogs) DeleteRange(lo, hi uint64) error {
 	w := &write{do: func(f fraction) (int, int, error) { return s.delete(lo, hi, f) }}
 	if s.reachesEnd(hi) {
@@ -201,8 +201,9 @@ type diskCommits struct {
 	store raft.CommitTrackingLogStore
 }
 
-// StageCommitIndex keeps a commit index in memory, to be written with the next entries. The underlying store
-// might persist it at once, and a crash would then leave a commit index beyond the written entries.
+// StageCommitIndex keeps a commit index in memory, to be written with the next entries. The index is not passed on
+// yet, because the underlying store might persist it at once, and a crash would then leave a commit index beyond the
+// written entries.
 func (c diskCommits) StageCommitIndex(index uint64) error {
 	return c.logs.disk.read(c.logs.boot, func() error {
 		c.logs.boot.staged.Store(index)

@@ -493,7 +493,7 @@ func TestDiskFailStable(t *testing.T) {
 	}
 }
 
-// A crash leaves a batch of the stable store either fully written or not written at all.
+// After a crash, either all values of a SetAll call are in the stable store or none of them.
 func TestDiskCrashStable(t *testing.T) {
 	seen := map[string]int{}
 	onDisks(t, func(t *testing.T, d *Disk) {

@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Two transports exchange a request and its answer, without any node. After the link back is
-// cut, the answer is lost and the call times out.
+// Two transports exchange a request and its answer, without any node. After the link from the receiver to the sender
+// is cut, the answer is lost and the call times out.
 func ExampleNetwork() {
 	network := rafttest.NewNetwork(1)
 	a, b := network.Join("a"), network.Join("b")

@@ -50,7 +50,7 @@ func tableDigest(f *tableFSM) (string, sumFunc) {
 	return "table/1", summed(f.table)
 }
 
-// digestingFile is a fileFSM with a digest, which may wrongly include its position.
+// digestingFile is a fileFSM with a digest. As a planted bug, the digest can include the FSM's position in the log.
 type digestingFile struct {
 	*fileFSM
 	hasPosition bool
@@ -76,7 +76,7 @@ func TestWrappersPassDigestOn(t *testing.T) {
 	table := newTable(new(tableFSM)).(*tableFSM)
 	for _, tt := range []struct {
 		fsm  raft.FSM
-		want string // the scheme; empty for an FSM without one
+		want string // the expected digest scheme; empty for an FSM without digests
 	}{
 		{new(sumFSM), ""},
 		{table, ""},
@@ -199,7 +199,7 @@ func (f haltingBatches) ApplyBatch(entries []*raft.Log) []any {
 	return responses
 }
 
-// Simulate restarts a server that halts, and the server then applies the entry once.
+// Simulate restarts a server whose FSM returns a Halt, and the restarted server applies the failed entry exactly once.
 func TestSimulateRestartsAfterAHalt(t *testing.T) {
 	for seed, wrap := range []func(*haltingSum) raft.FSM{
 		func(f *haltingSum) raft.FSM { return f },

@@ -69,15 +69,15 @@ func (m Model) apply(fsm raft.FSM, e raft.Log) any {
 // The check is exact and takes nearly linear time, because the log gives the order of the writes. It verifies
 // that
 //
-//   - every command in the log is an operation's, and none is there twice; a write
-//     that was acknowledged is there, at its index, one that was refused is not;
-//   - a write that had returned when another was called precedes it in the log;
+//   - every command in the log belongs to an operation, and occurs only once; an acknowledged
+//     write is in the log at the index that its client was told, and a refused write is not in the log;
+//   - if one write returned before another was called, the first precedes the second in the log;
 //   - the responses are those of a replay of the log on a fresh FSM;
-//   - each read's result is that of the replayed state after some entry. This is at or
-//     after every write that had returned when the read was called, before every write
-//     that was called when the read had returned, and not before the state of any read
-//     that had returned then. Each read is given the first state that fits; if that
-//     leaves none for another, no choice does.
+//   - each read's result matches the replayed state after some entry. That state includes every
+//     write that returned before the read was called, includes no write that was called after
+//     the read returned, and is no older than the state seen by any read that returned before this
+//     read was called. Each read is matched to the earliest such state; if that leaves no state
+//     for a later read, no other choice would leave one.
 func (m Model) Check(ops []Operation, committed []raft.Log) error {
 	c := &logCheck{Model: m, log: committed, at: map[uint64]uint64{}}
 	if c.Equal == nil {
@@ -95,9 +95,9 @@ func (m Model) Check(ops []Operation, committed []raft.Log) error {
 type logCheck struct {
 	Model
 	log    []raft.Log
-	writes []*Operation // the history's writes in the order of their calls, as are reads
+	writes []*Operation // the history's writes, sorted by call; the reads are sorted likewise
 	reads  []*Operation
-	at     map[uint64]uint64 // the index of a write's entry, by its ID
+	at     map[uint64]uint64 // maps the operation ID of a write to the log index of its entry
 	broken []error
 }
 
@@ -172,8 +172,9 @@ func (c *logCheck) order() {
 // place returns the log index of a write, or 0 if the write is not in the log.
 func (c *logCheck) place(op *Operation) uint64 { return c.at[op.ID] }
 
-// newest returns a function that finds the operation with the highest index among those that succeeded before
-// a given call. The function's argument, a sequence number of the history, must not decrease.
+// newest returns a lookup function. Given the sequence number of a call, the function finds the operation with the
+// highest log index among those that succeeded before that call. Successive lookups must not use decreasing sequence
+// numbers.
 func newest(ops []*Operation, index func(*Operation) uint64) func(call uint64) (*Operation, uint64) {
 	returned := slices.DeleteFunc(slices.Clone(ops), func(op *Operation) bool { return op.Return == 0 || op.Outcome != Done })
 	slices.SortFunc(returned, func(a, b *Operation) int { return cmp.Compare(a.Return, b.Return) })
@@ -250,8 +251,8 @@ func (c *logCheck) replay() {
 	}
 }
 
-// readAt tests the pending reads, sorted by call, against the state after entry index, and returns those that
-// remain pending. A read that does not match, and cannot have seen a later state, is a violation.
+// readAt compares the pending reads, sorted by call, with the FSM's state after the entry at index, and returns the
+// reads that remain pending. A read that does not match, and cannot have seen a later state, is a violation.
 func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*readPoint {
 	kept := points[:0]
 	limit := ^uint64(0) // the earliest return among the reads that remain pending
@@ -269,7 +270,7 @@ func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*re
 			kept = append(kept, p)
 			limit = min(limit, p.op.Return)
 		default:
-			if len(c.broken) < sim.MaxViolations { // wrongRead replays the whole log
+			if len(c.broken) < sim.MaxViolations { // limits the calls of wrongRead, each of which replays the whole log
 				c.wrongRead(p)
 			}
 		}
@@ -277,8 +278,8 @@ func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*re
 	return kept
 }
 
-// wrongRead adds the violation for a read with a wrong result. It replays the log to tell whether the result
-// matches too early a state, too late a state, or none.
+// wrongRead adds the violation for a read with a wrong result. It replays the log to tell whether the result comes
+// from a state that is too old, from a state that is too new, or from no state at all.
 func (c *logCheck) wrongRead(p *readPoint) {
 	fsm := c.NewFSM()
 	fits := func() bool { return c.Equal(c.Read(fsm, p.op.Query), p.op.Result) }

@@ -160,8 +160,8 @@ func properties(err error) string {
 	return strings.Join(names, ", ")
 }
 
-// Model.Check, which gives each read the first state that fits, agrees with an exhaustive
-// search on random histories.
+// Model.Check, which greedily matches each read to the earliest possible state, agrees with an exhaustive search on
+// random histories.
 func TestModelCheckAgreesWithSearch(t *testing.T) {
 	both := [2]int{}
 	for seed := range uint64(3000) {

@@ -41,8 +41,8 @@ func (m *MockMonotonicLogStore) StoreLog(log *raft.Log) error {
 	return m.StoreLogs([]*raft.Log{log})
 }
 
-// StoreLogs stores entries. Each must directly follow the one before it; the
-// first of an empty store may have any index. If one does not, none is stored.
+// StoreLogs stores entries. Each entry must directly follow the previous entry, except that an empty store may begin
+// at any index. If an entry breaks this rule, no entry is stored.
 func (m *MockMonotonicLogStore) StoreLogs(logs []*raft.Log) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -59,8 +59,7 @@ func (m *MockMonotonicLogStore) StoreLogs(logs []*raft.Log) error {
 	return m.inmem().StoreLogs(logs)
 }
 
-// DeleteRange deletes a prefix or a suffix of the log, anything else is refused
-// because a gap would be left.
+// DeleteRange deletes a prefix or a suffix of the log. It refuses any other range, which would leave a gap.
 func (m *MockMonotonicLogStore) DeleteRange(min, max uint64) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -39,7 +39,7 @@ type Network struct {
 
 // fabric holds the servers, faults and counters of a Network. Merged Networks share one.
 type fabric struct {
-	mu          sync.Mutex // guards all fields, and the fields of endpoint that say so
+	mu          sync.Mutex // guards all fields, and those fields of endpoint that are marked as guarded by the network's lock
 	rng         *rand.Rand
 	latency     span
 	loss        float64
@@ -78,8 +78,8 @@ type NetworkCounts struct {
 	Stalled    int // messages that were held up at least once
 }
 
-// NewNetwork returns a network without servers. seed seeds its random choices. Runs with one seed are similar
-// but not identical, because goroutines draw in the order in which they are scheduled.
+// NewNetwork returns a network without servers. seed seeds its random choices. Runs with the same seed are similar but
+// not identical, because goroutines take random numbers in the order in which they are scheduled.
 func NewNetwork(seed uint64) *Network {
 	n := new(Network)
 	n.fabric.Store(&fabric{
@@ -99,7 +99,7 @@ func (n *Network) lock() *fabric {
 		if n.fabric.Load() == f {
 			return f
 		}
-		f.mu.Unlock() // a merge has replaced the fabric meanwhile
+		f.mu.Unlock() // the network was merged into another while this call waited for the lock
 	}
 }
 
@@ -245,8 +245,8 @@ func (n *Network) Counts() NetworkCounts {
 	return f.counts
 }
 
-// merge joins other into n. The two groups of servers stay partitioned until Heal. Of the faults of other,
-// only cuts and stalls are kept.
+// merge moves the servers of the network other into n. The two groups of servers stay partitioned until Heal. The cuts
+// and stalls of other remain in force, and its remaining faults are dropped.
 func (n *Network) merge(other *Network) error {
 	if n.fabric.Load() == other.fabric.Load() {
 		return nil

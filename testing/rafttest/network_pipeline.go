@@ -21,7 +21,7 @@ type pipeline struct {
 
 	there, home *stream // carry requests and responses; guarded by the network's lock
 
-	slots    chan struct{}    // one token for each request whose future is not yet in finished
+	slots    chan struct{}    // a semaphore: each request holds a slot until its future is sent to the channel finished
 	sent     chan *pipeAppend // the unanswered requests; buffered for a whole window
 	finished chan raft.AppendFuture
 	broken   chan struct{} // closed when the pipeline fails or is closed

@@ -14,7 +14,7 @@ type snapshotStream struct {
 	link link
 	data io.Reader
 
-	reading chan struct{} // has a token in it while the sender's reader is in use
+	reading chan struct{} // a semaphore, held while the sender's reader is in use
 	failed  chan error    // receives the first error of the sender's reader
 	ended   chan struct{} // closed when the sender's InstallSnapshot call returns
 }
@@ -56,8 +56,8 @@ func (s *snapshotStream) read(p []byte) (int, error) {
 	return n, err
 }
 
-// await waits until the link can carry data, and returns false if the sender's call ends first. A read that
-// meets a cut never resumes, because lost data is not retransmitted.
+// await waits until the link can carry data, and returns false if the sender's call ends first. A read that finds the
+// link cut never resumes, because lost data is not retransmitted.
 func (s *snapshotStream) await() bool {
 	for {
 		moves := s.obstacle()

@@ -60,7 +60,7 @@ func (p *party) got() []uint64 {
 	return slices.Clone(p.seen)
 }
 
-// ask sends a request of some term, and returns how long that took.
+// ask sends a request with the given term, and returns how long the call took.
 func (p *party) ask(to *party, term uint64) (time.Duration, error) {
 	start := time.Now()
 	var resp raft.RequestVoteResponse
@@ -71,7 +71,7 @@ func (p *party) ask(to *party, term uint64) (time.Duration, error) {
 	return time.Since(start), err
 }
 
-// onNetwork runs a test with three parties in a bubble.
+// onNetwork runs a test in a synctest bubble, on a network with three fake servers.
 func onNetwork(t *testing.T, test func(t *testing.T, n *Network, a, b, c *party)) {
 	t.Helper()
 	race.Synctest(t, func(t *testing.T) {
@@ -283,7 +283,7 @@ func TestNetworkStall(t *testing.T) {
 		expectSeen(t, b)
 		expectSeen(t, a)
 
-		n.Stall("a") // the messages that b releases are now held for a
+		n.Stall("a") // the messages held for server b are now held for server a instead
 		n.Resume("b")
 		expectSeen(t, b)
 		n.Resume("a")

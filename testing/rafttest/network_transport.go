@@ -99,8 +99,8 @@ func (e *endpoint) close() {
 	e.leave(f)
 }
 
-// leave closes a server's transport, and tells the peers that had AppendEntries from it that the connection is
-// lost. The caller holds the network's lock.
+// leave closes a server's transport, and reports a lost connection to each peer that has received AppendEntries from
+// this server. The caller holds the network's lock.
 func (e *endpoint) leave(f *fabric) {
 	e.closing.Do(func() {
 		close(e.closed)
@@ -359,7 +359,7 @@ func (f *fabric) repeat(x *roundTrip) {
 	time.AfterFunc(span{0, maxLateness}.draw(f.rng), s.next)
 }
 
-// copyRequest returns a copy of a request, which shares its entries.
+// copyRequest returns a copy of a request. The copy shares the log entries with the original.
 func copyRequest(args any) any {
 	switch args := args.(type) {
 	case *raft.AppendEntriesRequest:

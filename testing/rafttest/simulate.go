@@ -84,8 +84,8 @@ type SimulateHooks struct {
 	// Request lets the test check each request that a server sends; an error fails the simulation.
 	Request func(Message) error
 
-	// Started lets the test check a server after each of its starts, and Looked each running server several times
-	// a second. An error fails the simulation.
+	// Started is called after each start of a server. Looked is called several times a second for each running server.
+	// An error from either hook fails the simulation.
 	Started func(id raft.ServerID, r *raft.Raft) error
 	Looked  func(id raft.ServerID, r *raft.Raft) error
 
@@ -111,8 +111,8 @@ type Report struct {
 // FSMs applied the same entries, once each and in the same order, and that the history is linearizable, see
 // [Model.Check].
 //
-// The servers of a [raft.ComparableFSM] compare their states every few seconds, and any difference fails the
-// simulation. A server whose FSM returns [raft.Halt] is restarted.
+// If the FSM is a [raft.ComparableFSM], the servers compare their states every few seconds, and any difference fails
+// the simulation. A server whose FSM returns [raft.Halt] is restarted.
 //
 // If a check fails, Simulate fails t with the seed, the faults and the calls concerned. It always returns the
 // report. It blocks until the simulation ends, a few seconds with the defaults. It may be called from

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// wedgedFSM calls third, which hangs or panics, when it applies its third command.
+// wedgedFSM is an FSM that hangs or panics at its third command, by calling the function in its field third.
 type wedgedFSM struct {
 	sumFSM
 	commands int

@@ -70,14 +70,14 @@ func (c *simClient) call() {
 	c.start(func() { c.write(w) })
 }
 
-// simWrite is a command for one run of a server.
+// simWrite is a client's command, together with the running server instance to which it is sent.
 type simWrite struct {
 	*life   // nil if the server is down
 	server  raft.ServerID
 	command []byte
 }
 
-// draw returns a random command of the binary that a server runs.
+// draw generates a random command for a server. The command suits the binary, old or new, that the server runs.
 func (c *simClient) draw(server *simServer, rng *rand.Rand) simWrite {
 	life, command := server.life.Load(), c.opts.Command
 	if life != nil && life.fsm.isOld {
@@ -104,16 +104,16 @@ func (c *simClient) propose(w simWrite, timeout time.Duration) {
 	})
 }
 
-// commandMark prefixes the commands sent with Propose, which cannot set Extensions. The operation's ID
-// follows the mark.
+// commandMark is the prefix of commands sent with Propose. Propose cannot set Extensions, so the operation's ID
+// follows this prefix in the command's data.
 const commandMark = "\x00rafttest.Propose\x00"
 
 func markCommand(op *Operation, command []byte) []byte {
 	return slices.Concat([]byte(commandMark), op.Extensions(), command)
 }
 
-// unmarkCommand moves the operation's ID from the Data of a proposed entry to its Extensions, where entries
-// of ApplyLog have it.
+// unmarkCommand moves the operation's ID from the Data of an entry sent with Propose to the entry's Extensions, so
+// that the entry looks like one sent with ApplyLog.
 func unmarkCommand(e *raft.Log) {
 	if marked, ok := bytes.CutPrefix(e.Data, []byte(commandMark)); ok && len(marked) >= 8 {
 		e.Extensions, e.Data = marked[:8:8], marked[8:]

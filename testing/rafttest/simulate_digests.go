@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// This file watches the servers of a simulation compare their states.
+// This file checks the results when the servers of a simulation compare the digests of their states.
 
 // The values of Violation.Property for the comparisons of a raft.ComparableFSM.
 const (
@@ -46,8 +46,8 @@ func (d simDigests) Digest() (string, func(context.Context) ([]byte, error)) {
 	}
 }
 
-// checkVerdict inspects the result of a comparison as it is sent to a member, and fails the
-// simulation if states differ. Any goroutine may call it.
+// checkVerdict inspects a request that tells a member the result of a comparison of state digests, and fails the
+// simulation if the states differ. Any goroutine may call it.
 func (s *simulation) checkVerdict(req *raft.ForwardRequest) {
 	var c raft.Comparison
 	s.check(json.Unmarshal(req.Commands[0], &c))

@@ -88,9 +88,9 @@ type faultKind struct {
 	fault  Fault
 	weight int
 
-	// begin injects the fault with the given server as its target. It returns a function that ends the fault,
-	// or nil, and whether the fault was possible now. If later is set, the fault counts itself when it takes
-	// effect.
+	// begin injects the fault with the given server as its target. undo ends the fault, and may be nil. done is false
+	// if the fault is not possible now. If the field later is set, the fault is not counted when begin returns: its
+	// own code counts it when it takes effect.
 	begin func(s *simulation, on *simServer) (undo func(), done bool)
 	later bool
 }
@@ -267,8 +267,8 @@ func partition(s *simulation, on *simServer) (func(), bool) {
 	return s.sever("partition", func(from, to *simServer) bool { return side[from] != side[to] })
 }
 
-// sever cuts the network links for which cut returns true; what names the fault in the trace. It returns a
-// function that restores those that no other fault has cut, and whether it has cut any.
+// sever cuts the network links for which cut returns true; what names the fault in the trace. It returns a function
+// that restores these links, except where another fault has cut them too, and reports whether it has cut any link.
 func (s *simulation) sever(what string, cut func(from, to *simServer) bool) (func(), bool) {
 	var links []link
 	for _, a := range s.servers() {
@@ -470,8 +470,8 @@ func pause(s *simulation, on *simServer) (func(), bool) {
 
 // FSM faults.
 
-// troubleFSM injects a fault into a server's FSM by applying begin to its fault settings. It returns a function
-// that ends the fault by applying end, or false if the server is down.
+// troubleFSM injects a fault into a server's FSM by calling begin on the FSM's fault settings. It returns a function
+// that ends the fault by calling end on those settings. It reports false if the server is down.
 func (s *simulation) troubleFSM(on *simServer, what string, begin, end func(*fsmTrouble)) (func(), bool) {
 	life := on.life.Load()
 	if life == nil {
@@ -493,8 +493,8 @@ func slowSnapshot(s *simulation, on *simServer) (func(), bool) {
 		func(t *fsmTrouble) { t.persist, t.restore = 0, 0 })
 }
 
-// The next two faults fail a server's next snapshot, or its next restore of a leader's snapshot, however much
-// later that is.
+// The next two faults make a server's next snapshot fail, or its next restore of a leader's snapshot. They stay armed
+// until that snapshot or restore happens.
 
 func failSnapshot(s *simulation, on *simServer) (func(), bool) {
 	_, done := s.troubleFSM(on, "failing snapshot", func(t *fsmTrouble) { t.persists = 1 }, nil)

@@ -122,7 +122,7 @@ type simFSM struct {
 	server  raft.ServerID // empty until the server has started
 	trouble fsmTrouble
 
-	summing atomic.Int32 // the digests that are captured and not computed yet
+	summing atomic.Int32 // how many digests have been started by Digest, but not yet computed
 
 	// Owned by the goroutine that calls the FSM.
 	position
@@ -190,7 +190,8 @@ func (f *simFSM) troubles() fsmTrouble {
 	return f.trouble
 }
 
-// fails reports whether an injected failure is due, and if so decrements the counter that left selects.
+// fails reports whether the current call should fail. left returns the counter of injected failures that remain for
+// this kind of call; if the counter is positive, fails decrements it and returns true.
 func (f *simFSM) fails(left func(*fsmTrouble) *int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -217,7 +218,7 @@ func (f *simFSM) name() raft.ServerID {
 	return f.server
 }
 
-// delay sleeps for the duration that trouble selects from the fault settings, or until the fault ends.
+// delay sleeps for an injected delay, or until the fault ends. The function trouble picks the delay from the fault settings.
 func (f *simFSM) delay(trouble func(*fsmTrouble) time.Duration) {
 	const slice = 100 * time.Millisecond
 	for slept := time.Duration(0); ; slept += slice {
@@ -247,16 +248,16 @@ func (f *simFSM) noteHalt(responses ...any) {
 	}
 }
 
-// checkNotHalted reports a violation if the node makes a call after a Halt.
+// checkNotHalted reports a violation if the node calls the FSM after the FSM has returned a Halt.
 func (f *simFSM) checkNotHalted(call string) {
 	if f.isHalted {
 		f.journal.violate(violation(haltedFSMUsed, "%s calls %s", f.name(), call))
 	}
 }
 
-// take runs before the user's FSM applies an entry: it sleeps for any injected delay, and checks that the entry
-// comes in order and is the same as on other servers. It strips the operation's ID, because a service may
-// interpret Extensions, as go-raftchunking does.
+// take runs before the user's FSM applies an entry: it sleeps for any injected delay, and checks that the entry comes
+// in order and is the same as on other servers. It removes the operation's ID from the entry's Extensions, because a
+// service may interpret that field, as go-raftchunking does.
 func (f *simFSM) take(given *raft.Log) {
 	unmarkCommand(given)
 	marked := *given

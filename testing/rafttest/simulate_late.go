@@ -9,10 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file delivers a leader's snapshot a second time, when the follower may have moved past it. The Network
+// This file delivers a leader's snapshot a second time, when the follower may already have newer entries. The Network
 // duplicates the other kinds of requests.
 
-// ghost is the made-up sender address of the late duplicates of snapshots that a simulation injects.
+// ghost is a made-up address. A simulation uses it as the sender when it delivers a snapshot a second time.
 const ghost raft.ServerAddress = "ghost"
 
 // maxSent is how many sent snapshots are kept for a second delivery.
@@ -80,7 +80,7 @@ func repeatSnapshot(s *simulation, _ *simServer) (func(), bool) {
 	}
 	again := all[s.rng.IntN(len(all))]
 	if again.request.Size != int64(len(again.state)) {
-		return nil, false // keep has copied a different snapshot with the same index
+		return nil, false // the saved data belongs to a different snapshot with the same index
 	}
 	s.await(func() error {
 		var resp raft.InstallSnapshotResponse

@@ -13,9 +13,9 @@ import (
 // changeTimeout is how long a membership change waits for the leader to start it.
 const changeTimeout = time.Second
 
-// change asks the leader for a membership change without waiting; done is called later with the entry's index
-// or the error. After an error the outcome is unknown. It returns false if there is no leader or another change
-// is pending.
+// change asks the leader for a membership change without waiting; done is called later with the entry's index or the
+// error. After an error the outcome is unknown. change returns false if there is no leader or another membership
+// change is pending.
 func (s *simulation) change(fault Fault, on *simServer, ask func(*raft.Raft) raft.IndexFuture, done func(index uint64, err error)) bool {
 	leader := s.leader()
 	if s.changing || leader == nil {
@@ -196,7 +196,7 @@ func (s *simulation) forgottenByAll(sv *simServer) bool {
 	return true
 }
 
-// replace destroys a voter's disk permanently. tend then removes the server and adds another.
+// replace destroys a voter's disk permanently. The method tend later removes that server and adds a new server.
 func replace(s *simulation, on *simServer) (func(), bool) {
 	suffrage, ok := s.configuration()[on.ID()]
 	if !ok || suffrage != raft.Voter || s.lostMember() != nil || !s.spareVoters() || s.voters() < 3 || s.changing {

@@ -55,7 +55,7 @@ type simulation struct {
 	ctx      context.Context // the context of reads and proposals; canceled at the end
 	cancel   context.CancelFunc
 	sent     sentSnapshots
-	verdicts sync.Map     // has the index of each comparison that was checked
+	verdicts sync.Map     // the set of log indexes whose digest comparison has been checked
 	calls    atomic.Int32 // the number of outstanding calls
 	healed   atomic.Bool
 	all      atomic.Pointer[[]*simServer]
@@ -138,8 +138,8 @@ func (s *simulation) drawPlan() {
 	s.tracef("plan %+v", *p)
 }
 
-// configure fills a server's raft.Config with the simulation's random settings, some common to all servers and
-// some drawn for this one.
+// configure fills a server's raft.Config with random settings. Some settings are the same for all servers of the
+// simulation, and others are chosen for each server.
 func (s *simulation) configure(c *raft.Config) {
 	p := &s.plan
 	c.Logger = s.opts.Logger.Named(string(c.LocalID))
@@ -244,8 +244,8 @@ func (s *simulation) tracef(format string, args ...any) {
 	}
 }
 
-// request sees every request on the network: it saves snapshots for a duplicate delivery, checks comparisons, and
-// calls Hooks.Request. Any goroutine may call it.
+// request is called for every request on the network: it saves snapshots for a duplicate delivery, checks the results
+// of digest comparisons, and calls Hooks.Request. Any goroutine may call it.
 func (s *simulation) request(m Message) error {
 	if m.From == ghost {
 		return nil
@@ -294,8 +294,8 @@ func (s *simulation) anyLeader(rng *rand.Rand) *simServer {
 	return leaders[rng.IntN(len(leaders))]
 }
 
-// await runs call on a new goroutine, because any call to a paused server blocks. When call has returned, the
-// agenda runs done with its result.
+// await runs call on a new goroutine, because any call to a paused server blocks. When call has returned, done is
+// scheduled on the simulation's main goroutine, and gets the error of call.
 func (s *simulation) await(call func() error, done func(error)) {
 	result := make(chan error, 1)
 	s.calls.Add(1)
@@ -363,7 +363,7 @@ func (s *simulation) settle() {
 }
 
 // serves is polled to test that the cluster accepts writes again. It returns nil once a write of client c has
-// succeeded. It starts a write if none is pending.
+// succeeded. If the client has no write pending, serves starts one.
 func (s *simulation) serves(c *simClient) error {
 	if c.pending.Load() > 0 {
 		return errors.New("a write is pending")
@@ -444,7 +444,8 @@ func (s *simulation) stopAll() {
 	}
 	s.took = time.Since(s.begin)
 	time.Sleep(time.Minute)
-	s.closeFSMs(func(f *simFSM) bool { // close the FSMs that compare does not need: their goroutines would run through its long sleep
+	// Close the FSMs that the method compare does not need. Their goroutines would keep running during its long sleep.
+	s.closeFSMs(func(f *simFSM) bool {
 		return !slices.ContainsFunc(s.servers(), func(sv *simServer) bool { return sv.last == f })
 	})
 }
@@ -497,8 +498,8 @@ func (s *simulation) replay(log []raft.Log) raft.FSM {
 	return fsm
 }
 
-// origin returns a hint at why FSMs have diverged. It replays the log twice, a long time apart, and if the
-// replays differ, finds the first command after which they do.
+// origin returns a hint at why FSMs have diverged. It replays the log twice, a long time apart. If the two replays
+// differ, it finds the first command that makes them differ.
 func (s *simulation) origin(log []raft.Log) string {
 	differs := func(entries int) bool {
 		early := s.replay(log[:entries])

@@ -20,7 +20,7 @@ func countTruncations(logs raft.LogStore, truncated func()) raft.LogStore {
 	return store
 }
 
-// extended returns s with the optional interfaces of the underlying store.
+// extended wraps s so that it implements the same optional interfaces as the underlying store.
 func (s *countingLogs) extended() raft.LogStore {
 	monotonic, isMonotonic := s.LogStore.(raft.MonotonicLogStore)
 	tracker, isTracker := s.LogStore.(raft.CommitTrackingLogStore)

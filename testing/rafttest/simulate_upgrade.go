@@ -16,14 +16,17 @@ import (
 
 // This file runs two binaries of a service in one simulated cluster.
 
-// Upgrade makes [Simulate] run two binaries of a service in one cluster. [SimulateOptions] describes the new one. All
-// servers begin with the old one, and are then upgraded and rolled back in random order, amid the faults. A server whose
-// old binary fails with [raft.ErrOldVersion] gets the new one again. All servers are upgraded when the faults end.
+// Upgrade makes [Simulate] run an old and a new binary of a service in one cluster. [SimulateOptions] describes the
+// new binary. All servers begin with the old binary, and are then upgraded and rolled back in random order, amid the
+// faults. A server whose old binary fails with [raft.ErrOldVersion] is upgraded again. All servers are upgraded when
+// the faults end.
 //
-// Up to the last entry that has reached an old FSM, both FSMs must give equal responses and states, and restore each
-// other's snapshots. Otherwise the simulation fails, and names the first command that needs a gate.
+// Up to the last entry that has reached an old FSM, the old and the new FSM must give equal responses and states, and
+// restore each other's snapshots. Otherwise the simulation fails, and names the first command for which Gate must call
+// RequireVersion.
 //
-// Clients read only from new servers. SameState gets only new FSMs, and Equal gets the responses of both.
+// Clients read only from servers that run the new binary. SameState is called only with new FSMs, whereas Equal is
+// called with responses of both old and new FSMs.
 type Upgrade struct {
 	// OldVersion and NewVersion are the binaries' [raft.Config.Version].
 	OldVersion, NewVersion uint64
@@ -32,8 +35,9 @@ type Upgrade struct {
 	OldFSM     func() raft.FSM
 	OldCommand func(rng *rand.Rand, client int) []byte
 
-	// Gate is the code that the new binary runs before it proposes a command, which calls [raft.Raft.RequireVersion] for
-	// some commands. After an error the command is dropped. Nil lets every command pass.
+	// Gate is the check that the new binary makes before it proposes a command. It should call
+	// [raft.Raft.RequireVersion] for commands that the old binary does not understand. If Gate returns an error, the
+	// command is dropped. Nil lets every command pass.
 	Gate func(ctx context.Context, r *raft.Raft, command []byte) error
 }
 
@@ -47,7 +51,7 @@ func (u *Upgrade) validate() error {
 	return nil
 }
 
-// setVersion gives a configuration the version of the binary that starts next.
+// setVersion sets c.Version to the version of the binary, old or new, that the server is about to start.
 func (s *simulation) setVersion(c *raft.Config) {
 	switch u := s.opts.Upgrade; {
 	case u == nil:
@@ -109,7 +113,7 @@ func (s *simulation) countExchange(before, now *simFSM) {
 	}
 }
 
-// passesGate reports whether the server's binary proposes a write.
+// passesGate reports whether a write may be proposed. On a server with the new binary, Upgrade.Gate decides that.
 func (s *simulation) passesGate(w simWrite) bool {
 	u := s.opts.Upgrade
 	if u == nil || u.Gate == nil || w.fsm.isOld {
@@ -129,7 +133,7 @@ func (f *simFSM) reach(index uint64) {
 	}
 }
 
-// containPanic turns the panic of an old FSM into a violation, and passes that to fail. It must be deferred.
+// containPanic turns a panic of the old binary's FSM into a violation, and passes the violation to fail. Call it with defer.
 func (f *simFSM) containPanic(call string, fail func(error)) {
 	if !f.isOld {
 		return
@@ -141,8 +145,8 @@ func (f *simFSM) containPanic(call string, fail func(error)) {
 	}
 }
 
-// checkUpgrade takes the part of the log that old FSMs have received, and replays it on one FSM
-// of each binary. Its violation is reported first, because it explains the others.
+// checkUpgrade takes the part of the log that old FSMs have received, and replays it on one FSM of each binary. A
+// violation found here is reported first, because it explains any other violations.
 func (s *simulation) checkUpgrade() {
 	log := slices.DeleteFunc(s.journal.entries(), func(e raft.Log) bool { return e.Index > s.journal.lastOld })
 	if s.binariesApart(log, 1+len(log)/100) == nil {
@@ -184,7 +188,8 @@ func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 	return nil
 }
 
-// exchangeStates checks that an upgrade of older gives the state of newer, and that a rollback of newer loses nothing.
+// exchangeStates checks that snapshots work across an upgrade and a rollback. A new FSM restored from a snapshot of
+// older must equal newer, and a snapshot of newer must lose nothing when it passes through an old FSM.
 func (s *simulation) exchangeStates(older, newer raft.FSM) error {
 	upgraded, rolledBack, upgradedAgain := s.opts.NewFSM(), s.opts.Upgrade.OldFSM(), s.opts.NewFSM()
 	defer func() {

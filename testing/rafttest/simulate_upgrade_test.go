@@ -62,8 +62,9 @@ func (f *releasedFSM) Restore(r io.ReadCloser) error {
 	return f.sumFSM.Restore(io.NopCloser(bytes.NewReader(bytes.TrimPrefix(data, []byte("new")))))
 }
 
-// upgradeOptions describe the upgrade of a releasedFSM. The write that ends a simulation is always a new command, so the
-// upgraded cluster must have a leader, and must pass the gate.
+// upgradeOptions returns the options for simulating an upgrade of a releasedFSM. The simulation's final write is
+// always a version 2 command, so the upgraded cluster must have a leader, and its Gate function must accept the
+// command.
 func upgradeOptions(seed uint64) SimulateOptions {
 	opts := sumOptions(seed)
 	old := opts.Command
@@ -87,8 +88,8 @@ func upgradeOptions(seed uint64) SimulateOptions {
 	return opts
 }
 
-// An old FSM never gets a command or snapshot that needs the new version, whatever the order
-// of upgrades, rollbacks and faults (R42).
+// An old FSM never gets a command or snapshot that needs the new version, whatever the order of upgrades, rollbacks
+// and faults (rule R42 of docs/architecture.md).
 func TestSimulateUpgrades(t *testing.T) {
 	var total SimulateCounts
 	isEnough := func() bool { return total.Upgrades > 0 && total.Rollbacks > 0 && total.Comparisons > 0 }

@@ -64,8 +64,8 @@ func (c *Cluster) GetInState(s raft.RaftState) []*raft.Raft {
 	})
 	defer stop()
 
-	// A follower may take three heartbeat timeouts to notice that its leader is
-	// gone, a candidate two election timeouts to try again.
+	// A follower may take three heartbeat timeouts to notice that its leader is gone, and a candidate may take two
+	// election timeouts to try again.
 	var settled time.Duration
 	for _, n := range c.Nodes() {
 		settled = max(settled, 3*n.conf.HeartbeatTimeout, 3*n.conf.ElectionTimeout)
@@ -186,9 +186,9 @@ func (c *Cluster) EnsureLeader(t *testing.T, expect raft.ServerAddress) {
 	})
 }
 
-// EnsureSame waits until the [MockFSM]s of all servers have recorded the same commands and configurations. It
-// compares only the latest configurations that two FSMs both have, because an FSM restored from a snapshot
-// has not seen the earlier ones.
+// EnsureSame waits until the [MockFSM]s of all servers have recorded the same commands and configurations. If one FSM
+// has recorded fewer configurations than another, only that many of the latest are compared, because an FSM restored
+// from a snapshot has not seen the earlier configurations.
 func (c *Cluster) EnsureSame(t *testing.T) {
 	t.Helper()
 	c.waitFor(t, "equal FSMs", func() error {

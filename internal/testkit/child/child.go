@@ -1,8 +1,9 @@
 //go:build unix
 
-// Package child supervises the child processes of tests. A [Server] is started, called, signaled, stopped and killed, and
-// has a log; a [Monitor] polls servers and waits for conditions; [FreeAddr] reserves ports. The driver is the test or
-// program that starts the processes. Every process ends with its driver, however the driver ends.
+// Package child supervises the child processes of tests. A [Server] lets a test start, call, signal, stop and kill a
+// process, and keeps its log; a [Monitor] polls servers and waits for conditions; [FreeAddr] reserves ports. The
+// driver is the test or program that starts the processes. Every process ends with its driver, however the driver
+// ends.
 package child
 
 import (

@@ -20,8 +20,8 @@ type Monitor struct {
 	fail     context.CancelCauseFunc
 }
 
-// NewMonitor starts a cluster's clock. describe returns the state of all servers, for the error of a wait that
-// times out.
+// NewMonitor returns a Monitor whose clock starts now. describe returns the state of all servers, which is added to
+// the error when a wait times out.
 func NewMonitor(describe func() string) *Monitor {
 	m := &Monitor{epoch: time.Now(), describe: describe}
 	m.failed, m.fail = context.WithCancelCause(context.Background())

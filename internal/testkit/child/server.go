@@ -90,7 +90,7 @@ func (s *Server) Kill() error {
 	return err
 }
 
-// stopTimeout bounds an orderly exit.
+// stopTimeout is how long Stop waits for the process to exit.
 const stopTimeout = 30 * time.Second
 
 // Stop sends a signal and waits until the process exits, which it must do with the given code.
@@ -124,7 +124,7 @@ func (s *Server) AllowFailure(allow bool) {
 	s.mayFail = allow
 }
 
-// AllowedFailures returns the number of exits that AllowFailure has excused.
+// AllowedFailures returns how many times a process has exited with code 1 while AllowFailure permitted that.
 func (s *Server) AllowedFailures() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -167,7 +167,7 @@ func (s *Server) LogSize() int64 {
 	return info.Size()
 }
 
-// LogSince returns the log from an offset that LogSize has returned.
+// LogSince returns what has been written to the log file after offset, which is an earlier result of LogSize.
 func (s *Server) LogSince(offset int64) (string, error) {
 	f, err := os.Open(s.LogPath)
 	if err != nil {

@@ -16,8 +16,8 @@ type Crash struct {
 // fsync after each step. Until the last step the other meta page describes the old state, whose pages are
 // untouched.
 //
-// The result has up to limit states with whole pages and as many with torn pages, plus states in which a single
-// page is written, missing or torn.
+// The result has up to limit states in which each page is either written or missing, up to limit states with torn
+// (partly written) pages, and the states in which just one page is written, missing or torn.
 func BoltCrashes(before, after Image, limit int, seed uint64) []Crash {
 	pages := before.changed(after)
 	var metas []int64
@@ -39,8 +39,8 @@ func BoltCrashes(before, after Image, limit int, seed uint64) []Crash {
 	return append(crashes, Crash{"all", after})
 }
 
-// UnflushedCrashes returns the states that a crash may leave of unsynced writes: any subset of them, in a file
-// of any size between the old and the new one.
+// UnflushedCrashes returns the states in which a crash may leave a file whose writes were not synced: any subset of
+// the writes survives, and the file has any size between its old size and its new size.
 func UnflushedCrashes(before, after Image, limit int, seed uint64) (crashes []Crash) {
 	pages := before.changed(after)
 	var sizes []int64
@@ -79,8 +79,8 @@ func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Cra
 	return crashes
 }
 
-// maxSingled is roughly the largest number of pages of one write that get crash states of their own, in which
-// that page alone is written, missing or torn.
+// maxSingled limits, roughly, for how many pages of a write the tests generate extra crash states, in which just that
+// page is written, missing or torn.
 const maxSingled = 16
 
 // singled returns simulated crash states of a file in which pages[i] is the only page written, the only one

@@ -55,8 +55,8 @@ func (n *diskNode) failFlush(reached Choose) {
 	n.writes = nil
 }
 
-// evict drops from the simulated page cache a chosen subset of the pages that failed syncs did not store, so
-// that reads return the content of the disk.
+// evict drops pages from the simulated page cache, so that reads return the content of the disk. It considers only the
+// pages that a failed sync did not store, and choose decides which of them are dropped.
 func (n *diskNode) evict(choose Choose) {
 	for _, page := range slices.Sorted(maps.Keys(n.left)) {
 		from := page * cachePage
@@ -86,8 +86,8 @@ func (n *diskNode) files(f func(*diskNode)) {
 	}
 }
 
-// Evict drops pages of failed syncs from the cache, as a kernel does under memory pressure. A page is dropped if
-// choose returns 1.
+// Evict drops from the page cache the pages that a failed sync did not store, as a kernel does under memory pressure.
+// A page is dropped if choose returns 1.
 func (d *Disk) Evict(choose Choose) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -107,8 +107,8 @@ func (d *Disk) FailWriteback(err error) {
 	})
 }
 
-// Reload syncs a file and makes its durable content match the cached content. It stores the pages left by
-// failed syncs one at a time, from the end of the file to its start.
+// Reload syncs a file and makes its durable content match the cached content. Pages that failed syncs did not store
+// are written to the disk one at a time, from the end of the file to its start.
 func (d *Disk) Reload(name string) error {
 	f, err := d.Open(name)
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 // Sector is the number of bytes that a disk writes atomically.
 const Sector = 512
 
-// Limit returns how many states of one crash a test should try: the value of the environment variable CRASH_STATES, or
-// else the argument. The setting is not a flag, because a flag would appear in every test that imports package hosttest.
+// Limit returns how many of the possible disk states a test should try for each crash: the value of the environment
+// variable CRASH_STATES if it is set, and otherwise few. The setting is not a flag, because a flag would appear in
+// every test that imports package hosttest.
 func Limit(few int) int {
 	if limit, _ := strconv.Atoi(os.Getenv("CRASH_STATES")); limit > 0 {
 		return limit
@@ -27,9 +28,10 @@ func Limit(few int) int {
 // has.
 type Choose func(n int) int
 
-// States enumerates the possible results of a crash by calling build, which must be deterministic, with
-// different sequences of choices. If there are at most limit states it returns them all, and true. Otherwise it
-// returns those in which no write and every write survives, a sample determined by the seed, and false.
+// States enumerates the possible results of a crash by calling build, which must be deterministic, with different
+// sequences of choices. If there are at most limit states, it returns them all, and true. Otherwise it returns false
+// and a selection: the state in which no write survives, the state in which every write survives, and a sample
+// determined by the seed.
 func States[S any](limit int, seed uint64, build func(Choose) S) (states []S, all bool) {
 	t := tape{}
 	for len(states) < limit {
@@ -51,9 +53,9 @@ func Nothing(int) int { return 0 }
 // Everything picks the outcome of a simulated crash in which every unsynced write survives.
 func Everything(n int) int { return n - 1 }
 
-// Some returns the i-th of a seed's pseudo-random functions that decide which unsynced writes survive a
-// simulated crash. Some of them keep nearly nothing and others nearly everything, because a missing sync shows
-// when a single write is lost or survives alone.
+// Some returns a pseudo-random Choose, determined by seed and i, that decides which unsynced writes survive a
+// simulated crash. Depending on seed and i it may keep nearly no writes or nearly all, because a missing sync shows
+// when just one write is lost, or just one survives.
 func Some(seed, i uint64) Choose {
 	r := rand.New(rand.NewPCG(seed, i))
 	keep := []float64{0.1, 0.5, 0.9}[i%3]

@@ -6,7 +6,7 @@ import "slices"
 // a simulated crash costs a copy of every file.
 type content struct {
 	bytes    []byte
-	isShared bool // another content may use the same memory
+	isShared bool // another copy of the file's content may share these bytes
 }
 
 // share returns a copy of c.

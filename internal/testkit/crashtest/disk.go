@@ -28,13 +28,14 @@ import (
 //
 // As on Windows, nothing is renamed or removed while it is open.
 type Disk struct {
-	// Before is a test's hook for injecting faults. It is called ahead of each operation with its name and
-	// path, and again as "written" after a write. It may call Crash or Damage, but must not use the disk
-	// otherwise. If it returns an error the operation fails without effect, except that Close still closes; for
+	// Before is a test's hook for injecting faults. It is called before each operation with the operation's name and
+	// path, and again after a write, with the name "written". The hook may call Crash or Damage, but must not use the
+	// disk otherwise. If it returns an error the operation fails without effect, except that Close still closes; for
 	// Sync see [ErrCrashed].
 	Before func(op, path string) error
 
-	// Room is the free space in bytes; 0 means unlimited. Files never take the last byte.
+	// Room is the free space in bytes; 0 means unlimited. So that a full disk does not look unlimited, writes leave
+	// one byte free.
 	Room int
 
 	// Reached chooses which sectors a failed sync stores nevertheless. The default is Nothing.
@@ -48,8 +49,8 @@ type Disk struct {
 
 // These errors have a special meaning when Before returns them.
 var (
-	// ErrCrashed means that the machine has stopped. Any other error of a Sync simulates a failure of the disk;
-	// see [Disk].
+	// ErrCrashed means that the machine has stopped. If the Before hook returns any other error for a Sync, the Sync
+	// fails as on a faulty disk; see [Disk].
 	ErrCrashed = errors.New("the machine has crashed")
 
 	// ErrPretend, returned by a test's hook, makes the simulated disk skip the operation and report success.
@@ -157,8 +158,8 @@ func (n *diskNode) print(b *strings.Builder, path string) {
 	}
 }
 
-// crash returns the state of a file or directory after a crash. left memoizes the results, because a file may
-// end up with two names.
+// crash returns the state of a file or directory after a crash. The map left caches the result for each file, because
+// after a crash the same file may appear under two names.
 func (n *diskNode) crash(choose Choose, left map[*diskNode]*diskNode) *diskNode {
 	if left[n] != nil {
 		return left[n]
@@ -293,8 +294,8 @@ func (d *Disk) isBusy(n *diskNode) bool {
 	return false
 }
 
-// grow subtracts up to by bytes from the simulated disk's free space and returns the amount subtracted. A
-// negative amount adds free space.
+// grow takes space for a file that grows by the given number of bytes, and returns how many bytes it got, which is
+// fewer if the simulated disk fills up. A negative number frees space.
 func (d *Disk) grow(by int) int {
 	if d.Room > 0 {
 		by = min(by, d.Room-1)

@@ -83,8 +83,9 @@ func useFiles(fsys vfs.FS, dir string) string {
 	return b.String()
 }
 
-// Data that a failed Sync covered is lost, even if a later Sync succeeds. Reads still return the data until the cache
-// evicts it. In newly allocated blocks later writes are lost too, unless the page was evicted or the file was reloaded.
+// Data that was written before a failed Sync is lost, even if a later Sync succeeds. Reads still return the data until
+// it is evicted from the page cache. In newly allocated blocks later writes are lost too, unless the page was evicted
+// or the file was reloaded.
 func TestDiskFailedSync(t *testing.T) {
 	const page = cachePage
 	for name, tt := range map[string]struct {
@@ -168,7 +169,7 @@ func TestDiskFailedWriteback(t *testing.T) {
 	}
 }
 
-// A change of one copy of a content does not show in other copies, although the copies share memory.
+// Changing one copy of a file's content does not affect other copies, although the copies share memory.
 func TestContentCopies(t *testing.T) {
 	var c content
 	c.apply(diskWrite{data: []byte("abcd")})

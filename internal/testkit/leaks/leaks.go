@@ -1,5 +1,5 @@
-// Package leaks detects goroutines that are still running after tests have finished. Each is a defect of the
-// library or of a test.
+// Package leaks detects goroutines that are still running after tests have finished. Such a goroutine is a bug in the
+// library or in a test.
 //
 // To check all tests of a package:
 //

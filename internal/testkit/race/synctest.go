@@ -9,9 +9,10 @@ import (
 
 // Synctest is [synctest.Test], made safe for the race detector.
 //
-// Go 1.25 and 1.26 give all timers of a bubble one context of the detector. Two threads that fire timers at the same
-// moment corrupt that context, and the process dies with SIGSEGV. So with the detector the process runs on one thread at a
-// time while a bubble exists. The detector still finds races then, since it judges by synchronization and not by timing.
+// In Go 1.25 and 1.26 all timers of a synctest bubble share one race detector context. Two threads that fire timers at
+// the same moment corrupt that context, and the process dies with SIGSEGV. So under the race detector Synctest sets
+// GOMAXPROCS to 1 while a bubble exists. The detector still finds races, since it judges by synchronization and not by
+// timing.
 func Synctest(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	if Enabled {
@@ -23,11 +24,11 @@ func Synctest(t *testing.T, f func(*testing.T)) {
 
 var bubbles singleThread
 
-// singleThread keeps GOMAXPROCS at 1 while it has users.
+// singleThread keeps GOMAXPROCS at 1 while at least one call of Synctest is running.
 type singleThread struct {
 	mu     sync.Mutex
 	users  int
-	before int // GOMAXPROCS before the first user
+	before int // the value of GOMAXPROCS to restore afterwards
 }
 
 func (s *singleThread) enter() {

@@ -28,7 +28,7 @@ func Fields(t reflect.Type) iter.Seq2[string, any] {
 	}
 }
 
-// A filler makes non-zero values. It counts, so that neighboring fields differ and a swap is noticed.
+// A filler generates non-zero values from a counter, so that neighboring fields differ and a test notices swapped fields.
 type filler struct{ count int64 }
 
 func (f *filler) fill(v reflect.Value) {

@@ -26,7 +26,7 @@ type packet struct {
 	due  time.Time
 }
 
-// packetBytes is the largest packet, so that a long write arrives bit by bit on a slow path.
+// packetBytes is the maximum size of a packet. Long writes are split, so that they arrive gradually over a slow link.
 const packetBytes = 16 << 10
 
 func (n *Network) newConn(port *Port, in *path) *conn {

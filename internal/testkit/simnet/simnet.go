@@ -26,9 +26,9 @@ type Network struct {
 
 // path is one direction between two addresses.
 type path struct {
-	cuts   int       // the number of cuts in force
+	cuts   int       // how many calls of Cut currently block this direction
 	rate   int       // bytes a second; 0 is unlimited
-	freeAt time.Time // when the bytes that were written so far have left
+	freeAt time.Time // when the rate limit will have let out all bytes written so far
 }
 
 // New returns a network without faults.

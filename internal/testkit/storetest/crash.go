@@ -45,7 +45,8 @@ type Explorer struct {
 	// Skip names a kind of crash that the store need not survive.
 	Skip string
 
-	// Again is optional. CheckSteps calls it with one random crash of each step, for further checks of that crash.
+	// Again is an optional hook for further checks. After each write, CheckSteps calls it with one randomly chosen
+	// crash state.
 	Again func(crash crashtest.Crash, seed uint64) []error
 
 	// Tally counts the crashes that were tried, and must not be nil.
@@ -70,9 +71,9 @@ func (x *Explorer) Try(crashes []crashtest.Crash, allowed ...string) (wrong []er
 	return wrong
 }
 
-// CheckSteps makes random calls of a store, and checks that a crash during a call keeps either all of that call or none
-// of it, and keeps all earlier calls. It tries up to limit crashes of each kind for each call. The function capture
-// returns the store's present state, in the format of Load, and the content of its file.
+// CheckSteps makes random writes to a store. It checks that a crash during a write keeps either all of that write or
+// none of it, and keeps all earlier writes. For each write it tries up to limit crashes of each kind. The function
+// capture returns the store's present state, in the format of Load, and the content of the store's file.
 func (x *Explorer) CheckSteps(t *testing.T, s Store, seed, steps uint64, limit int, capture func() (string, crashtest.Image)) {
 	t.Helper()
 	w := &Workload{Rand: rand.New(rand.NewPCG(seed, 7)), Store: s, Term: 1}
@@ -88,7 +89,7 @@ func (x *Explorer) CheckSteps(t *testing.T, s Store, seed, steps uint64, limit i
 			wrong = append(wrong, x.Again(crashes[w.Rand.IntN(len(crashes))], step)...)
 		}
 		wrong = append(wrong, x.Try(crashes[:1], before)...)
-		wrong = append(wrong, x.Try(crashes[len(crashes)-1:], state)...) // by the last crash the call was acknowledged
+		wrong = append(wrong, x.Try(crashes[len(crashes)-1:], state)...) // in the last crash state the write is complete
 		if len(wrong) > 0 {
 			t.Fatalf("seed %d, step %d, %s: %v, and %d more errors", seed, step, call, wrong[0], len(wrong)-1)
 		}

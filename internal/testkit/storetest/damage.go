@@ -12,11 +12,11 @@ import (
 
 // This file checks how a store treats damaged files, entries and keys.
 
-// PageSize is the size of a page in the files of both stores.
+// PageSize is the size of a page in the files of raftboltdb and raftmdb.
 const PageSize = 4096
 
-// Damage returns a copy of a file with one random damage, and a description of the damage. metaBytes is the number of
-// bytes in use on each of the two meta pages, with which the file begins.
+// Damage returns a copy of a file that is corrupted in one random way, and a description of the corruption. metaBytes
+// is the number of bytes in use on each of the two meta pages, with which the file begins.
 func Damage(whole []byte, metaBytes int, seed int) (what string, b []byte) {
 	rng := rand.New(rand.NewPCG(uint64(seed), 0))
 	b = bytes.Clone(whole)
@@ -61,8 +61,9 @@ type ClosedFile struct {
 	Remedy    string // the advice that an error about a damaged file must contain
 }
 
-// CheckDamage damages copies of the file at random. Each copy must be refused with the remedy, or have the whole state.
-// The function load opens a store on a copy and returns the store's state.
+// CheckDamage corrupts copies of the file at random. For each copy, the store must either fail with an error that
+// contains f.Remedy, or still have all its data. The function load opens a store on a copy and returns the store's
+// state.
 func (f ClosedFile) CheckDamage(t *testing.T, copies int, load func(damaged []byte) (state string, err error)) {
 	counts := map[string]int{}
 	for seed := range copies {

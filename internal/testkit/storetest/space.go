@@ -9,8 +9,9 @@ import (
 
 // This file checks the disk space that a store reserves for term and vote.
 
-// CheckFreePagesServeAsReserve checks that a store without a reserve file relies on its free pages, and creates the file
-// only when entries could use up those pages. Each call of open opens the same store. size is the size of its reserve.
+// CheckFreePagesServeAsReserve tests the file that reserves disk space for term and vote. A store that lacks this file
+// must rely on the free pages of its database, and create the file only when log entries could use up those pages.
+// Each call of open opens the same store. size is the amount of space that the store reserves.
 func CheckFreePagesServeAsReserve(t *testing.T, size int, open func() (Store, *reserve.File)) {
 	s, reserved := open()
 	store := func(index uint64, size int) error {

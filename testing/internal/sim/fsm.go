@@ -61,7 +61,7 @@ func SameSnapshots(a, b raft.FSM) bool {
 	return errors.Join(err, err2) == nil && bytes.Equal(x, y)
 }
 
-// StatesApart shows how the state of a server's FSM differs from that of a replay.
+// StatesApart describes how the state of a server's FSM differs from the state of an FSM that has replayed the log.
 func StatesApart(fsm, replayed raft.FSM) string {
 	x, err := StateOf(fsm)
 	y, err2 := StateOf(replayed)

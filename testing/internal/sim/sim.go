@@ -12,10 +12,10 @@ import (
 // MaxViolations limits the number of violations that a check reports.
 const MaxViolations = 10
 
-// DifferentDigests is the property of the violation that a simulation reports if the digests of two replicas differ.
+// DifferentDigests is the Violation.Property that a simulation reports if the state digests of two replicas differ.
 const DifferentDigests = "digests differ"
 
-// OrElse sets *value to the default d if it is the zero value.
+// OrElse sets *value to the default d if *value is the zero value.
 func OrElse[T comparable](value *T, d T) {
 	var zero T
 	if *value == zero {
@@ -31,7 +31,8 @@ func Around(rng *rand.Rand, d time.Duration) time.Duration {
 	return time.Duration(rng.Int64N(int64(2*d) + 1))
 }
 
-// Selected reports whether value is in only, or only is nil, and value is not in without.
+// Selected reports whether value passes two filters: it must be in the list only, unless that list is nil, and it must
+// not be in the list without.
 func Selected[T comparable](value T, only, without []T) bool {
 	return (only == nil || slices.Contains(only, value)) && !slices.Contains(without, value)
 }

@@ -112,8 +112,8 @@ func (g *simGroup) checkStates() {
 	}
 }
 
-// checkLeader returns nil if the group has a leader with the highest priority, or a leader that was the target of a
-// requested transfer.
+// checkLeader returns nil if the group's leader is on the host with the highest leadership priority, or was the target
+// of a requested leadership transfer.
 func (g *simGroup) checkLeader() error {
 	leader, own := g.leader()
 	if leader == nil {
@@ -141,7 +141,7 @@ func (m *machine) checkStatus() error {
 
 // checkResources returns nil if an idle host uses none of its memory budget, and its log has little garbage.
 func (m *machine) checkResources() error {
-	const garbage = 16 * hostSegment // the log keeps four segments, and a segment may exceed its size by a batch
+	const garbage = 16 * hostSegment // the log keeps four segments, and a segment may exceed its size limit by one batch
 	p := m.running()
 	if held := hostcall.BudgetOf(p.Host).InUse(); held != (budget.Use{}) {
 		return fmt.Errorf("%s is idle, but still uses %+v of its memory budget", m, held)

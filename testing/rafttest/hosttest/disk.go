@@ -22,7 +22,8 @@ const (
 	hostDir     = "/data"
 	minHostDisk = 8 << 20
 
-	// hostSegment is so small that a short history fills and cleans many files of the shared log.
+	// hostSegment is the size of a file of the shared log. It is small, so that even a short run fills and cleans up
+	// many files.
 	hostSegment = 32 << 10
 
 	syncTime = time.Millisecond
@@ -93,8 +94,8 @@ func (d *hostDisk) OpenReadWrite(name string) (vfs.File, error) {
 	return d.timed(name, d.Disk.OpenReadWrite)
 }
 
-// timed opens a file whose syncs may take virtual time. Only the syncs of the shared log take time: the snapshot store syncs under a lock, and virtual time
-// stands still while a goroutine waits for a lock.
+// timed opens a file whose syncs may take virtual time. Only the syncs of the shared log are delayed, because the
+// snapshot store syncs under a lock, and virtual time stands still while a goroutine waits for a lock.
 func (d *hostDisk) timed(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
 	f, err := open(name)
 	if err != nil || filepath.Dir(name) != layout.SharedLog(hostDir) {

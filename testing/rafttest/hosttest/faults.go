@@ -47,7 +47,7 @@ type hostFault struct {
 	begin  func(*fleet, injection)
 }
 
-// injection is a fault with its target: a group, and a running host that is a member.
+// injection is a fault with its target: a group, and a running host that is a member of that group.
 type injection struct {
 	fault   rafttest.Fault
 	machine *machine
@@ -129,8 +129,8 @@ func (f *fleet) disconnect(in injection) {
 	in.machine.process.Load().port.Disconnect()
 }
 
-// longestHang is the time after which a disk or an FSM stops hanging by itself. The driver cannot end the fault while
-// it is waiting for that disk or FSM.
+// longestHang is the time after which a disk or an FSM stops hanging by itself. The goroutine that injects faults
+// cannot always end the hang, because it may itself be blocked on that disk or FSM.
 const longestHang = 20 * time.Second
 
 func (f *fleet) hangDisk(in injection) {
@@ -150,7 +150,7 @@ func (f *fleet) hangFSM(in injection) {
 	}
 }
 
-// fillDisk takes all free space of a host's disk, or leaves one of several small amounts around the host's thresholds.
+// fillDisk fills a host's disk, either completely or so that the free space is near one of the host's low-space thresholds.
 func (f *fleet) fillDisk(in injection) {
 	m, p := in.machine, in.machine.process.Load()
 	if m.taken > 0 {
@@ -276,7 +276,8 @@ func (f *fleet) move(in injection) {
 	g.members, g.joining, g.leaving = append(g.members, to), to, in.machine
 }
 
-// delete deletes a group and founds a successor. All replicas stop at once, so that the successor can reuse the name.
+// delete deletes a group and creates a new group in its place. All replicas stop at once, so that the new group can
+// reuse the name.
 func (f *fleet) delete(in injection) {
 	g, name := in.group, in.group.name
 	f.note(in, g)
@@ -291,7 +292,8 @@ func (f *fleet) delete(in injection) {
 	f.groups[slices.Index(f.groups, g)] = f.found(name)
 }
 
-// restore takes a backup on one host, and restores it on the leader. The leader often loses power during the restore.
+// restore takes a backup on one host, and restores it on the leader. The leader's host often has a power cut during
+// the restore.
 func (f *fleet) restore(in injection) {
 	g, source := in.group, in.machine.replica(in.group)
 	_, leader := g.leader()
@@ -317,7 +319,8 @@ func (f *fleet) restore(in injection) {
 	})
 }
 
-// restore marks the state in a backup with the ID of a new operation, and then restores the backup on the leader.
+// restore records a restore operation in the history, writes that operation's ID into the backup's snapshot, and
+// restores the backup on the leader.
 func (g *simGroup) restore(leader *simReplica, backup *bytes.Buffer, isRefused bool) {
 	var state []byte
 	old, err := archive.NewReader(backup)

@@ -17,17 +17,19 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file wraps the caller's FSM on simulated hosts. Each command carries the ID of its operation, and each snapshot
-// carries the ID of the last operation that it contains. That ID, the mark, identifies a state. The wrapper removes the
-// IDs before the caller's FSM sees the data.
+// This file wraps the caller's FSM on simulated hosts. Each command carries the ID of its client operation, and each
+// snapshot carries the ID of the last operation that it contains. The ID of the last applied operation identifies an
+// FSM's state, and the code calls it the mark. The wrapper removes the IDs before the caller's FSM sees the data.
 
-// wrapCommand returns the data of a write's entry: the ID, the length of the command, the command, and padding.
+// wrapCommand returns the data of a write's log entry: the operation's ID, the length of the command, the command, and
+// padding.
 func wrapCommand(op *rafttest.Operation, padding int) []byte {
 	data := binary.BigEndian.AppendUint32(op.Extensions(), uint32(len(op.Command)))
 	return append(append(data, op.Command...), make([]byte, padding)...)
 }
 
-// unwrapCommand returns an entry with the caller's command as its Data, and the ID as its Extensions.
+// unwrapCommand reverses wrapCommand: the returned entry has the caller's command as Data, and the operation's ID as
+// Extensions.
 func unwrapCommand(e raft.Log) raft.Log {
 	size := binary.BigEndian.Uint32(e.Data[markBytes:])
 	e.Extensions, e.Data = bytes.Clone(e.Data[:markBytes]), bytes.Clone(e.Data[markBytes+4:][:size])
@@ -37,31 +39,33 @@ func unwrapCommand(e raft.Log) raft.Log {
 const (
 	markBytes = 8
 
-	// refusedMark is the mark of a snapshot that every FSM refuses, and of the state that a failed restore leaves.
+	// refusedMark is a special operation ID. Every FSM refuses to restore a snapshot that carries this ID, and after
+	// the failed restore records it as the ID of its last operation.
 	refusedMark = math.MaxUint64
 
-	// restoreTime passes before a Restore changes the state, so that faults can hit it.
+	// restoreTime is how long Restore waits before it changes the state, so that faults can occur during a restore.
 	restoreTime = 50 * time.Millisecond
 )
 
 var errRefusedBackup = errors.New("the simulation has made this backup unusable")
 
-// markedState is a caller's FSM with the mark of its state. Its Apply replays a history, see [ledger.log].
+// markedState is the caller's FSM together with the ID of the last operation applied to it. Its Apply method can
+// replay the entries that [ledger.log] returns.
 type markedState struct {
 	raft.FSM
-	last uint64 // the ID of the last write or restore; 0 at first
+	last uint64 // the operation ID of the last write or restore; 0 at first
 }
 
 // markedRead is the result of a read.
 type markedRead struct {
-	After  uint64 // the mark of the state that was read
+	After  uint64 // the ID of the last write or restore that the FSM had applied at the time of the read
 	Result any
 }
 
-// restoreEntry is the type of an entry that stands for a restore. Its Data is the snapshot.
+// restoreEntry is the log type of a synthetic entry that represents the restore of a backup. The entry's Data is the snapshot.
 const restoreEntry = raft.LogBarrier
 
-// Apply applies an unwrapped command, or a restoreEntry.
+// Apply applies an entry that unwrapCommand has returned. For an entry of type restoreEntry it restores the snapshot instead.
 func (s *markedState) Apply(e *raft.Log) any {
 	if s.last = sim.OperationID(e.Extensions); e.Type == restoreEntry {
 		return s.FSM.Restore(io.NopCloser(bytes.NewReader(e.Data)))
@@ -97,7 +101,7 @@ func (f *markedFSM) Apply(wrapped *raft.Log) any {
 	time.Sleep(time.Until(time.Unix(0, f.hangsUntil.Load())))
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.isClosed { // Shutdown has given up waiting
+	if f.isClosed { // Shutdown timed out, and the FSM was closed while this call hung
 		return nil
 	}
 	line := ledgerLine{unwrapCommand(*wrapped), f.state.last, f.server}
@@ -136,7 +140,8 @@ func (f comparableMarkedFSM) Digest() (string, func(context.Context) ([]byte, er
 	return f.user.Digest()
 }
 
-// close closes the FSM of a replica that has stopped, and fails the simulation if its last comparison has found a difference.
+// close closes the FSM of a replica that has stopped. It fails the simulation if the replica's last comparison of
+// state digests found that the replicas differ.
 func (r *simReplica) close() {
 	if c := r.Status().Comparison; c != nil && len(c.Equal) > 1 {
 		r.fsm.group.fleet.fail(sim.DifferentDigests, "at entry %d the replicas of %s have different digests; the sets of equal replicas are %v", c.Index, r.fsm.group, c.Equal)

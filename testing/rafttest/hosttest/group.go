@@ -14,9 +14,9 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file is a group on simulated hosts: its members, its clients, and its moves.
+// This file simulates one Raft group: its members, its clients, and the moves of its replicas from host to host.
 
-// simGroup is one group from its founding to its deletion.
+// simGroup is one simulated Raft group, from its creation to its deletion.
 type simGroup struct {
 	fleet       *fleet
 	name        string
@@ -25,17 +25,17 @@ type simGroup struct {
 	endClients  context.CancelFunc
 	isRestoring atomic.Bool
 
-	// Owned by the driver.
+	// Owned by the goroutine that injects faults.
 	members          []*machine
-	joining, leaving *machine          // the hosts of a move; joining becomes nil when that host votes, and leaving when the move ends
+	joining, leaving *machine          // the hosts that a replica moves to and from; each is nil once its part is done
 	chosen           map[*machine]bool // the hosts to which a caller has asked to transfer the leadership
-	isFounded        bool              // all founders have become voters
+	isFounded        bool              // all initial members have become voters
 	isWhole          bool              // all members have become voters, and none has lost data since
 }
 
 const clientsPerGroup = 2
 
-// found chooses the hosts of a new group, and starts its clients.
+// found creates a group: it chooses the group's hosts, and starts its clients.
 func (f *fleet) found(name string) *simGroup {
 	g := &simGroup{fleet: f, name: name, history: rafttest.NewHistory(), ledger: ledger{at: map[uint64]ledgerLine{}}, chosen: map[*machine]bool{}}
 	for _, i := range f.rng.Perm(len(f.hosts))[:replicasPerGroup] {
@@ -122,7 +122,7 @@ func (g *simGroup) end(op *rafttest.Operation, r *simReplica, result any, index 
 	})
 }
 
-// leader returns a member that believes it is the leader, and its replica.
+// leader returns a host that believes it leads the group, and that host's replica.
 func (g *simGroup) leader() (*machine, *simReplica) {
 	for _, m := range g.members {
 		if r := m.replica(g); r != nil && r.State() == raft.Leader {
@@ -132,7 +132,7 @@ func (g *simGroup) leader() (*machine, *simReplica) {
 	return nil, nil
 }
 
-// advanceMove removes the old host of a move from the group once the new host is a voter.
+// advanceMove continues moving a replica between hosts: once the new host is a voter, it removes the old host from the group.
 func (g *simGroup) advanceMove() {
 	if m := g.joining; m != nil {
 		r := m.replica(g)

@@ -55,8 +55,8 @@ type Options struct {
 	// two minutes by default.
 	SettleWithin time.Duration
 
-	// Configure adjusts a host's configuration at each start. It must not change ID, Dir or Stream. The configuration
-	// arrives with a Tune function that gives the nodes the settings drawn from the seed.
+	// Configure adjusts a host's configuration at each start. It must not change ID, Dir or Stream. The
+	// configuration's Tune function is already set: it gives the nodes the random settings derived from the seed.
 	Configure func(*raftgroups.Config)
 
 	// Logger receives the hosts' logs; nil discards them.

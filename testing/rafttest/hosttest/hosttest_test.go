@@ -117,13 +117,13 @@ func TestHostsRefuseOptions(t *testing.T) {
 	}
 }
 
-// The ledger puts a restore between two writes, and the check finds histories that contradict that order. Operation 1
-// is a write at index 5, operation 2 is the restore, and operation 3 is a write at index 9.
+// The ledger orders a restore between two writes, and the linearizability check rejects histories that contradict that
+// order. Operation 1 is a write at index 5, operation 2 is the restore, and operation 3 is a write at index 9.
 func TestLedgerOrdersRestores(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		restore rafttest.Outcome
-		after   uint64 // the state to which the second write was applied
+		after   uint64 // the ID of the operation that the FSM had applied just before the second write
 		finding string
 	}{
 		{"a restore that succeeds", rafttest.Done, 2, ""},

@@ -21,10 +21,10 @@ type ledger struct {
 	at map[uint64]ledgerLine // the commands by log index
 }
 
-// ledgerLine records an entry as the first replica applied it.
+// ledgerLine records a log entry as it was applied by the first replica to reach its index.
 type ledgerLine struct {
 	entry  raft.Log // the entry as unwrapCommand returns it
-	after  uint64   // the mark of the state before the entry
+	after  uint64   // the ID of the last write or restore that the FSM had applied before this entry
 	server raft.ServerID
 }
 
@@ -32,7 +32,8 @@ func (l ledgerLine) String() string {
 	return fmt.Sprintf("%s has applied operation #%d at index %d after operation #%d", l.server, sim.OperationID(l.entry.Extensions), l.entry.Index, l.after)
 }
 
-// add returns an error if another replica has applied another command at that index, or to another state.
+// add records a command that a replica applies. It returns an error if another replica has applied a different command
+// at that index, or has applied the command after a different operation.
 func (l *ledger) add(line ledgerLine) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -45,12 +46,13 @@ func (l *ledger) add(line ledgerLine) error {
 	return nil
 }
 
-// viaRestore marks an Operation as a restore. The Command of such an operation is the snapshot.
+// viaRestore is the value of Operation.Via for the restore of a backup. The Command of such an operation is the snapshot.
 const viaRestore = "RestoreBackup"
 
-// log returns the commands and the restores that have taken effect, in order, and sets the Index of those restores. A
-// restore has taken effect if it has succeeded, or if a command or a read has found its state. Restores do not overlap, so
-// they take effect in the order of their calls. Each restore leaves a gap in the indexes, and its entry gets an index there.
+// log returns the commands and the backup restores that have taken effect, in order, and sets the Index of those
+// restores. A restore has taken effect if it has succeeded, or if a command or a read has seen the restored state.
+// Restores do not overlap, so they take effect in the order of their calls. Each restore leaves a gap in the log
+// indexes, and is returned as an entry with an index in that gap.
 func (l *ledger) log(ops []rafttest.Operation) (log []raft.Log, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -64,7 +66,7 @@ func (l *ledger) log(ops []rafttest.Operation) (log []raft.Log, err error) {
 		}
 	}
 	var state, index uint64
-	next := 0 // the first operation that was not examined
+	next := 0 // the position in ops of the first operation not yet examined
 	restoreThrough := func(id uint64) {
 		for ; next < len(ops) && ops[next].ID <= id; next++ {
 			if op := &ops[next]; op.Via == viaRestore && (op.Outcome == rafttest.Done || seen[op.ID]) {

@@ -20,38 +20,38 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// This file is the service on a simulated host. The service follows docs/groups.md, so any failure is a
-// bug of the library or of the FSM.
+// This file simulates the application that runs on each host. The application follows docs/groups.md, so any failure
+// is a bug of the library or of the FSM.
 
-// machine is a host with the parts that outlast its processes. Its ID is also its address.
+// machine is a simulated host, with the state that survives restarts of its process. Its ID is also its address.
 type machine struct {
 	fleet   *fleet
 	id      string
 	process atomic.Pointer[process] // nil while the host is down
 
-	// Owned by the driver.
+	// Owned by the goroutine that injects faults.
 	files      *crashtest.Disk // the disk, while the host is down
 	startAt    time.Time       // when the next process starts
 	taken      int             // the bytes of the disk that another program has taken
-	isFlipped  bool            // a bit has flipped since the last start
-	wasFlipped bool            // a bit has flipped on this disk
+	isFlipped  bool            // a bit on the disk was corrupted since the last start
+	wasFlipped bool            // a bit on this disk was corrupted at some time
 	unwanted   map[string]bool // the groups whose replicas the service has yet to remove
 }
 
-// process is one run of a host.
+// process is the state of a host from one start until it stops or crashes.
 type process struct {
 	*raftgroups.Host
 	port     *simnet.Port
 	disk     *hostDisk
 	replicas sync.Map // from *simGroup to *simReplica
 
-	// Owned by the driver.
+	// Owned by the goroutine that injects faults.
 	hasHung bool        // the disk or an FSM of the process has hung
 	wasFull bool        // the disk has been full during this process
 	tuned   raft.Config // the settings of the last node that was opened
 }
 
-// simReplica is one run of a group on a host.
+// simReplica is a group's replica on one host, from the time it is opened until it stops.
 type simReplica struct {
 	*raftnode.Node
 	process *process
@@ -171,7 +171,7 @@ func (m *machine) expect(p *process, err error, call string) bool {
 	return err == nil
 }
 
-// isHang reports whether an error is that of a Shutdown that has given up waiting.
+// isHang reports whether err says that Shutdown gave up waiting for work that hangs.
 func isHang(err error) bool { return strings.Contains(err.Error(), " hang") }
 
 // hasCause reports whether a fault of the disk explains a failure.
@@ -220,8 +220,8 @@ func (m *machine) tendReplicas(p *process) {
 	}
 }
 
-// checkReplicas forgets the replicas that have stopped by themselves. A replica may stop only because of a disk
-// fault, a snapshot that the FSM has refused, or the end of a move.
+// checkReplicas forgets the replicas that have stopped by themselves. A replica may stop only because of a disk fault,
+// because its FSM has refused a snapshot, or because the replica has been moved to another host.
 func (m *machine) checkReplicas(p *process) {
 	for key, value := range p.replicas.Range {
 		g, r := key.(*simGroup), value.(*simReplica)
@@ -236,7 +236,8 @@ func (m *machine) checkReplicas(p *process) {
 	}
 }
 
-// open starts a replica. Only a founder passes a list to Open, and only until the group is known to exist.
+// open starts the machine's replica of a group. A host with stored state reopens the replica. A host without state
+// joins the group if the group is known to exist, and otherwise passes the initial members to Open.
 func (m *machine) open(p *process, g *simGroup) {
 	start, list := p.Open, g.addresses()
 	switch isStored := slices.Contains(p.Groups(), g.name); {
@@ -270,7 +271,7 @@ func (m *machine) close(g *simGroup) {
 	}
 }
 
-// drop stops a replica, and has the service remove it. Sometimes the power fails during the removal.
+// drop stops a replica, and schedules the removal of its data. Sometimes the power fails during the removal.
 func (m *machine) drop(g *simGroup) {
 	m.close(g)
 	m.unwanted[g.name] = true

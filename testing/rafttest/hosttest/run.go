@@ -13,7 +13,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file runs a simulation of hosts: it starts the hosts, draws the faults, ends them, and records the schedule.
+// This file runs a simulation of hosts: it starts the hosts, injects random faults, ends the faults, and records these
+// actions.
 
 // fleet is one simulation of hosts. One goroutine, the driver, injects the faults and acts as the service on every host.
 type fleet struct {
@@ -21,23 +22,23 @@ type fleet struct {
 	began   time.Time
 	network *simnet.Network
 	hosts   []*machine
-	calls   sync.WaitGroup // the clients, and the calls that run beside the driver
+	calls   sync.WaitGroup // the clients, and other calls that run in the background
 
-	// Owned by the driver.
+	// Owned by the goroutine that injects faults.
 	rng       *rand.Rand
 	plan      hostsPlan
 	agenda    sim.Agenda
 	endings   []func()    // the functions that end the injected faults; each acts only once
 	groups    []*simGroup // the groups that have not been deleted
 	deleted   []*simGroup
-	isHealing bool // settle is running
+	isHealing bool // settle is ending all faults and waiting for recovery
 
 	mu         sync.Mutex
 	report     *Report
 	violations []error
 }
 
-// hostsPlan has the settings that a seed draws for all hosts.
+// hostsPlan has the random settings, derived from the seed, that all hosts share.
 type hostsPlan struct {
 	trailing, threshold uint64
 	budget              int
@@ -80,7 +81,7 @@ func (f *fleet) play() {
 	for _, m := range f.hosts {
 		m.start()
 	}
-	if f.rng.IntN(2) == 0 && !f.settle() { // half of the seeds do not wait, so that faults hit the founding
+	if f.rng.IntN(2) == 0 && !f.settle() { // half of the runs do not wait, so that faults occur while the groups are being created
 		return
 	}
 	f.scheduleFaults()
@@ -92,7 +93,7 @@ func (f *fleet) play() {
 	}
 }
 
-// every has the driver call do again and again, with pauses of d on average.
+// every schedules do to run repeatedly on the goroutine that injects faults, with pauses of d on average.
 func (f *fleet) every(d time.Duration, do func()) {
 	f.agenda.In(sim.Around(f.rng, d), func() {
 		do()
@@ -120,7 +121,7 @@ func (f *fleet) scheduleFaults() {
 	})
 }
 
-// later calls end after a random time, or when all faults end.
+// later schedules end, the function that ends a fault. It runs after a random time, or when the simulation ends all faults.
 func (f *fleet) later(in injection, end func()) {
 	once := sync.OnceFunc(func() {
 		f.tell("end of %s at %s", in.fault, in.machine.id)
@@ -130,7 +131,8 @@ func (f *fleet) later(in injection, end func()) {
 	f.agenda.In(sim.Around(f.rng, sim.Pick(f.rng, 300*time.Millisecond, 3*time.Second, 10*time.Second)), once)
 }
 
-// tend does the work of the services: it restarts processes, opens and removes replicas, and carries on with moves.
+// tend does the work of each host's application: it restarts processes, opens and removes replicas, and continues
+// moving replicas between hosts.
 func (f *fleet) tend() {
 	for _, m := range f.hosts {
 		m.tend()
@@ -167,7 +169,7 @@ func (f *fleet) settle() bool {
 	})
 }
 
-// await polls until obstacle returns nil. If the limit passes first, await reports a violation of the property.
+// await polls until obstacle returns nil. If that takes longer than limit, await reports a violation of the given property.
 func (f *fleet) await(limit, pause time.Duration, property string, obstacle func() error) bool {
 	for deadline := time.Now().Add(limit); !f.hasFailed(); time.Sleep(pause) {
 		err := obstacle()
@@ -198,7 +200,7 @@ func (f *fleet) stop() {
 	time.Sleep(time.Hour) // let the timers of closed connections expire
 }
 
-// tell adds a line to the schedule.
+// tell adds a line to the report's Schedule, the list of faults and other actions.
 func (f *fleet) tell(format string, args ...any) {
 	line := fmt.Sprintf("%8.3f %s", time.Since(f.began).Seconds(), fmt.Sprintf(format, args...))
 	f.mu.Lock()
@@ -209,7 +211,7 @@ func (f *fleet) tell(format string, args ...any) {
 	}
 }
 
-// note counts a fault that begins, and adds it to the schedule.
+// note counts a newly injected fault, and adds a line about it to the report's Schedule.
 func (f *fleet) note(in injection, details ...any) {
 	f.report.Faults[in.fault]++
 	f.tell("%s at %s %v", in.fault, in.machine.id, details)
@@ -234,7 +236,7 @@ func (f *fleet) hasFailed() bool {
 	return len(f.violations) > 0
 }
 
-// fork returns a random source for a goroutine other than the driver.
+// fork returns a new random number generator, seeded from f.rng, for use on another goroutine.
 func (f *fleet) fork() *rand.Rand { return rand.New(rand.NewPCG(f.rng.Uint64(), 0)) }
 
 // within calls do with a context that ends after d.
