@@ -13,9 +13,9 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// The API of hashicorp/raft v1.8.0 is also complete with the build tag hashicorpmetrics, and
-// rafttest has that release's test helpers. Each list file has one item per line. Additional
-// API is allowed.
+// TestAPI checks that this library has the whole API of hashicorp/raft v1.8.0, also with the build tag
+// hashicorpmetrics, and that rafttest has that release's test helpers. The expected API is listed in files, one
+// item per line. Additional API is allowed.
 //
 // The format is that of the api/*.txt files in Go's repository, with these differences. Types
 // from outside the standard library carry their import path, and the package's own types carry
@@ -194,7 +194,7 @@ func (a *apiLister) interfaceType(name string, i *types.Interface) {
 	a.add("type %s interface { %s }", name, strings.Join(methods, ", "))
 }
 
-// methods lists the exported methods of set that are not in without.
+// methods lists the exported methods that are in the method set named set, but not in the one named without.
 func (a *apiLister) methods(receiver string, set, without *types.MethodSet) {
 	for sel := range set.Methods() {
 		m := sel.Obj().(*types.Func)

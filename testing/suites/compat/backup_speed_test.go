@@ -22,8 +22,9 @@ import (
 
 var stateMiB = flag.Int("state-mib", 8, "the size of the state in BenchmarkBackup")
 
-// BenchmarkBackup times whole backups and restores of one server, with this library and with raft-snapshot. A backup includes
-// the snapshot, and is written to a file. The FSM only copies bytes, so a real one adds its own time to both sides.
+// BenchmarkBackup times whole backups and restores of one server, with this library and with raft-snapshot. The
+// time of a backup includes taking the snapshot and writing the archive to a file. The FSM only copies bytes, so a
+// real FSM would add its own time to the results of both libraries.
 func BenchmarkBackup(b *testing.B) {
 	fsm, dir := &blobFSM{state: records(*stateMiB << 20)}, b.TempDir()
 	node, err := raftnode.Open(raftnode.Config{Dir: filepath.Join(dir, "node"), Logger: slog.New(slog.DiscardHandler)}, fsm)

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// A backup has more metadata than an archive of raft-snapshot. Each side restores the other's.
+// This library and raft-snapshot can restore each other's archives, although this library's have more metadata.
 func TestBackupsOfRaftSnapshot(t *testing.T) {
 	check := func(err error) {
 		t.Helper()

@@ -30,14 +30,14 @@ func deviations(t *testing.T, store string) []rafttest.CheckOption {
 }
 
 const (
-	// This library never reads below FirstIndex.
+	// This deviation is harmless, because this library never reads below FirstIndex.
 	keptSegment = "raft-wal still returns the entries of a deleted prefix until their segment is removed"
 
-	// A leader that gets this error sends the entry at its next attempt.
+	// This deviation is harmless, because a leader whose GetLog fails sends the entry at its next attempt.
 	closedSegment = "raft-wal may close the segment that GetLog reads from when a prefix is deleted"
 
-	// With that version, a server that has truncated a conflicting suffix must not be
-	// restarted until a snapshot or a full segment has replaced the truncated segment.
+	// With raft-wal v0.4.0, a server that has truncated a conflicting suffix must not be restarted until a snapshot or
+	// a full segment has replaced the truncated segment.
 	lostSegment = "v0.4.0 does not seal the segment that it cuts a suffix from, and after a restart can't read the rest of it"
 )
 

@@ -66,8 +66,8 @@ func raftctl(t *testing.T, args ...string) (exit int, text string) {
 	return exit, string(b)
 }
 
-// raftnode refuses a directory of hashicorp/raft-wal. After raftwal.Move, which the error
-// recommends, it opens the directory with every write.
+// raftnode refuses to open a directory that hashicorp/raft-wal has written, and its error recommends raftwal.Move.
+// After the move, raftnode opens the directory and finds every write.
 func TestHashicorpWALIsTakenOver(t *testing.T) {
 	dir, commands := consulServer(t)
 	config, fsm := raftnode.Config{Dir: dir, ID: "n0", Logger: slog.New(slog.DiscardHandler)}, new(listFSM)
@@ -114,7 +114,7 @@ func TestHashicorpWALIsInspected(t *testing.T) {
 			check(t, do(s), s.Close())
 		}
 	}
-	// threeMore leaves the entries 43 to 45 in a last segment of their own.
+	// threeMore returns a function that appends the entries 43 to 45 in a new last segment, and afterwards calls then.
 	threeMore := func(then func(*testing.T, string)) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			inStore(func(s store) error {
@@ -162,8 +162,8 @@ func TestHashicorpWALIsInspected(t *testing.T) {
 	}
 }
 
-// raftctl recover compares a raft-wal log with the other logs. If that log is the most
-// complete, recover refuses and recommends raftwal.Move.
+// The command "raftctl recover" compares a raft-wal log with the logs of the other servers. If the raft-wal log is
+// the most complete, the command refuses to recover and recommends raftwal.Move.
 func TestHashicorpWALIsNotRecovered(t *testing.T) {
 	svc := newService(t, 3, openConsulWAL)
 	svc.start(t)

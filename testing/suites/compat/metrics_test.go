@@ -8,8 +8,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// captureGlobal captures the metrics of the library to which raft-boltdb emits. For
-// raft-boltdb v2.3.1 a build tag selects that library.
+// captureGlobal captures the metrics in the go-metrics module that raft-boltdb uses, which is either armon's or
+// hashicorp's. For raft-boltdb v2.3.1, a build tag selects the module.
 func captureGlobal(t *testing.T) func() []string {
 	if hasBuildTag("hashicorpmetrics") || isAtLeast(t, raftboltdb.New, "v2.4.2") {
 		return captureHashicorp(t)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestReadme compares the code that the guide for new users shows with the example that is built and tested.
+// TestReadme checks that the code in docs/getting-started.md matches examples/counter, which is built and tested.
 func TestReadme(t *testing.T) {
 	read := func(name string) string {
 		b, err := os.ReadFile("../../../" + name)

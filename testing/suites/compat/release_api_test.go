@@ -11,11 +11,11 @@ import (
 // releasedPackages are the folders of all packages that programs import.
 var releasedPackages = []string{".", "raftadmin", "raftboltdb", "raftgroups", "raftgrpc", "raftnode", "raftonce", "raftwal", "testing/rafttest", "testing/rafttest/hosttest"}
 
-// Everything that a release has exported still exists with the same type, and no interface has
-// gained a method, because programs may implement it. The names of metrics and the texts of
-// log lines still exist too; a log text may have grown at its end. Each list file has what its
-// release added to the earlier ones, and the first lists are those of hashicorp/raft and
-// raft-boltdb. testdata/gone.txt lists the accepted removals, with their reasons.
+// Everything that a release has exported still exists with the same type. No interface has gained a method,
+// because that would break the programs that implement it. The names of metrics and the texts of log lines still
+// exist too; a log text may have grown at its end. Each release has a file that lists what the release added,
+// starting with the files for hashicorp/raft and raft-boltdb. testdata/gone.txt lists the accepted removals, with
+// their reasons.
 func TestReleasedAPI(t *testing.T) {
 	have := loggedTexts(t, "../../..")
 	for _, dir := range releasedPackages {

@@ -120,8 +120,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// This version opens the stores and snapshots that each release has written, and leads with
-// the full state. It does so again after it has written to them.
+// The current version opens the stores and snapshots that each release has written, and becomes leader with the
+// full state. The same holds after the current version has itself written to those files.
 func TestReleasedData(t *testing.T) {
 	if *release != "" {
 		for layout := range layouts {

@@ -28,7 +28,8 @@ type releasedGroup struct {
 	snapshots []int  // the number of words in each snapshot, newest first
 }
 
-// releasedGroups are the groups of every released host, by name. The host has also had removedGroup.
+// releasedGroups are the Raft groups, by name, in each raftgroups.Host directory that was saved from a release.
+// Each host also had the group removedGroup, which was removed before the directory was saved.
 var releasedGroups = map[string]releasedGroup{
 	"empty":       {dir: "empty"},
 	"log-only":    {dir: "log-only", words: 7},
@@ -41,9 +42,9 @@ const (
 	hostTrailingLogs = 15
 )
 
-// This version opens the directory of a raftgroups.Host from each release, and finds all
-// groups, entries, votes and snapshots. Every group leads with its whole state, and does so
-// again after this version has written to the shared log.
+// The current version opens the directory of a raftgroups.Host from each release, and finds all groups, entries,
+// votes and snapshots. In every group the host becomes leader with the full state. The same holds after the
+// current version has itself written to the shared log.
 func TestReleasedHost(t *testing.T) {
 	if *release != "" {
 		dir := t.TempDir()
@@ -74,7 +75,7 @@ func TestReleasedHost(t *testing.T) {
 	}
 }
 
-// groupWord returns a group's command with this number. No two groups have the same command.
+// groupWord returns the nth command of a group. No two groups have the same command.
 func groupWord(group string, n int) string { return fmt.Sprint("word ", n, " of ", group) }
 
 // groupWords returns a group's commands from first to last, as a wordList prints them.
@@ -116,7 +117,8 @@ func leadGroup(t *testing.T, host *raftgroups.Host, name string, join ...string)
 	return node, list
 }
 
-// fillHost gives a new host the releasedGroups. The groups take turns, so their entries alternate in the shared log.
+// fillHost creates the releasedGroups on a new host. The groups write in turns, so their entries alternate in the
+// shared log.
 func fillHost(t *testing.T, host *raftgroups.Host) {
 	groups := maps.Clone(releasedGroups)
 	groups[removedGroup] = releasedGroup{words: 10, snapshots: []int{5}}
@@ -146,8 +148,8 @@ func checkGroupNames(t *testing.T, got []string) {
 	}
 }
 
-// checkHostFiles reads every entry, vote and snapshot of a host. A start reads only the newest snapshot of each group
-// and the entries after it.
+// checkHostFiles reads every entry, vote and snapshot of a host. Starting the host would not check them all,
+// because each group reads only its newest snapshot and the entries after it.
 func checkHostFiles(t *testing.T, dir string) {
 	t.Helper()
 	log, err := sharedlog.Open(filepath.Join(dir, "shared"), sharedlog.Options{ReadOnly: true})

@@ -54,8 +54,8 @@ func loggedTexts(t *testing.T, root string) (lines []string) {
 // metricPrefixes has the functions that complete the name of a metric, each with the prefix that it adds.
 var metricPrefixes = map[string]string{"name": "raft.boltdb.", "metric": "raft.replication."}
 
-// textsOf returns the texts that a call logs, or the metric that it names. A text follows a method of a logger:
-// Info("text"), or Failed(now, logger.Info, "text").
+// textsOf returns the texts that a call logs, or the metric that it names. A log text is the argument right after
+// a logger's method, as in Info("text") or Failed(now, logger.Info, "text").
 func textsOf(call *ast.CallExpr) (lines []string) {
 	if f, ok := call.Fun.(*ast.Ident); ok && metricPrefixes[f.Name] != "" {
 		return []string{"metric, " + metricPrefixes[f.Name] + strings.Join(literals(call.Args), ".")}
@@ -87,8 +87,7 @@ func fixedStart(e ast.Expr) (text string, isWhole bool) {
 	return strings.Join(values, ""), values != nil
 }
 
-// literals returns the values of a list of string literals, or nil if any expression is not
-// one.
+// literals returns the values of a list of string literals, or nil if the list contains any other expression.
 func literals(list []ast.Expr) (values []string) {
 	for _, e := range list {
 		lit, ok := e.(*ast.BasicLit)

@@ -50,8 +50,9 @@ func (c *cluster) failBesideMajority(victim, other *server) {
 	c.restart(victim)
 }
 
-// failWithinMajority breaks the victim's disk while every commit depends on it. Then the victim forms a majority with
-// the server that was absent, so that no other copy can hide a loss.
+// failWithinMajority breaks the victim's disk while the server absent is down, so that every commit depends on the
+// victim. Then the victim forms a majority with absent, so that the partner's copy of the log cannot hide a lost
+// entry.
 func (c *cluster) failWithinMajority(victim, partner, absent *server) {
 	c.cutPower(absent)
 	c.await("a write to two servers", func() error { return c.write(partner) })
@@ -77,7 +78,7 @@ type cluster struct {
 
 	proposed     uint64   // the number of the last command
 	acknowledged []uint64 // the commands that must never be lost
-	applied      []uint64 // the last state that was read, a prefix of all later ones
+	applied      []uint64 // the applied commands as last read; every later read must begin with them
 }
 
 // A server is a machine that runs a node.
@@ -120,8 +121,8 @@ func (c *cluster) cutPower(servers ...*server) {
 	c.sum.PowerCuts += len(servers)
 }
 
-// restart repairs the disks of stopped servers and starts their nodes. The page cache keeps what failed writes have left
-// in it, unless the file system has shut down and needs a reboot.
+// restart repairs the disks of stopped servers and starts their nodes. Data of failed writes stays in the page
+// cache, unless the file system has shut down and needs a reboot.
 func (c *cluster) restart(servers ...*server) {
 	c.t.Helper()
 	for _, s := range servers {

@@ -30,9 +30,9 @@ type Disk struct {
 	rng      *rand.Rand
 }
 
-// A fault makes the calls fail that touch a range of the disk.
+// A fault makes the reads or the writes in a range of the disk fail.
 type fault struct {
-	reads    bool // reads fail; otherwise writes, and flushes if the range is the whole disk
+	reads    bool // if true, reads fail; if false, writes fail, and so do flushes if the range is the whole disk
 	from, to int64
 	number   syscall.Errno
 	after    int // how many matching calls still succeed

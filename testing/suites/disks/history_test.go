@@ -85,8 +85,7 @@ func (h *history) deleteEnd(p *process) error {
 	return err
 }
 
-// check compares a store's content with the acceptable contents, and adopts it as the basis
-// for later calls.
+// check verifies that a store's content is one that the recorded calls allow. Later calls continue from that content.
 func (h *history) check(held Held) error {
 	switch {
 	case held.Last < h.low || held.Last > h.high:

@@ -14,8 +14,8 @@ import (
 type machine struct {
 	t       *testing.T
 	system  string // the type of the file system
-	image   string // the name of the disk in the rack
-	device  string // the file that the rack serves
+	image   string // the name under which the Rack, the disk server, knows this disk
+	device  string // the path of the disk as a FUSE file
 	dir     string // where the file system is mounted
 	mounted bool
 	process *process // nil if none runs
@@ -76,8 +76,8 @@ func (m *machine) halt() {
 	}
 }
 
-// reboot unmounts and mounts the file system. If the mount fails, reboot repairs the disk, and
-// if that is not enough, the file system.
+// reboot unmounts the file system and mounts it again. If the mount fails, reboot ends the disk's injected faults.
+// If the mount still fails, reboot repairs the file system.
 func (m *machine) reboot() {
 	m.t.Helper()
 	m.halt()

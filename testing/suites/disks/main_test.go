@@ -42,7 +42,7 @@ const (
 	roleStore    = "store"
 )
 
-// rack is the tests' connection to the Rack.
+// rack is the tests' RPC connection to the Rack, the process that serves the simulated disks.
 var rack *rpc.Client
 
 func TestMain(m *testing.M) {
@@ -70,7 +70,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// runRackAndTests starts both processes, connected by their standard input, and waits for them.
+// runRackAndTests starts the disk server (Rack) and the test process, and waits for both. A socket on their
+// standard input connects them.
 func runRackAndTests() error {
 	for _, device := range []string{"/dev/fuse", loopControl} {
 		f, err := os.OpenFile(device, os.O_RDWR, 0)

@@ -65,8 +65,9 @@ func attach(file string) (*os.File, error) {
 	}
 }
 
-// unmount waits until a file system is no longer in use, and unmounts it. The kernel may hold the files of a process
-// for a moment after the process has exited. A lazy unmount would leave the file system running out of sight.
+// unmount waits until a file system is no longer in use, and unmounts it. The kernel may hold the files of a
+// process for a moment after the process has exited. A lazy unmount is no alternative, because it returns while
+// the file system is still active.
 func unmount(dir string) error {
 	for retry := time.Tick(10 * time.Millisecond); ; <-retry {
 		if err := unix.Unmount(dir, 0); err != unix.EBUSY && err != unix.EINTR {

@@ -39,8 +39,8 @@ type NewDisk struct {
 // none is the argument or reply of a call that has none.
 type none = struct{}
 
-// serveRack answers calls until the test process has ended, cleanly or not, and then removes
-// the disks that it has left behind.
+// serveRack answers calls until the test process has ended, cleanly or not, and then removes the disks that the
+// tests have left behind.
 func serveRack(conn io.ReadWriteCloser) {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGPIPE)
 	r := &Rack{calls: rpc.NewServer(), slots: map[string]slot{}}
@@ -73,7 +73,7 @@ func (r *Rack) Add(d NewDisk, path *string) error {
 	}
 	s.disk = &Disk{file: file, cached: map[int64][]byte{}, rng: rand.New(rand.NewPCG(d.Seed, 1))}
 
-	// fs.Mount would open a file of the new mount, and so make this process wait for itself.
+	// Avoid fs.Mount: it opens a file on the new mount, so this process would wait for its own FUSE server.
 	options := &fuse.MountOptions{DirectMountStrict: true, FsName: "disk", MaxWrite: maxFUSERequest}
 	s.server, err = fuse.NewServer(fs.NewNodeFS(&directory{disk: s.disk}, &fs.Options{}), s.dir, options)
 	if err != nil {

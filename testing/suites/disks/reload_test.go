@@ -23,7 +23,7 @@ func TestZerosAfterFailedSync(t *testing.T) {
 	f, err := os.Create(name)
 	must(t, err)
 	defer f.Close()
-	_, err = f.Write(want) // allocates blocks first, so that the failing write is one of data
+	_, err = f.Write(want) // allocates blocks first, so that the injected failure hits file data rather than metadata
 	must(t, errors.Join(err, unix.Syncfs(int(f.Fd()))))
 	_, err = f.Write(make([]byte, len(want)))
 	must(t, err)

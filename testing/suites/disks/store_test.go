@@ -59,7 +59,7 @@ type Range struct {
 
 var voteKey = []byte("CurrentTerm")
 
-// Open opens the store and reads all that it has.
+// Open opens the store, and replies with its entries and its vote.
 func (s *Server) Open(where Where, held *Held) (err error) {
 	store, err := stores[where.Kind](where.Dir)
 	if err != nil {

@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// A store on a failing disk either has everything that it has acknowledged, or refuses to
-// open. It may refuse only while the disk fails: on a repaired disk it must open with
-// everything.
+// A store on a failing disk either has everything that it has acknowledged, or refuses to open. Once the disk is
+// repaired, the store must open and have all acknowledged data.
 func TestStores(t *testing.T) { runHistories(t, *runs, live) }
 
-// runHistories runs count random histories for each kind of store on each file system.
+// runHistories calls run count times for each kind of store on each file system. Each call tests one random
+// sequence of operations and faults.
 func runHistories(t *testing.T, count int, run func(t *testing.T, kind, system string, seed uint64, sum *tally)) {
 	for system, tool := range fileSystems {
 		if system == "xfs" && !*xfs {

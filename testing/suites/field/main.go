@@ -33,9 +33,8 @@ func main() {
 	}
 }
 
-// compareAll prints the table, one row as each module finishes. Its error contains the output
-// of every test whose result differs with this library, and the reason why any module could
-// not be tested.
+// compareAll prints the table of results, one row as each module finishes. The returned error contains the output
+// of every test whose result differs between the two libraries, and the reason why any module could not be tested.
 func compareAll(ctx context.Context, moduleName, testName string) error {
 	match, err := regexp.Compile(moduleName)
 	if err != nil {

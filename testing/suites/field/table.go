@@ -47,8 +47,8 @@ func counts(results []result) string {
 	return strings.Join(parts, ", ")
 }
 
-// differing returns the results of this library that are not those of hashicorp/raft.
-// Both lists are of the same tests.
+// differing returns this library's results for the tests in which they differ from hashicorp/raft's. Both lists
+// must cover the same tests.
 func differing(theirs, ours []result) (list []result) {
 	for i, r := range ours {
 		if theirs[i].outcome != r.outcome {

@@ -28,8 +28,8 @@ func thisLibrary(root string) library {
 	return library{replacement: root, helpers: raftPath + "/testing/rafttest"}
 }
 
-// workspace is the go.mod of an empty module that requires the module under test and selects
-// the Raft library. Only its replace lines count, not those of the required modules.
+// workspace is the go.mod of an empty module that requires the module under test and selects the Raft library. The
+// go command obeys only this file's replace lines, and ignores those of the required modules.
 //
 // It pins go-metrics to v0.6.1. hashicorp/raft v1.8.0 asks for v0.7.0, with which it does not
 // build together with raft-boltdb v2.3.1.

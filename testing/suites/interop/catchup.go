@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// This file has the actions that leave a server behind and let it catch up.
+// This file has the actions that make a server fall behind and then let it catch up.
 
 // follow waits until p has applied further commands of the clients.
 func (n *nemesis) follow(ctx context.Context, p *process) error {

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// The checks in this file are pure functions of the recorded data, so that tests can show each
-// of them failing.
+// The checks in this file are pure functions of the recorded data, so that unit tests can verify that each check
+// detects a violation.
 
 // write is a command that a client sent. Start and End are on the driver's
 // clock; End is when the outcome was known.
@@ -136,10 +136,10 @@ type dump struct {
 	entries  []control.Entry
 }
 
-// checkLogs checks that two logs have the same entry at every index that both contain, since
-// everything is committed by now. Differences below either node's snapshot are only counted,
-// and returned as dead: hashicorp/raft keeps its old entries when it installs a snapshot, even
-// ones that were never committed.
+// checkLogs checks that two logs have the same entry at every index that both contain, since everything is
+// committed by now. A difference at an index that either node's snapshot covers is no error, and dead counts those
+// differences. They occur because hashicorp/raft keeps its old entries when it installs a snapshot, even entries
+// that were never committed.
 func checkLogs(a, b dump) (dead int, err error) {
 	var wrong suite.Findings
 	at := map[uint64]control.Entry{}

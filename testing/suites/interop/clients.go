@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// writers is a set of clients. Each sends one command after the other to the leader, or to any
-// server for forwarding. writers records the results in its history.
+// writers is a set of clients, with a history of their results. Each client sends one command after the other,
+// either to the leader or to any server for forwarding.
 type writers struct {
 	c     *cluster
 	pace  time.Duration
@@ -111,20 +111,20 @@ func (w *writers) burst(p *process, n, size int) (acked int) {
 	return acked
 }
 
-// mark is the command that a restore adds to the state.
+// mark is a unique command that is added to a restored state, so that the checks can tell whether the restore took effect.
 type mark struct {
 	writeID
 	cmd []byte
 }
 
-// newMark returns the next command of burst's client.
+// newMark returns a new command for marking a restored state. It uses the same client ID as the method burst.
 func (w *writers) newMark() mark {
 	w.extraSeq++
 	return mark{writeID{w.extra, w.extraSeq}, command(w.rng, w.extra, w.extraSeq, 1)}
 }
 
-// restore has p restore its own state plus the command m, and records that as a write. p first
-// cuts itself off from the servers in cutFrom.
+// restore makes p restore a snapshot of its own state plus the command m, and records the restore as a write of m.
+// p first cuts itself off from the servers in cutFrom.
 func (w *writers) restore(p *process, m mark, cutFrom []*process) control.Result {
 	return w.send(p, control.Restore, url.Values{"cut": addresses(cutFrom)}, m.client, m.seq, m.cmd)
 }
@@ -182,9 +182,9 @@ func (w *writers) verify(ctx context.Context) {
 	}
 }
 
-// noteVerified counts a confirmed VerifyLeader. A stale confirmation fails the run if it comes
-// from this library. From hashicorp/raft it is only counted, because that library is known to
-// accept the answer to an earlier heartbeat as a confirmation.
+// noteVerified counts a successful VerifyLeader. A success in an outdated term fails the run if the server runs
+// this library. For hashicorp/raft it is only counted, because that library is known to accept the answer to an
+// earlier heartbeat as a confirmation.
 func (c *cluster) noteVerified(p *process, lib library, term, acked uint64) {
 	stale := term < acked
 	c.mu.Lock()

@@ -26,7 +26,7 @@ type cluster struct {
 	covered *coverage
 
 	mu      sync.Mutex
-	procs   []*process // the present members; replaced, never changed
+	procs   []*process // the current members; the slice is replaced, never modified in place
 	laidOut int        // how many servers have been created
 	gone    []former
 	leaders leaders
@@ -107,7 +107,7 @@ func (c *cluster) setMembers(members []*process) {
 	c.procs = members
 }
 
-// add creates a server with the same flags and library as like. The server is in no Raft
+// add creates a server with the same flags and library as the server like. The new server is in no Raft
 // configuration yet, but clients, waits and checks now include it.
 func (c *cluster) add(ctx context.Context, like *process) (*process, error) {
 	p, err := c.layOut(like.library())
@@ -186,9 +186,9 @@ func (c *cluster) watch(ctx context.Context, p *process) {
 	})
 }
 
-// learn records and checks a status. A term that decreases fails the run on this library. On
-// hashicorp/raft it is only counted, because that library is known to let its term fall while
-// it runs (hazard S3).
+// learn records and checks a server's status. If the server's term has decreased, the run fails, unless the server
+// runs hashicorp/raft. That library is known to have this bug (hazard S3 in ../safety/README.md), so the decrease
+// is only counted.
 func (c *cluster) learn(p *process, now seen) {
 	lib := p.library()
 	c.mu.Lock()
@@ -211,8 +211,7 @@ func (c *cluster) learn(p *process, now seen) {
 	}
 }
 
-// noteInstall counts the snapshots that p has installed, by the libraries of p and of its
-// current leader.
+// noteInstall adds n snapshots that p has installed to the statistics, keyed by the libraries of p's leader and of p.
 func (c *cluster) noteInstall(p *process, now seen, n int) {
 	from := "unknown"
 	for _, q := range c.procs {

@@ -16,7 +16,7 @@ const (
 	idWithoutOne   = "one ID with a member dead throughout"
 )
 
-// idJobs returns the clusters that cover the cells of idCells.
+// idJobs returns the clusters to run so that every coverage table entry from idCells is tested.
 func idJobs(earlier []string) []job {
 	var all []job
 	for _, name := range earlier {
@@ -31,7 +31,7 @@ func idJobs(earlier []string) []job {
 	return all
 }
 
-// idCells returns the coverage cells for upgrades from the given libraries.
+// idCells returns the coverage table entries for upgrades from the given libraries.
 func idCells(earlier []string) []cell {
 	var cells []cell
 	for _, scenario := range []string{idAfterUpgrade, idAfterReturn, idWithoutOne} {
@@ -75,8 +75,8 @@ func upgradeWithoutOne(s *session) []step {
 	}
 }
 
-// roll changes the servers that run another library to lib, in random order. Each applies further commands before the
-// next is changed.
+// roll returns a step that switches all servers to the library lib in random order, skipping those that already
+// run it. Each server must apply further commands before the next one is restarted.
 func (s *session) roll(lib library, stop func(*process) error) step {
 	return step{"change all libraries", func(ctx context.Context) error {
 		n, members := s.nemesis, s.c.members()
@@ -95,8 +95,8 @@ func (s *session) roll(lib library, stop func(*process) error) step {
 	}}
 }
 
-// identified waits until all servers report one cluster ID. The first such step stores it in id, and later ones demand
-// the same.
+// identified returns a step that waits until all servers report the same cluster ID. If *id is empty, the step
+// stores the cluster ID there. Otherwise the cluster ID must equal *id.
 func (s *session) identified(id *string) step {
 	return step{"one ID", func(ctx context.Context) error {
 		var ids []string
@@ -124,8 +124,8 @@ func (s *session) identified(id *string) step {
 	}}
 }
 
-// shown returns a step that runs all checks and, if they pass, marks the scenario as covered
-// for an upgrade from the cluster's first library.
+// shown returns a step that runs all checks. If they pass, the step records in the coverage table that the
+// scenario has passed for an upgrade from the library that the cluster started with.
 func (s *session) shown(scenario string) step {
 	return step{scenario, func(ctx context.Context) error {
 		if err := s.checkpoint(ctx); err != nil {

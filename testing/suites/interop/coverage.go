@@ -17,7 +17,7 @@ type cell struct {
 
 func (c cell) String() string { return fmt.Sprintf("%s: %s -> %s", c.scenario, c.from, c.to) }
 
-// coverage counts how often each cell has passed. The zero value is ready to use.
+// coverage counts how often each cell, a scenario with a pair of libraries, has passed. The zero value is ready to use.
 type coverage struct {
 	mu    sync.Mutex
 	times map[cell]int
@@ -84,7 +84,7 @@ func (c *coverage) entry(want []cell, x cell) string {
 	}
 }
 
-// short is a library's name without its prefix.
+// short returns a library's name without its prefix.
 func short(name string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(name, peerPrefix), releasePrefix)
 }

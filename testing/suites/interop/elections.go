@@ -97,9 +97,9 @@ func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error)
 	return next, n.whole(ctx)
 }
 
-// elect forces p's election in a cluster of three. It suspends voter until its log is behind,
-// then kills the leader and resumes voter. Only p can now win, and it needs the vote of voter.
-// elect reports whether p was elected.
+// elect forces p's election in a cluster of three. It suspends the server voter until that server's log is behind,
+// then kills the leader and resumes voter. Only p can now win, and p needs voter's vote. elect reports whether p
+// was elected.
 func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, error) {
 	if err := voter.Signal(syscall.SIGSTOP); err != nil {
 		return false, err

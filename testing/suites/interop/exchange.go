@@ -35,9 +35,9 @@ func (n *nemesis) restart(ctx context.Context, p *process, end func(*process) er
 	return n.start(ctx, p)
 }
 
-// electAcross has p elected by q's vote twice. The first time q runs p's library, so that p
-// learns q's capabilities, and the second time q runs its own library again. electAcross
-// reports whether p won both elections.
+// electAcross forces two elections in which p needs q's vote. In the first, q runs p's library, so that p learns
+// which features q supports. In the second, q runs its usual library again. electAcross reports whether p won both
+// elections.
 func (n *nemesis) electAcross(ctx context.Context, p, q *process) (bool, error) {
 	usual := q.library()
 	if err := n.replace(ctx, q, p.library(), n.kill); err != nil {
@@ -67,9 +67,9 @@ func (n *nemesis) takeOver(ctx context.Context, p *process, lib library) error {
 	return n.replace(ctx, p, usual, n.stop)
 }
 
-// recoverAll waits until all servers have converged, kills them, rewrites their configuration
-// with RecoverCluster, and starts them again. The library lib recovers p's data, and every
-// other server's own library recovers its data.
+// recoverAll waits until all servers have converged, kills them, rewrites their configuration with RecoverCluster,
+// and starts them again. RecoverCluster comes from the library lib for p, and from the server's own library for
+// every other server.
 func (n *nemesis) recoverAll(ctx context.Context, p *process, lib library) error {
 	n.writers.pause()
 	defer n.writers.resume()

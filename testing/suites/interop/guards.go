@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// This file has the scenarios in which two servers of this library compare states and require
-// a version, while the third server's library supports neither.
+// This file has the scenarios in which two servers of this library call CompareStates and RequireVersion, while
+// the third server's library supports neither call.
 
 const (
 	guardsUnused     = "version announced, nothing changes"
@@ -22,7 +22,7 @@ const (
 	comparableFlag = "-comparable"
 )
 
-// guardJobs returns the clusters that cover the cells of guardCells.
+// guardJobs returns the clusters to run so that every coverage table entry from guardCells is tested.
 func guardJobs(others []string) []job {
 	var all []job
 	for _, name := range others {
@@ -33,8 +33,8 @@ func guardJobs(others []string) []job {
 	return all
 }
 
-// guardCells returns the coverage cells for comparisons and required versions beside the given
-// libraries.
+// guardCells returns the coverage table entries for CompareStates and RequireVersion in clusters that include one
+// of the given libraries.
 func guardCells(others []string) []cell {
 	var cells []cell
 	for _, name := range others {
@@ -46,7 +46,8 @@ func guardCells(others []string) []cell {
 	return cells
 }
 
-// guards returns the steps for a cluster whose first server runs the old library.
+// guards returns the steps that test CompareStates and RequireVersion in a cluster whose first server runs a
+// library without these calls.
 func guards(s *session) []step {
 	n, members := s.nemesis, s.c.members()
 	old, own := members[0], members[1:]
@@ -79,8 +80,8 @@ func guards(s *session) []step {
 		})
 }
 
-// nothingChanges checks that all servers apply commands, and that none knows of a required
-// version or a comparison.
+// nothingChanges checks that all servers apply commands, and that no server reports a required version or a past
+// comparison of FSM states.
 func nothingChanges(n *nemesis, ctx context.Context, _, old *process, own []*process) error {
 	for _, p := range append([]*process{old}, own...) {
 		if err := n.follow(ctx, p); err != nil {
@@ -109,7 +110,7 @@ func (n *nemesis) onEach(ctx context.Context, servers []*process, path string, i
 	return nil
 }
 
-// refusesVersion checks that RequireVersion fails without an effect, and names the old server.
+// refusesVersion checks that RequireVersion fails without an effect, and that its error names the old server.
 func refusesVersion(n *nemesis, ctx context.Context, leader, old *process, own []*process) error {
 	err := n.onEach(ctx, own, control.Require, func(res control.Result) bool {
 		return res.Outcome == control.Refused && res.IsTooOld && strings.Contains(res.Error, old.id) && !strings.Contains(res.Error, "does not answer")
@@ -120,7 +121,7 @@ func refusesVersion(n *nemesis, ctx context.Context, leader, old *process, own [
 	return nothingChanges(n, ctx, leader, old, own)
 }
 
-// comparesWithout checks that a comparison lists the old server as missing. If the old server
+// comparesWithout checks that CompareStates lists the server with the old library as missing. If that server
 // leads, the call must fail as unsupported.
 func comparesWithout(n *nemesis, ctx context.Context, _, old *process, own []*process) error {
 	err := n.onEach(ctx, own, control.Compare, func(res control.Result) bool {
@@ -135,7 +136,7 @@ func comparesWithout(n *nemesis, ctx context.Context, _, old *process, own []*pr
 	return n.follow(ctx, old)
 }
 
-// isOneSet reports whether a comparison has found exactly these servers, and found them equal.
+// isOneSet reports whether CompareStates has compared exactly these servers, and found their states equal.
 func isOneSet(res control.Result, servers []*process) bool {
 	return len(res.Equal) == 1 && slices.EqualFunc(res.Equal[0], servers, func(id string, p *process) bool { return id == p.id })
 }
@@ -149,7 +150,8 @@ func (n *nemesis) guardAll(ctx context.Context) error {
 	return n.onEach(ctx, all, control.Compare, func(res control.Result) bool { return isOneSet(res, all) })
 }
 
-// starve runs lib on the data of p, although the cluster requires a version. p must get no entry until it is upgraded again.
+// starve downgrades p to the library lib, although RequireVersion has been called on the cluster. The leader must
+// send p no entries until p is upgraded again.
 func (n *nemesis) starve(ctx context.Context, p, witness *process, lib library) error {
 	usual := p.library()
 	if err := n.stop(p); err != nil {

@@ -14,8 +14,8 @@ func TestMatrix(t *testing.T) {
 	runShort(t, matrix{releases: releases[:1]})
 }
 
-// TestClusterID checks that upgrades lead to one cluster ID. It starts from the newest release
-// of hashicorp/raft, and from that of this library.
+// TestClusterID checks that all servers have the same cluster ID after an upgrade. It upgrades from the newest
+// release of hashicorp/raft, and from the newest release of this library.
 func TestClusterID(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -33,8 +33,8 @@ func TestClusterID(t *testing.T) {
 	})
 }
 
-// TestGuards compares states and requires a version while one server runs an older library: the
-// newest release of hashicorp/raft, or an earlier release of this library.
+// TestGuards calls CompareStates and RequireVersion while one server runs an older library: the newest release of
+// hashicorp/raft, or an earlier release of this library.
 func TestGuards(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")

@@ -9,14 +9,16 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
 
-// library is one implementation: this library, an earlier release or hashicorp/raft, and the node built with it.
+// library is one Raft implementation, with the node program built from it. It is this library, an earlier release
+// of this library, or hashicorp/raft.
 type library struct {
 	name   string
 	binary string
 }
 
-// A library's name is ours for this repository's code. It begins with peerPrefix for
-// hashicorp/raft, and with releasePrefix for an earlier release of this library.
+// These constants form the names of libraries. This repository's code is named "ours". The name of a
+// hashicorp/raft release begins with peerPrefix, and that of an earlier release of this library with
+// releasePrefix.
 const (
 	ours       = "ours"
 	peerPrefix = "upstream-"
@@ -25,8 +27,8 @@ const (
 // peer reports whether the library is a release of hashicorp/raft.
 func (l library) peer() bool { return strings.HasPrefix(l.name, peerPrefix) }
 
-// build builds the node of each named library into dir. If race is true, the nodes of this repository's present library
-// get the race detector.
+// build builds the node program with each named library, into dir. If race is true, the nodes that use this
+// repository's current code get the race detector.
 func build(ctx context.Context, peers, dir string, names []string, race bool) (map[string]library, error) {
 	libs := map[string]library{}
 	for _, name := range names {
@@ -46,8 +48,9 @@ func build(ctx context.Context, peers, dir string, names []string, race bool) (m
 	return libs, nil
 }
 
-// sourceOf returns the directory of a library's node, and the flags of go build that select the library. A release of
-// hashicorp/raft without a directory of its own uses peers/upstream. Files that the flags name are written below dir.
+// sourceOf returns the source directory of a library's node program, and the go build flags that select the
+// library. A release of hashicorp/raft without a directory of its own uses peers/upstream. Any files that the
+// flags refer to are written below dir.
 func sourceOf(ctx context.Context, peers, dir, name string) (source string, flags []string, err error) {
 	if commit, isRelease := strings.CutPrefix(name, releasePrefix); isRelease {
 		flags, err := releaseFlags(ctx, peers, commit, filepath.Join(dir, "build-"+name))

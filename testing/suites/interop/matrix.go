@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// The matrix runs every scenario in both directions with every release, on a handful of
-// clusters. It records the passed scenarios in a table, in which no cell may stay empty.
+// The matrix runs every scenario between this library and every release of hashicorp/raft, with each of the two in
+// each role, on a handful of clusters. It records the passed scenarios in a table, in which no cell may stay
+// empty.
 
 // releases are the versions of hashicorp/raft that the matrix mixes with this library.
 var releases = []string{peerPrefix + "1.8.0", peerPrefix + "1.7.3", peerPrefix + "1.6.0"}
@@ -39,7 +40,7 @@ type job struct {
 	tune func(*options)
 }
 
-// jobs returns the clusters that together cover all cells of required.
+// jobs returns the clusters to run so that every entry of the coverage table is tested.
 func jobs(releases []string, short bool) []job {
 	var all []job
 	add := func(kind string, tune func(*options), mix ...string) {
@@ -69,9 +70,9 @@ func jobs(releases []string, short bool) []job {
 	return append(all, job{"tour of all", slices.Concat([]string{ours, ours}, releases), whole})
 }
 
-// cautious returns the releases in a mix that must have pre-vote disabled. They could not be
-// elected if they needed the vote of a release without pre-vote, as the documentation tells
-// operators. This library does not need the setting.
+// cautious returns the hashicorp/raft releases in a mix that must run with pre-vote disabled. Otherwise they could
+// not be elected when they need the vote of a release without pre-vote. The documentation gives operators the same
+// advice. This library does not need the setting.
 func cautious(mix []string) []string {
 	if !slices.Contains(mix, noPreVotes) {
 		return nil
@@ -79,7 +80,7 @@ func cautious(mix []string) []string {
 	return slices.DeleteFunc(slices.Clone(mix), func(r string) bool { return r == noPreVotes || r == ours })
 }
 
-// required returns the cells that the matrix must cover.
+// required returns the coverage table entries (a scenario and two libraries) that must pass.
 func required(releases []string, short bool) []cell {
 	var cells []cell
 	forth := func(scenario string) {
@@ -117,10 +118,10 @@ func required(releases []string, short bool) []cell {
 
 // matrix holds the settings of a run of the matrix.
 type matrix struct {
-	releases  []string // the releases of hashicorp/raft that go through all other scenarios
-	earlier   []string // the libraries from which an upgrade must lead to one cluster ID
-	restorers []string // the libraries with which restores are mixed
-	unguarded []string // the libraries beside which states are compared, and a version is required
+	releases  []string // the hashicorp/raft releases for all scenarios except those of the next three fields
+	earlier   []string // the libraries to upgrade from, in the cluster ID scenarios
+	restorers []string // the libraries to mix with this one, in the Restore scenarios
+	unguarded []string // the libraries to mix with this one, in the CompareStates and RequireVersion scenarios
 	short     bool     // skips the protocol versions and the mixes of three libraries
 	parallel  int      // how many clusters run at a time
 	options            // shared by all clusters; out receives the output of all of them

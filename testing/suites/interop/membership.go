@@ -58,7 +58,7 @@ func (n *nemesis) changeOnce(ctx context.Context, p *process, ch change) error {
 	return fmt.Errorf("%s of %s: %s\n%s", ch.op, p.id, last.Error, n.c.describe())
 }
 
-// suffrage returns p's suffrage in the configuration of lead, or "" if p is no member.
+// suffrage returns p's suffrage in the configuration of the server lead, or "" if p is not a member.
 func (n *nemesis) suffrage(lead, p *process) string {
 	s, _ := n.c.last(lead)
 	for _, srv := range s.Servers {
@@ -96,8 +96,7 @@ func (n *nemesis) join(ctx context.Context, old *process, changes ...change) err
 	return n.whole(ctx)
 }
 
-// removeLeader has the leader p remove itself, and the next leader add it again. It returns
-// the next leader.
+// removeLeader makes the leader p remove itself, and then makes the next leader add p again. It returns the next leader.
 func (n *nemesis) removeLeader(ctx context.Context, p *process) (*process, error) {
 	if err := n.change(ctx, p, remove); err != nil {
 		return nil, err

@@ -60,9 +60,9 @@ func (n *nemesis) leader(ctx context.Context, not *process) (*process, error) {
 	return lead, err
 }
 
-// whole waits until the cluster is healthy: every server runs, follows one leader, and has
-// applied as much as that leader had when it was first seen. If a hashicorp/raft leader is
-// stuck, whole calls cure and waits again.
+// whole waits until the cluster is healthy: every server runs, follows one leader, and has applied as many
+// commands as the leader had at the start of the wait. If a hashicorp/raft leader has stopped replicating, whole
+// restarts that leader and waits again.
 func (n *nemesis) whole(ctx context.Context) error {
 	var goal int
 	var stall stall

@@ -31,11 +31,11 @@ type process struct {
 	lib   library
 	wrote library  // the library that last ran on the data
 	extra []string // additional flags for this server
-	base  string   // URL of the control interface of the latest run
+	base  string   // URL of the control interface of the latest process
 }
 
-// startTimeout bounds the time until a started node answers: it opens its store,
-// restores a snapshot, and the machine may be busy.
+// startTimeout bounds the time until a started node answers. It is long because the node must open its store and
+// restore a snapshot, and the machine may be busy.
 const startTimeout = 60 * time.Second
 
 // start runs the process and returns when it answers.
@@ -66,7 +66,7 @@ func (p *process) start() error {
 	return nil
 }
 
-// args are the flags that every run has.
+// args returns the flags that the server gets at every start.
 func (p *process) args() []string {
 	return append([]string{"-id", p.id, "-raft", p.addr, "-dir", filepath.Join(p.dir, "data")}, p.extra...)
 }
@@ -77,8 +77,7 @@ type forced struct {
 	Address string `json:"address"`
 }
 
-// recover lets a library's RecoverCluster write a configuration to the data of p,
-// which is down.
+// recover writes a new configuration to the data directory of p, using RecoverCluster of the library lib. p must be down.
 func (p *process) recover(ctx context.Context, lib library, servers []forced) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -98,8 +97,7 @@ func (p *process) recover(ctx context.Context, lib library, servers []forced) er
 	return nil
 }
 
-// stop ends the process as its operator would: it shuts Raft down and closes its
-// store.
+// stop sends SIGTERM, as an operator would. The node then shuts Raft down and closes its store.
 func (p *process) stop() error { return p.Stop(syscall.SIGTERM, 0) }
 
 // library returns the library that the process runs, or ran last.

@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
 
-// This file builds the current node program with an earlier release of this library, taken
-// from the git history. Any cluster can name such a library in its mix.
+// This file builds the current node program with an earlier release of this library, taken from the git history.
+// Any test cluster can include servers that run such a release.
 
 // releasePrefix, followed by a commit hash, names an earlier release.
 const releasePrefix = "release-"
@@ -24,7 +24,7 @@ const releasePrefix = "release-"
 // ownReleases are the earlier releases of this library, the newest first.
 var ownReleases = []string{releasePrefix + "bfce0d3", releasePrefix + "55ead08", releasePrefix + "3b0332f"}
 
-// git runs a command in the repository whose peers/ is at the given path, and returns the output.
+// git runs a git command in the repository that contains the directory peers, and returns the output.
 func git(ctx context.Context, peers string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "git", args...)
 	cmd.Dir = filepath.Join(peers, "..", "..", "..", "..")
@@ -37,7 +37,7 @@ func git(ctx context.Context, peers string, args ...string) ([]byte, error) {
 	return out, nil
 }
 
-// checkRelease returns an error if the repository's history lacks a release, as that of a shallow clone does.
+// checkRelease returns an error if the git history lacks the release's commit, for example in a shallow clone.
 func checkRelease(ctx context.Context, peers, name string) error {
 	commit := strings.TrimPrefix(name, releasePrefix)
 	if _, err := git(ctx, peers, "cat-file", "-e", commit+"^{commit}"); err != nil {
@@ -46,8 +46,8 @@ func checkRelease(ctx context.Context, peers, name string) error {
 	return nil
 }
 
-// releaseSource returns a directory with the files of a commit. The directory is in the user's cache, because Go's build
-// cache serves only sources that stay at one path.
+// releaseSource returns a directory with the files of a commit. The directory is in the user's cache directory,
+// because Go's build cache only helps if the sources keep the same path between builds.
 func releaseSource(ctx context.Context, peers, commit string) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -76,14 +76,15 @@ func releaseSource(ctx context.Context, peers, commit string) (string, error) {
 	if err := os.CopyFS(partial, files); err != nil {
 		return "", err
 	}
-	if err := os.Rename(partial, dir); err != nil && !errors.Is(err, fs.ErrExist) { // another cluster may have been faster
+	if err := os.Rename(partial, dir); err != nil && !errors.Is(err, fs.ErrExist) { // a parallel build may have created dir
 		return "", err
 	}
 	return dir, nil
 }
 
-// releaseFlags returns the flags of go build that turn peers/ours into the node of a release: the library and main.go are
-// the release's, and package node is today's. The flags name files that are written to dir.
+// releaseFlags returns the go build flags that build peers/ours with an earlier release. The library and main.go
+// then come from that release, and package node from the current code. The flags refer to files that are written
+// to dir.
 func releaseFlags(ctx context.Context, peers, commit, dir string) ([]string, error) {
 	source, err := releaseSource(ctx, peers, commit)
 	if err != nil {

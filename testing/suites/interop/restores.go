@@ -11,19 +11,19 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// This file has the scenarios in which restores succeed or lose their leader, in a cluster of
-// five that mixes this library with another one. Each scenario must end with equal states on
-// all servers of this library.
+// This file has the scenarios in which Restore succeeds, or in which the leader is lost during Restore. They run
+// in a cluster of five that mixes this library with another one. Each scenario must end with equal states on all
+// servers of this library.
 //
 // A restored state is the leader's own state plus one command, the mark. The checks therefore
 // treat a restore as a write: an acknowledged restore is on every server, and any other is on
 // all servers or on none.
 
-// mishap describes how a restore loses its leader.
+// mishap describes how the leader is lost during a Restore.
 type mishap struct {
 	name     string
 	isKilled bool // the leader is killed; otherwise it is only cut off
-	isShared bool // one follower, of the other library, gets the state
+	isShared bool // one follower, which runs the other library, gets the restored state
 	prevails bool // that follower is elected; otherwise it is cut off with the leader, and the restore is lost
 }
 
@@ -37,7 +37,7 @@ var mishaps = []mishap{
 	{name: "Restore on two of five, follower elected", isKilled: true, isShared: true, prevails: true},
 }
 
-// restoreJobs returns the clusters that cover the cells of restoreCells.
+// restoreJobs returns the clusters to run so that every coverage table entry from restoreCells is tested.
 func restoreJobs(others []string) []job {
 	var all []job
 	for _, name := range others {
@@ -48,7 +48,7 @@ func restoreJobs(others []string) []job {
 	return all
 }
 
-// restoreCells returns the coverage cells for restores in mixes with the given libraries.
+// restoreCells returns the coverage table entries for Restore in clusters that include one of the given libraries.
 func restoreCells(others []string) []cell {
 	var cells []cell
 	for _, name := range others {
@@ -61,8 +61,8 @@ func restoreCells(others []string) []cell {
 	return cells
 }
 
-// restores returns the steps in which a leader of each library restores. After a lost restore,
-// the next leader's library is chosen at random, or with everyHeir each library is tried.
+// restores returns the steps in which a leader of each library calls Restore. If the leader is lost during the
+// call, the next leader's library is chosen at random. With the option everyHeir, each library is tried instead.
 func restores(s *session) []step {
 	var steps []step
 	for _, pair := range s.pairs() {
@@ -86,7 +86,7 @@ func restores(s *session) []step {
 	return steps
 }
 
-// restoreWell lets p restore, and reports whether that was acknowledged.
+// restoreWell calls Restore on p without any fault, and reports whether the call succeeded.
 func (n *nemesis) restoreWell(ctx context.Context, p, _ *process) (bool, error) {
 	n.writers.pause()
 	defer n.writers.resume()
@@ -105,8 +105,8 @@ func (n *nemesis) prepareRestore(ctx context.Context, p *process) error {
 	return n.converge(ctx)
 }
 
-// followedBy returns the scenario for the mishap m. In it, a server of the library next is the
-// leader when the servers with the restored state return.
+// followedBy returns the scenario in which the leader is lost during a Restore, in the way that m describes. When
+// the servers with the restored state return, the leader is a server that runs the library next.
 func (m mishap) followedBy(next library) play {
 	return func(n *nemesis, ctx context.Context, p, q *process) (bool, error) {
 		all, few := n.c.members(), []*process{p}
@@ -139,8 +139,8 @@ func (m mishap) followedBy(next library) play {
 	}
 }
 
-// restoreAmong cuts the servers in few off from the rest, and has the first of them restore.
-// It reports whether all servers in few got the restored state.
+// restoreAmong cuts the servers in few off from the rest, and calls Restore on few[0]. It reports whether all
+// servers in few got the restored state.
 func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*process) (isMeant bool, err error) {
 	n.writers.pause()
 	defer n.writers.resume()
@@ -186,8 +186,8 @@ func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*
 	return isMeant, err
 }
 
-// goOnWithout commits further commands under a leader of the library next, without the servers
-// that the mishap m has killed or cut off.
+// goOnWithout commits further commands without the servers that were killed or cut off during the Restore. The
+// leader is a server that runs the library next.
 func (n *nemesis) goOnWithout(ctx context.Context, m mishap, few []*process, next library) error {
 	rest := except(n.c.members(), few...)
 	heir := rest[slices.IndexFunc(rest, func(r *process) bool { return r.library() == next })]
@@ -205,8 +205,8 @@ func (n *nemesis) goOnWithout(ctx context.Context, m mishap, few []*process, nex
 	return n.follow(ctx, heir)
 }
 
-// settleRestore waits until all servers of this library have the leader's state, and reports
-// whether that state contains the mark.
+// settleRestore waits until all servers of this library have the leader's state. It reports whether that state
+// contains the command mark, which means that the restore took effect.
 //
 // The other libraries treat a restore as committed at once. If the restore is lost,
 // settleRestore therefore replaces the servers in few that run those libraries.

@@ -20,25 +20,25 @@ import (
 type options struct {
 	peers     string        // the directory that has the main packages of the nodes
 	mix       []string      // the library of each server
-	others    []string      // further libraries that the story needs
+	others    []string      // further libraries that servers switch to during the run
 	story     story         // the fixed steps that run first
 	duration  time.Duration // random actions follow the story until this much time has passed
 	byAddr    bool          // server IDs are addresses, and the protocol version is 2
 	cuttable  bool          // servers can be cut off from each other
-	everyHeir bool          // each lost restore runs once for each library of the next leader
+	everyHeir bool          // if a leader is lost during Restore, repeat the scenario with each library as the next leader
 	noPreVote []string      // libraries whose servers don't ask for pre-votes
 	ourFlags  []string      // further flags for the servers of this repository's library
 	seed      uint64
 	clients   int
 	pace      time.Duration // the average pause between two commands of a client
-	dir       string        // for data and logs; empty: a temporary one
+	dir       string        // the directory for data and logs; if empty, a temporary one is used
 	keep      bool          // keep dir after success
 	race      bool          // build nodes of this library with the race detector
 	covered   *coverage     // counts the scenarios that pass
 	out       io.Writer
 }
 
-// flags returns the flags of a server of a library.
+// flags returns the flags for a server that runs the library lib.
 func (o options) flags(lib string) []string {
 	var flags []string
 	if o.byAddr {
@@ -145,7 +145,7 @@ func (s *session) run(ctx context.Context) error {
 	return err
 }
 
-// tell runs the story's steps and then random actions, with checks in between and at the end.
+// tell runs the fixed steps in options.story and then random actions, with checks in between and at the end.
 func (s *session) tell(ctx context.Context) error {
 	if err := s.nemesis.whole(ctx); err != nil {
 		return err

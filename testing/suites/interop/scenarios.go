@@ -7,10 +7,9 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// scenario is an interaction that must work between servers of two libraries. In run, p leads
-// or acts, and q is affected. run reports whether the intended interaction took place; it may
-// not, for example if another server wins an election, and is then retried. Either way the
-// cluster is healthy afterwards.
+// scenario is an interaction that must work between servers of two libraries. In the function run, p leads or
+// acts, and q is affected. run reports whether the intended interaction took place. If not, for example because
+// another server won an election, the scenario is retried. Either way the cluster is healthy afterwards.
 type scenario struct {
 	name string
 	run  play
@@ -103,7 +102,7 @@ var (
 	directly = []string{"-prevote=false"} // the server campaigns without a pre-vote
 )
 
-// directed are the scenarios for any two servers of different libraries.
+// directed lists the scenarios that can run between any two servers of different libraries.
 var directed = []scenario{
 	{"replication", led(follows)},
 	{"snapshot", caughtUp(installs)},
@@ -172,8 +171,8 @@ var protocols = struct{ both2, lead2, lead3 scenario }{
 	scenario{"protocol 3 leads 2", caughtUp(protocol)},
 }
 
-// protocol uses the features of protocol version 2 on q: it removes q, adds it again, and lets
-// it catch up by a snapshot.
+// protocol exercises membership changes and snapshots, for the scenarios that mix protocol versions. It removes q,
+// adds q again, and lets q catch up by a snapshot.
 func protocol(n *nemesis, ctx context.Context, _, q *process) (bool, error) {
 	if err := n.change(ctx, q, remove, addVoter); err != nil {
 		return false, err
@@ -181,7 +180,7 @@ func protocol(n *nemesis, ctx context.Context, _, q *process) (bool, error) {
 	return n.lag(ctx, q)
 }
 
-// attempts is how often a scenario is tried until the intended interaction takes place.
+// attempts is the maximum number of times that a scenario is tried until the intended interaction takes place.
 const attempts = 6
 
 // show returns a step that repeats a scenario between servers of two libraries until the

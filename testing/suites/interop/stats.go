@@ -23,7 +23,7 @@ type stats struct {
 	kills     int
 	dead      int // stale entries that a server kept below its snapshot
 	verified  int // leaders confirmed by VerifyLeader
-	stale     int // stale confirmations among those, by hashicorp/raft
+	stale     int // how many of those confirmations hashicorp/raft gave in an outdated term
 	wedged    int // hashicorp/raft leaders that stopped replicating
 	fallen    int // how often a running hashicorp/raft server's term decreased
 	passed    int // acknowledged commands that a follower forwarded to the leader

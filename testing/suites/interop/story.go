@@ -9,8 +9,7 @@ import (
 // and leaves the cluster healthy.
 type story func(*session) []step
 
-// tour runs every scenario for every pair of libraries, in both directions. At the end it
-// kills all servers at once.
+// tour runs every scenario for every ordered pair of libraries. At the end it kills all servers at once.
 func tour(s *session) []step {
 	var steps []step
 	for _, pair := range s.pairs() {
@@ -63,7 +62,7 @@ func (s *session) scenarios(between pair) []scenario {
 	}
 }
 
-// random picks a random step for the time after the story.
+// random picks a random step, for the part of the run that follows the fixed steps.
 func (s *session) random() step {
 	n := s.nemesis
 	pairs := s.pairs()
@@ -79,15 +78,15 @@ func (s *session) random() step {
 	}}
 }
 
-// These scenarios each consist of a whole story.
+// These names in the coverage table stand for a whole sequence of steps rather than for a single action.
 const (
 	rollingUpgrade   = "rolling upgrade"
 	rollingDowngrade = "rolling downgrade"
 )
 
-// upgrade returns the story of a rolling upgrade to the named library and a rolling downgrade.
-// The upgrade kills each server, and the downgrade stops it cleanly. Each server leads once
-// with its new library. After each round no write may be lost, and all servers must agree.
+// upgrade returns the steps of a rolling upgrade to the named library and a rolling downgrade. The upgrade kills
+// each server, and the downgrade stops each server cleanly. Each server leads once with its new library. After the
+// upgrade and after the downgrade no write may be lost, and all servers must agree.
 func upgrade(name string) story {
 	return func(s *session) []step {
 		n, to, from := s.nemesis, s.libs[name], s.libs[s.o.mix[0]]
@@ -117,8 +116,8 @@ func upgrade(name string) story {
 	}
 }
 
-// mixProtocols is the story of a cluster that starts with protocol version 2. First the
-// servers of one library use version 3, and then those of the other.
+// mixProtocols returns the steps for a cluster that starts with protocol version 2. First the servers of one
+// library switch to version 3, and then the servers of the other library do.
 func mixProtocols(s *session) []step {
 	n, libs := s.nemesis, s.pairs()[0]
 	a, b := libs.from, libs.to

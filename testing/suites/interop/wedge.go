@@ -10,11 +10,10 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// A hashicorp/raft leader can stop replicating to a server for good (hazard L4). After one
-// failed answer, later answers are not taken from the pipeline, so the sending goroutine
-// blocks for ever. Heartbeats continue, so no election happens. The run tolerates a leader
-// whose stacks show this state. Any other leader that stops replicating fails the run,
-// whatever its library.
+// A hashicorp/raft leader can stop replicating to a server for good (hazard L4 in ../safety/README.md). After one
+// failed answer, later answers are not taken from the pipeline, so the sending goroutine blocks for ever.
+// Heartbeats continue, so no election happens. The run tolerates a leader whose goroutine stacks show this bug.
+// Any other leader that stops replicating fails the run, whatever its library.
 
 // stallPatience is how long a follower that hears its leader may go without entries. It
 // exceeds hashicorp/raft's longest backoff.

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// attack is hostile traffic that a stranger sends to a cluster. An attack is limited in time
-// and size, and is over when run returns.
+// attack is hostile traffic that a simulated attacker, the stranger, sends to a cluster. An attack is limited in
+// time and size, and is over when run returns.
 type attack struct {
 	name string
 	run  func(*stranger, context.Context) error
@@ -27,8 +27,8 @@ func attacks() []attack {
 		attack{"several at a time", (*stranger).mix})
 }
 
-// attacksInGroups returns the same attacks, combined into groups that run at once, to save
-// time.
+// attacksInGroups returns the same attacks as the function attacks, but combined into groups to save time. The
+// attacks of a group run concurrently.
 func attacksInGroups() (groups []attack) {
 	const size = 5
 	for some := range slices.Chunk(mixable(), size) {
@@ -73,7 +73,7 @@ func mixable() []attack {
 	}
 }
 
-// A role selects the identity that a stranger claims in its requests.
+// A role selects the server ID and address that the attacker claims in its requests.
 type role func(scene) identity
 
 func asNobody(scene) identity       { return nobody }
@@ -87,7 +87,7 @@ func (now scene) victim() *node { return now.followers[len(now.followers)-1] }
 // stepUp is the amount by which an attack raises a term that is already very high.
 const stepUp = 1 << 32
 
-// highTerm sends one message whose term no cluster reaches by elections.
+// highTerm returns an attack that sends one message with a term higher than any cluster reaches by elections.
 func highTerm(from role, message func(identity, uint64) []byte) func(*stranger, context.Context) error {
 	return func(s *stranger, ctx context.Context) error {
 		now, err := s.scene(ctx)
@@ -169,8 +169,7 @@ func timeoutNowFrom(roles ...role) func(*stranger, context.Context) error {
 	}
 }
 
-// contradictHistory tells the followers, in the leader's name, that entries which they
-// know to be committed are of another term.
+// contradictHistory poses as the leader, and sends the followers a wrong term for entries that they know to be committed.
 func (s *stranger) contradictHistory(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -202,8 +201,8 @@ func (s *stranger) replaceHistory(ctx context.Context) error {
 	return nil
 }
 
-// snapshotHeader returns an InstallSnapshot request in the leader's name, for an index beyond
-// every node's log.
+// snapshotHeader returns an InstallSnapshot request that claims to come from the leader, for an index beyond every
+// node's log.
 func (now scene) snapshotHeader(size int64, more ...fields) []byte {
 	var servers []fields
 	for _, n := range append([]*node{now.lead}, now.followers...) {
@@ -213,9 +212,8 @@ func (now scene) snapshotHeader(size int64, more ...fields) []byte {
 		"LastLogIndex": now.Last + 1<<20, "Configuration": pack(fields{"Servers": servers}), "ConfigurationIndex": 1, "Size": size}}, more...)...)
 }
 
-// sendGarbageSnapshots sends several invalid snapshots to each follower that has a good one. A
-// refused snapshot must not displace the good one, which the node needs to roll back after the
-// next refusal.
+// sendGarbageSnapshots sends several invalid snapshots to each follower that has a valid snapshot. A refused
+// snapshot must not displace the valid one, because the node restores the valid one after each refusal.
 func (s *stranger) sendGarbageSnapshots(ctx context.Context) error {
 	err := s.c.await(ctx, "all have a snapshot", func() bool {
 		return !slices.ContainsFunc(s.c.nodes, func(n *node) bool {
@@ -285,8 +283,8 @@ func (s *stranger) sendHugeNames(ctx context.Context) error {
 	return nil
 }
 
-// forgeLogLines sends names that contain line breaks, and checks that they do not create lines
-// of their own in the followers' logs.
+// forgeLogLines sends server names that contain line breaks, and checks that the names do not create lines of
+// their own in the followers' log output.
 func (s *stranger) forgeLogLines(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {

@@ -89,8 +89,7 @@ func (c *clients) run(ctx context.Context, client int, rng *rand.Rand) {
 	}
 }
 
-// size draws the size of a value. Most are small; some are larger than a network
-// buffer.
+// size returns a random size for a value. Most sizes are small; some are larger than a network buffer.
 func size(rng *rand.Rand) int {
 	if rng.IntN(100) == 0 {
 		return rng.IntN(100 << 10)
@@ -117,7 +116,7 @@ func body(value string) string {
 	return value + "\n" + strings.Repeat("x", n)
 }
 
-// unbody is the inverse of body.
+// unbody extracts the value from an HTTP body that the function body has built.
 func unbody(b string) (value string, ok bool) {
 	value, _, _ = strings.Cut(b, "\n")
 	return value, b == body(value)
@@ -235,9 +234,9 @@ func (c *clients) snapshot() (history []op, wrong error) {
 	return c.history[:len(c.history):len(c.history)], c.wrong.Err()
 }
 
-// keys are the keys in use. A key is retired after maxTaken operations, or after maxUnknown
-// deletions of unknown outcome, because the linearizability search slows down with the number
-// of overlapping operations. The zero value is ready to use.
+// keys holds the keys that the clients currently use. A key is replaced by a new one after maxTaken operations, or
+// after maxUnknown deletions of unknown outcome, because the linearizability search slows down with the number of
+// overlapping operations. The zero value is ready to use.
 type keys struct {
 	mu    sync.Mutex
 	inUse [slots]keyUse

@@ -24,7 +24,7 @@ type cluster struct {
 	http  *http.Client
 
 	authority *certs.Authority // signs the nodes' certificates; nil without TLS
-	disguises []disguise       // the ways in which strangers connect to the nodes
+	disguises []disguise       // the TLS settings with which attackers connect to the nodes
 
 	mu       sync.Mutex
 	leaders  leaders
@@ -96,8 +96,8 @@ func (c *cluster) secure(dir string) (err error) {
 	return err
 }
 
-// close ends all processes and proxies. After a failure it first saves the data of a node's
-// own file system, which would otherwise vanish.
+// close ends all processes and proxies. After a failed run it first saves the data of any node that uses a tmpfs,
+// because that data would otherwise vanish.
 func (c *cluster) close(failed bool) (err error) {
 	for _, n := range c.nodes {
 		err = errors.Join(err, n.Kill())
@@ -209,7 +209,7 @@ func (c *cluster) newest() (index uint64) {
 	return index
 }
 
-// await waits until cond holds, with the constant recovery as its timeout.
+// await waits until cond holds, for at most the duration in the constant recovery.
 func (c *cluster) await(ctx context.Context, what string, cond func() bool) error {
 	return c.Await(ctx, recovery, what, cond)
 }

@@ -8,8 +8,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/certs"
 )
 
-// disguise is a way for a stranger to connect: with or without TLS, and with which
-// certificate.
+// disguise is a way for the simulated attacker (the stranger) to connect: with or without TLS, and with which certificate.
 type disguise struct {
 	tls *tls.Config // nil for a plain connection
 	// proven is the name in the stranger's certificate, if the nodes trust that certificate.
@@ -42,9 +41,9 @@ func newDisguises(nodes []string, authority *certs.Authority) ([]disguise, error
 	return []disguise{{}, {tls: speak()}, {tls: speak(forged)}, {tls: speak(good), proven: outsider.id}}, nil
 }
 
-// mayAsk reports whether a node with TLS may obey a request that comes in this disguise. It
-// may only if the certificate is trusted, and the request names no sender or the certificate's
-// owner.
+// mayAsk reports whether a node with TLS may obey a request that arrives on a connection with these TLS settings.
+// The node may do so only if it trusts the certificate, and the request names either no sender or the
+// certificate's owner.
 func (d disguise) mayAsk(request []byte) bool {
 	if d.proven == "" {
 		return false

@@ -25,9 +25,9 @@ const (
 	firstExtraFile = 3
 )
 
-// newTmpfs creates a file system without a mount point. Nodes reach it through an inherited
-// descriptor, and it vanishes when the last such descriptor is closed. It needs permission to
-// mount; see mayLack.
+// newTmpfs creates a file system without a mount point. Nodes reach it through an inherited descriptor, and it
+// vanishes when the last such descriptor is closed. The caller needs permission to mount; mayLack recognizes the
+// error if it has none.
 func newTmpfs(dir string) (disk, error) {
 	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -115,5 +115,5 @@ func limitFileSize(pid int, limit uint64) error {
 	return unix.Prlimit(pid, unix.RLIMIT_FSIZE, &r, nil)
 }
 
-// noLimit undoes limitFileSize.
+// noLimit is the argument to limitFileSize that removes the limit.
 const noLimit uint64 = unix.RLIM_INFINITY

@@ -23,7 +23,7 @@ func (c *clients) serve(ctx context.Context) error {
 	return nil
 }
 
-// insist retries an operation on n until it succeeds, with the constant recovery as its timeout.
+// insist retries an operation on n until it succeeds, for at most the duration in the constant recovery.
 func (c *clients) insist(ctx context.Context, n *node, k kind) error {
 	var last op
 	for deadline := c.now() + recovery; c.now() < deadline && ctx.Err() == nil; child.Sleep(ctx, pauseAfterFailure) {
@@ -38,8 +38,8 @@ func (c *clients) insist(ctx context.Context, n *node, k kind) error {
 	return fmt.Errorf("%s does not serve: %v", n.id, last)
 }
 
-// settle waits until all nodes have applied the whole log and are at the same index, and
-// returns that index. By then their states have been compared. The clients must be paused.
+// settle waits until all nodes have applied the whole log and are at the same index, and returns that index. The
+// status polling has then also compared their state hashes. The clients must be paused.
 func (c *cluster) settle(ctx context.Context) (index uint64, err error) {
 	if err := c.awaitWhole(ctx); err != nil {
 		return 0, err

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
-// The checks in this file are pure functions of the clients' history, so that tests can show
-// each of them failing.
+// The checks in this file are pure functions of the clients' history, so that unit tests can verify that each
+// check detects a violation.
 
 type kind string
 
@@ -156,8 +156,8 @@ func checkFinal(history []op) error {
 	return wrong.Err()
 }
 
-// overwritten reports whether the acknowledged put w may have been replaced by the key's final
-// state. If known is true, the operation source wrote that state. Otherwise a deletion did.
+// overwritten reports whether the acknowledged put w may have been overwritten by the operation that produced the
+// key's final state. If known is true, that operation is the parameter source. Otherwise it is a deletion.
 func overwritten(w, source op, known bool, history []op) bool {
 	if known {
 		return source.Outcome == unknown || source.End >= w.Start

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// did returns a successful operation on the key "k" that lasted from start to end, in
-// milliseconds. index is that of the write that it made or saw.
+// did returns a successful operation on the key "k" that lasted from start to end, in milliseconds. index is the
+// log index of the write that the operation made or read.
 func did(k kind, value string, start, end int, index uint64) op {
 	return op{Client: start, Kind: k, Key: "k", Value: value, Node: "n1", Outcome: done, Index: index,
 		Start: time.Duration(start) * time.Millisecond, End: time.Duration(end) * time.Millisecond}

@@ -85,7 +85,7 @@ func (k *kubernetes) build(source, name string) {
 	must(k.t, err)
 }
 
-// volume returns the directory of a volume. Each pod of the set has its own volume for data.
+// volume returns the directory of a volume. Each pod of the StatefulSet has its own volume for data.
 func (k *kubernetes) volume(pod, name string) string {
 	if name == "data" {
 		name += "-" + pod
@@ -132,7 +132,8 @@ func (k *kubernetes) gone(p *pod) {
 	k.publish()
 }
 
-// publish updates the name server. A headless service has a name for each pod, and any other leads to one ready pod.
+// publish updates the name server. A headless service gets a DNS name for each pod. The name of any other service
+// resolves to one ready pod.
 func (k *kubernetes) publish() {
 	names := map[string]netip.Addr{}
 	for _, s := range k.services {
@@ -180,8 +181,8 @@ func (k *kubernetes) await(what string, holds func() bool) {
 	}
 }
 
-// reconcile starts the missing pods in the order that the set's policy allows, and probes them until all are ready. It
-// calls onReady for a pod before clients can reach it.
+// reconcile starts the missing pods in the order that the StatefulSet's policy allows, and probes them until all
+// are ready. It calls onReady for each pod before clients can reach that pod.
 func (k *kubernetes) reconcile(onReady func(*pod)) {
 	k.t.Helper()
 	k.await("all pods are ready", func() bool {

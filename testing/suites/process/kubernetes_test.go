@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// The manifest of examples/kv founds its cluster, and loses no write through a rollout, a
+// The Kubernetes manifest of examples/kv bootstraps a cluster. That cluster loses no write through a rollout, a
 // drain, the death of all pods and the loss of a volume.
 func TestKubernetes(t *testing.T) {
 	if testing.Short() {

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// lies are well-formed messages in the leader's name. Without TLS the nodes cannot tell them
-// from the leader's own messages, and obey them.
+// lies returns the attacks that send well-formed messages while posing as the leader. Without TLS the nodes cannot
+// tell these messages from the leader's own, and obey them.
 func lies() []attack {
 	return []attack{
 		{"lie: the leader's snapshot", (*stranger).sendOldStateAsNew},

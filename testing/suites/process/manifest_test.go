@@ -23,7 +23,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// This file reads the manifest of examples/kv, and has an API server of Kubernetes validate it.
+// This file reads the manifest of examples/kv, and validates it against a Kubernetes API server.
 
 // object has the fields of the manifest's objects that the tests act on.
 type object struct {
@@ -120,7 +120,7 @@ func readManifest(t *testing.T) map[string][]object {
 	return all
 }
 
-// The API server must accept every object without a warning, also under the strictest standard for pods.
+// The API server must accept every object without a warning, even under the strictest Pod Security Standard.
 func TestManifestIsValid(t *testing.T) {
 	for _, name := range []string{"etcd", "kube-apiserver"} {
 		if _, err := exec.LookPath(name); err != nil {

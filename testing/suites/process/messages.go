@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// This file builds requests of Raft's wire protocol directly, because a stranger sends
-// requests that no server would. A request is a type byte and a MessagePack map, followed by
-// the data if it is a snapshot. A field that the map lacks is decoded as zero.
+// This file builds requests of Raft's wire protocol directly, because the simulated attacker sends requests that
+// no server would send. A request is a type byte and a MessagePack map, followed by the data if it is a snapshot.
+// A field that the map lacks is decoded as zero.
 
 // requestType is the first byte of a request.
 type requestType byte

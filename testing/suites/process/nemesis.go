@@ -106,8 +106,8 @@ func (n *nemesis) killMost(ctx context.Context) error {
 	return each(victims, (*node).start)
 }
 
-// killAll kills all nodes. The leader stays down until the others have elected a new one,
-// which shows that their own disks have every entry that they acknowledged.
+// killAll kills all nodes and restarts them. The old leader stays down until the others have elected a new leader,
+// which tests that the followers' own disks have every entry that they acknowledged.
 func (n *nemesis) killAll(ctx context.Context) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {
@@ -143,7 +143,7 @@ func (n *nemesis) shuffled(nodes []*node) []*node {
 	return nodes
 }
 
-// stopFollower stops a follower until the others have gone on without it.
+// stopFollower suspends a follower's process until the other nodes have made progress without it.
 func (n *nemesis) stopFollower(ctx context.Context) error {
 	return n.onFollower(ctx, func(ctx context.Context, p *node) error {
 		return n.stopped(ctx, p, func() error {
@@ -176,8 +176,8 @@ func (n *nemesis) stopped(ctx context.Context, p *node, wait func() error) error
 	return errors.Join(err, p.Signal(syscall.SIGCONT))
 }
 
-// limits are the file sizes beyond which a node's writes fail. They leave room for nothing,
-// for one of bbolt's two meta pages, and for both.
+// limits are the file sizes beyond which a node's writes fail. With them a node can write nothing, only the first
+// of bbolt's two meta pages, or only both meta pages.
 var limits = []uint64{0, 4 << 10, 8 << 10}
 
 // limitLeader limits the size of the leader's files, so that its writes fail and it must step
@@ -268,7 +268,7 @@ func (n *nemesis) resetAll(ctx context.Context) error {
 type netFault struct {
 	mode  mode
 	where string
-	// deposes is set if the fault makes the other side elect a new leader.
+	// deposes is set if the fault makes the side without the leader elect a new one.
 	deposes bool
 	links   func(net *network, side, rest []int) links
 	side    func(n *nemesis, lead *node) []*node

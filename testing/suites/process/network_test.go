@@ -108,7 +108,7 @@ func (w *wire) wantNoWay(from int) {
 	switch c, err := w.tryDial(from); {
 	case err == nil:
 		wantReset(w.t, c)
-	case !errors.Is(err, syscall.ECONNRESET): // the reset may already fail the dial
+	case !errors.Is(err, syscall.ECONNRESET): // the reset may arrive early enough to make Dial fail
 		w.t.Error(err)
 	}
 }
@@ -142,7 +142,7 @@ func TestReset(t *testing.T) {
 	w.echo("again")
 }
 
-// A connection that has lost data never delivers again, but is not closed either.
+// A connection on which the link has dropped data never delivers data again, but is not closed either.
 func TestSwallow(t *testing.T) {
 	w := newWire(t)
 	w.link.set(swallow)

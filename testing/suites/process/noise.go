@@ -34,8 +34,8 @@ func (s *stranger) replay(ctx context.Context) error {
 	return s.sendRecorded(ctx, func(b []byte, _ *rand.Rand) []byte { return b })
 }
 
-// replayChanged resends recorded requests with some bits flipped. It leaves out requests with
-// entries or a snapshot, because a changed one could be a valid forgery in the leader's name.
+// replayChanged resends recorded requests with some bits flipped. It leaves out requests with entries or a
+// snapshot, because the changed request could still be valid, and followers would accept it as the leader's.
 func (s *stranger) replayChanged(ctx context.Context) error {
 	return s.sendRecorded(ctx, func(b []byte, rng *rand.Rand) []byte {
 		if strings.Contains(string(b), "AppendedAt") || requestType(b[0]) == installSnapshot {
@@ -64,8 +64,8 @@ func (s *stranger) sendRecorded(ctx context.Context, change func([]byte, *rand.R
 	return nil
 }
 
-// sendRandomRequests sends well-formed requests with random values. None is a forgery that
-// nodes would obey, because its entries are at indexes that all nodes know to be committed.
+// sendRandomRequests sends well-formed requests with random values. The requests cannot make nodes store forged
+// entries, because their entries are at indexes that all nodes know to be committed.
 func (s *stranger) sendRandomRequests(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {

@@ -42,7 +42,7 @@ func TestSiege(t *testing.T) {
 		t.Skip("starts processes")
 	}
 	binary := filepath.Join(t.TempDir(), "kv")
-	const race = false // with the race detector, nodes take too long to work off an attack
+	const race = false // with the race detector, nodes take too long to process an attack's traffic
 	if _, err := program.Build(t.Context(), defaultKV, binary, race); err != nil {
 		t.Fatal(err)
 	}

@@ -134,8 +134,8 @@ func (s *session) run(ctx context.Context) error {
 	return err
 }
 
-// story injects the faults in rounds. Each round has every fault once, in an order drawn from
-// the seed, and ends with checks.
+// story injects the faults in rounds. Each round has every fault once, in a random order that depends on the seed,
+// and ends with checks.
 func (s *session) story(ctx context.Context) error {
 	rng := rand.New(rand.NewPCG(s.o.seed, 1<<32))
 	for round := 0; round == 0 || s.c.Now() < s.o.duration; round++ {

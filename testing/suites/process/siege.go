@@ -23,7 +23,7 @@ type front struct {
 	attacks  []attack
 }
 
-// fronts returns the fronts that -attack runs, one after the other.
+// fronts returns the lists of attacks that the flag -attack runs, one list after the other.
 func fronts() []front {
 	return []front{
 		{name: "ports without TLS", attacks: attacks()},
@@ -32,9 +32,9 @@ func fronts() []front {
 	}
 }
 
-// siege is a run of the attacks of one front. The cluster must be back to normal soon after
-// each attack. An attack that succeeds ends its cluster, and the remaining attacks continue on
-// a new one, so that the run reports on all of them.
+// siege is one run through a list of attacks (a front). The cluster must be back to normal soon after each attack.
+// After a successful attack the cluster is discarded, and the remaining attacks continue on a new cluster, so that
+// the run reports on all attacks.
 type siege struct {
 	o        options
 	front    front
@@ -44,8 +44,7 @@ type siege struct {
 	attacks  []*besieger
 }
 
-// besieger is an attack with its measured effects. Each is the worst over all runs, unless
-// noted.
+// besieger is an attack with its measured effects. Unless noted, each field holds the worst value over all runs.
 type besieger struct {
 	attack
 	runs      int
@@ -65,8 +64,8 @@ const (
 	maxMemory = 512 << 20
 )
 
-// standSieges runs every front that has an attack with a selected name. The run's duration is
-// divided among the fronts whose attacks must fail.
+// standSieges runs every list of attacks (front) in which the options select at least one attack. The run's
+// duration is divided among the lists whose attacks must fail.
 func standSieges(ctx context.Context, o options, dir string) error {
 	var sieges []*siege
 	trials := 0
@@ -102,9 +101,9 @@ func standSieges(ctx context.Context, o options, dir string) error {
 	return wrong.Err()
 }
 
-// run tries every attack once, and repeats them until the time is up. A successful attack is
-// an error. On a front with believed set, only a crash or an alarm in a node's log is an
-// error.
+// run tries every attack once, and repeats the attacks until the time is up. A successful attack is an error,
+// unless the field believed allows the attacks to succeed. In that case the only errors are a crash, and a panic
+// or data race in a node's log.
 func (g *siege) run(ctx context.Context) error {
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return err
@@ -127,8 +126,8 @@ func (g *siege) run(ctx context.Context) error {
 	return wrong.Err()
 }
 
-// next returns the attacks for a new cluster: all that have not succeeded if time remains, and
-// otherwise only those not yet tried.
+// next returns the attacks to run against a new cluster. If time remains, these are all attacks that have not
+// succeeded. Otherwise they are only the attacks not yet tried.
 func (g *siege) next() []*besieger {
 	return slices.DeleteFunc(slices.Clone(g.attacks), func(b *besieger) bool {
 		return b.gaveWay != nil || b.runs > 0 && time.Now().After(g.end)
@@ -265,8 +264,8 @@ func failures(history []op) (n int) {
 	return n
 }
 
-// nothingLost checks that all nodes have the same state, and that no acknowledged write is lost.
-// The parameter since is the number of earlier operations in the history that need no new check.
+// nothingLost checks that all nodes have the same state, and that no acknowledged write is lost. It checks only
+// the keys used by the operations from position since in the history onward.
 func (s *session) nothingLost(ctx context.Context, since int) error {
 	s.clients.pause()
 	defer s.clients.resume()

@@ -66,7 +66,7 @@ func (n *node) status(ctx context.Context, client *http.Client) (s status, err e
 type leaders struct {
 	of   map[uint64]string // the leader, by term
 	led  map[string]uint64 // the newest term that a node has led
-	runs map[any]uint64    // the newest term of each run of a node
+	runs map[any]uint64    // the newest term of each node process; a restart makes a new key
 }
 
 // see records the status of a node's process. It checks that each term has one leader, that a

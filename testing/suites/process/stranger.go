@@ -24,7 +24,7 @@ type stranger struct {
 	did *deeds
 }
 
-// deeds counts the connections, bytes and answers of strangers.
+// deeds counts the attackers' connections, the bytes that they sent, and the answers that they got.
 type deeds struct {
 	connections atomic.Int64
 	sent        atomic.Int64 // bytes
@@ -32,11 +32,10 @@ type deeds struct {
 	obeyed      atomic.Int64 // successful answers to requests that TLS should have blocked
 }
 
-// answerTimeout is how long a stranger waits until a node reads, or answers.
+// answerTimeout is how long the attacker waits for a node to read a request or to answer it.
 const answerTimeout = time.Second
 
-// connect opens a connection to the port at which n listens for other nodes. It is closed when
-// ctx ends.
+// connect opens a connection to the port at which n listens for other nodes. The connection is closed when ctx ends.
 func (s *stranger) connect(ctx context.Context, n *node, d disguise) (*line, error) {
 	conn, err := s.dial(ctx, n, n.raft)
 	if err != nil {
@@ -90,7 +89,7 @@ func (c *cluster) checkTarget(n *node, addr string) error {
 	return nil
 }
 
-// line is a stranger's connection, which counts the bytes sent and the answers received.
+// line is an attacker's connection to a node. It counts the bytes sent and the answers received.
 type line struct {
 	net.Conn
 	did      *deeds
@@ -133,8 +132,8 @@ func (l *line) ask(request []byte) error {
 // further answer on it.
 var errTLSOnly = errors.New("the node wants TLS")
 
-// tell sends requests to n, one after the other over one connection until n closes it, in
-// every disguise.
+// tell opens one connection to n with each of the attacker's TLS settings. On each connection it sends the
+// requests one after the other, until n closes the connection.
 func (s *stranger) tell(ctx context.Context, n *node, requests ...[]byte) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -147,14 +146,14 @@ func (s *stranger) tell(ctx context.Context, n *node, requests ...[]byte) {
 }
 
 const (
-	// holdTime is how long a stranger keeps its connections open after sending everything.
+	// holdTime is how long the attacker keeps its connections open after sending everything.
 	holdTime = 500 * time.Millisecond
-	// crowdTimeout limits how long a crowd of connections may take to send.
+	// crowdTimeout limits how long the concurrent connections of one attack may take to send their data.
 	crowdTimeout = 10 * time.Second
 )
 
-// crowd opens size connections, spread over all nodes and disguises, and runs talk on all of
-// them at once. It closes them holdTime after the last has finished.
+// crowd opens size connections, spread over all nodes and all of the attacker's TLS settings, and runs talk on all
+// of them at once. It closes the connections holdTime after the last call of talk has returned.
 func (s *stranger) crowd(ctx context.Context, size int, talk func(*line, *rand.Rand)) {
 	ctx, cancel := context.WithTimeout(ctx, crowdTimeout)
 	defer cancel()
@@ -183,7 +182,7 @@ func (l *line) repeat(b []byte, times int, pause time.Duration) {
 	}
 }
 
-// scene is a stranger's knowledge of a cluster that has a leader.
+// scene is the attacker's knowledge of a cluster that has a leader.
 type scene struct {
 	lead      *node
 	followers []*node

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// Strangers connect only to running nodes of their own cluster, on this host.
+// The simulated attacker connects only to running nodes of the test's own cluster, on this host.
 func TestTargets(t *testing.T) {
 	start := func(n *node) *node {
 		n.LogPath = filepath.Join(t.TempDir(), "log")

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// play runs the scenarios whose ID matches, some at a time, and returns them with their verdicts.
+// play runs the scenarios whose ID matches the pattern only, up to parallel at a time, and returns them with their verdicts.
 func play(ctx context.Context, p suite.Program, only *regexp.Regexp, parallel int) (list []verdict.Scenario, verdicts []verdict.Verdict, err error) {
 	if err := p.List(ctx, &list); err != nil {
 		return nil, nil, err
@@ -28,8 +28,8 @@ func play(ctx context.Context, p suite.Program, only *regexp.Regexp, parallel in
 	return list, verdicts, err
 }
 
-// judge returns the verdict that a scenario's process printed. If there is none, it derives
-// one from how the process ended.
+// judge returns the verdict that a scenario's process printed. If the process printed none, judge derives a
+// verdict from how the process ended.
 func judge(r suite.Result) (v verdict.Verdict) {
 	switch {
 	case r.TimedOut:

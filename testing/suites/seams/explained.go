@@ -16,8 +16,8 @@ const (
 
 var difference = regexp.MustCompile(`(?m)^\| (\w+) \| (.+?) \| (.+) \|$`)
 
-// explanations returns the documented reason for each fact that does not hold with this
-// library, keyed by part and fact.
+// explanations returns the documented reason for each behaviour of hashicorp/raft that this library does not
+// share. The key is the affected component, such as FSM, and the text that describes the behaviour.
 func explanations() (map[[2]string]string, error) {
 	text, err := os.ReadFile(document)
 	if err != nil {

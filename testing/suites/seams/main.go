@@ -43,8 +43,8 @@ func main() {
 	}
 }
 
-// compare runs the histories with both libraries, and returns a row for each fact that
-// applied.
+// compare runs the histories with both libraries, and returns a table row for each expected behaviour that was
+// checked at least once.
 func compare(ctx context.Context, only string, race bool) ([]*row, error) {
 	pattern, err := regexp.Compile(only)
 	if err != nil {

@@ -8,22 +8,21 @@ import (
 	"github.com/hashicorp/raft/testing/suites/seams/histories/finding"
 )
 
-// row is a fact with the histories in which it did not hold, first with hashicorp/raft and
-// then with this library.
+// row is one expected behaviour (a fact), with the histories in which hashicorp/raft violated it and those in
+// which this library did.
 type row struct {
 	part, fact string
 	broken     [2][]breach
 	explained  string // the documented reason why this library differs
 }
 
-// breach is a history in which a fact did not hold, and the event that shows it.
+// breach is a history in which a library violated an expected behaviour, and the event that shows the violation.
 type breach struct{ history, example string }
 
 func (r *row) same(other *row) bool { return r.part == other.part && r.fact == other.fact }
 
-// differences returns the histories in which the fact holds with hashicorp/raft but not with
-// this library. A history that fails with this library always counts, even if it fails with
-// hashicorp/raft too.
+// differences returns the histories in which hashicorp/raft shows the row's behaviour but this library does not. A
+// history that cannot run to its end with this library always counts, even if it fails with hashicorp/raft too.
 func (r *row) differences() []breach {
 	return slices.DeleteFunc(slices.Clone(r.broken[1]), func(here breach) bool {
 		return r.fact != finding.Works(here.history) &&

@@ -28,11 +28,11 @@ const (
 // Timeout bounds one case. It is far above the longest wait of any case.
 const Timeout = 90 * time.Second
 
-// A Program is a suite linked with one library. It prints its cases for -list, and the outcome of one case for
-// -run NAME, both as JSON.
+// A Program is a suite's executable, built with one Raft library. With -list it prints its cases, and with -run
+// NAME it prints the outcome of that case, both as JSON.
 type Program struct{ path string }
 
-// Build compiles the command in the directory source into dir. The working directory must be the suite's own.
+// Build compiles the command in the directory source into dir. The working directory must be the suite's directory.
 func Build(ctx context.Context, dir, source, library string, race bool) (Program, error) {
 	var flags []string
 	if library != Ours {
@@ -84,7 +84,7 @@ func (r Result) Crash() string {
 }
 
 // Run runs the named cases, up to parallel at a time, and returns their results in the same order. An error means
-// that a case could not be run; a process that fails is a result.
+// that a case could not be run. If a case's process fails, its Result reports the failure instead.
 func (p Program) Run(ctx context.Context, names []string, parallel int) ([]Result, error) {
 	results, errs := make([]Result, len(names)), make([]error, len(names))
 	slots := make(chan struct{}, max(parallel, 1))

@@ -80,7 +80,7 @@ func (d *disk) bootstrap(o options) error {
 	return raft.BootstrapCluster(o.conf, d.store, d.store, d.snaps, d.trans, first)
 }
 
-// recover gives the server the configuration in a peers.json.
+// recover runs RecoverCluster with the configuration from a peers.json file.
 func (d *disk) recover(o options) error {
 	forced, err := raft.ReadConfigJSON(o.recovery)
 	if err != nil {

@@ -10,23 +10,23 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// Guards are the calls of a library that can compare states and require a version.
+// Guards gives access to CompareStates and RequireVersion, which only some libraries have.
 type Guards struct {
 	SetVersion     func(*raft.Config, uint64)
 	RequireVersion func(*raft.Raft, context.Context, uint64) error
 	ErrOldVersion  error
 
-	// Compare returns the result of CompareStates, of which it fills in Equal and Missing.
+	// Compare calls CompareStates, and returns a Result in which only Equal and Missing are set.
 	Compare func(*raft.Raft, context.Context) (control.Result, error)
 
-	// Describe returns the required version, and the index of the last comparison.
+	// Describe returns the version that RequireVersion has set, and the log index of the last CompareStates.
 	Describe func(*raft.Raft) (required, compared uint64)
 }
 
-// guardTimeout bounds the calls of Guards.
+// guardTimeout is the timeout of CompareStates and RequireVersion.
 const guardTimeout = 8 * time.Second
 
-// comparableMachine is a machine with a digest.
+// comparableMachine is the state machine with a Digest method, which CompareStates needs.
 type comparableMachine struct{ *machine }
 
 func (m comparableMachine) Digest() (string, func(context.Context) ([]byte, error)) {
@@ -48,7 +48,7 @@ func (n *node) compare(r *http.Request) control.Result {
 	return n.guarded(n.lib.Guards.Compare(n.raft, ctx))
 }
 
-// guarded adds the outcome to the result of a call of Guards.
+// guarded sets the outcome in the result of a CompareStates or RequireVersion call that returned err.
 func (n *node) guarded(res control.Result, err error) control.Result {
 	if err == nil {
 		res.Outcome = control.Acked

@@ -15,10 +15,10 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// enqueueTimeout bounds how long a call waits to be taken by the leader.
+// enqueueTimeout bounds how long a call waits for the leader to accept it.
 const enqueueTimeout = 3 * time.Second
 
-// handler is the control interface.
+// handler returns the HTTP handler through which the driver controls the node.
 func (n *node) handler() http.Handler {
 	mux := http.NewServeMux()
 	post := func(path string, f func(*http.Request) control.Result) {
@@ -51,7 +51,7 @@ func reply(w http.ResponseWriter, v any) {
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// result waits for a future.
+// result waits for a future, and converts its outcome to a Result.
 func (n *node) result(f raft.Future) control.Result {
 	if err := f.Error(); err != nil {
 		return n.failed(err)
@@ -155,12 +155,12 @@ func (n *node) transfer(r *http.Request) control.Result {
 	return n.result(n.raft.LeadershipTransfer())
 }
 
-// restoreTimeout bounds how long a restore waits to be taken and to be committed.
+// restoreTimeout bounds how long a restore waits to be accepted by the leader and to be committed.
 const restoreTimeout = 8 * time.Second
 
-// restore takes a snapshot and passes it to Restore, as a user would with a backup. A command
-// in the request's body is added to the state. The node cuts its links at the last moment,
-// because a leader without a majority soon steps down.
+// restore takes a snapshot and passes it to Restore, as a user would with a backup. A command in the request's
+// body is added to the state. If the request asks the node to cut itself off from other servers, the node does so
+// just before Restore, because a leader without a majority soon steps down.
 func (n *node) restore(r *http.Request) control.Result {
 	cmd, err := io.ReadAll(r.Body)
 	if err != nil {

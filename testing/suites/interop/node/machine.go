@@ -91,7 +91,7 @@ func (m *machine) applied() []control.Record {
 	return m.records[:len(m.records):len(m.records)]
 }
 
-// describe fills in the part of a status that the machine knows.
+// describe fills in the fields of st that come from the state machine.
 func (m *machine) describe(st *control.Status) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -103,7 +103,7 @@ func (m *machine) describe(st *control.Status) {
 	}
 }
 
-// forgetRestores makes describe count restores from now on.
+// forgetRestores resets the count of restored snapshots that the node's status reports.
 func (m *machine) forgetRestores() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

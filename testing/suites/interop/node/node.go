@@ -160,7 +160,7 @@ func run(lib Library) error {
 	return errors.Join(n.raft.Shutdown().Error(), d.close())
 }
 
-// start starts Raft on what the data directory holds.
+// start starts Raft from the state in the data directory.
 func start(o options, d *disk, lib Library) (*node, error) {
 	if err := d.bootstrap(o); err != nil {
 		return nil, fmt.Errorf("bootstrap: %w", err)

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// disk is the stores of one server. It outlives the server.
+// disk holds the stores of one server. It outlives the server.
 type disk struct {
 	logs   *logStore
 	stable *stableStore
@@ -35,7 +35,7 @@ type operation struct {
 // the operation.
 type hook func(operation) error
 
-// hooked has a hook that can be changed at any time.
+// hooked holds a store's hook function, which can be replaced at any time.
 type hooked struct {
 	mu   sync.Mutex
 	hook hook

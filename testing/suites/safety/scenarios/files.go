@@ -60,7 +60,7 @@ func (s *stage) damage(dir, id string) {
 	s.must(os.WriteFile(name, b, 0o644))
 }
 
-// P3. A transfer to a dead peer must time out soon, even if the snapshot is very large.
+// Hazard P3: A transfer to a dead peer must time out soon, even if the snapshot is very large.
 func stalledReceiver(s *stage) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	s.must(err)
@@ -89,7 +89,7 @@ type endless struct{}
 
 func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
-// P5. The newer of the leader's two snapshots is damaged. The leader must send the older one,
+// Hazard P5: The newer of the leader's two snapshots is damaged. The leader must send the older one,
 // which together with the log gives the follower everything.
 func corruptIsSent(s *stage) {
 	conf := voters("n", "b", "c")
@@ -118,7 +118,7 @@ func corruptIsSent(s *stage) {
 	}
 }
 
-// P5. The newest snapshot is damaged, so entries 11 to 50 are lost. The server must not apply
+// Hazard P5: The newest snapshot is damaged, so entries 11 to 50 are lost. The server must not apply
 // the later entries on top of the older snapshot.
 func corruptIsSkipped(s *stage) {
 	conf := voters("n")
@@ -137,7 +137,7 @@ func corruptIsSkipped(s *stage) {
 	}
 }
 
-// P6. The store must delete the directory of a snapshot that a crash left unfinished.
+// Hazard P6: The store must delete the directory of a snapshot that a crash left unfinished.
 // Otherwise each crash leaks one more.
 func leftovers(s *stage) {
 	conf := voters("n")
@@ -160,8 +160,8 @@ func leftovers(s *stage) {
 	}
 }
 
-// H27. An operator has kept a copy of a snapshot beside it, under another name. Deleting the
-// copy must not delete the original, which the copy's meta.json names.
+// Hazard H27: An operator has kept a copy of a snapshot in the same directory, under another name. The copy's meta.json
+// still has the original's ID. Deleting the copy must not delete the original.
 func foreignName(s *stage) {
 	conf := voters("n")
 	store, dir := s.files()

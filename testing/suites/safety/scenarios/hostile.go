@@ -48,7 +48,7 @@ func rawString(length uint32) []byte { return binary.BigEndian.AppendUint32([]by
 // field encodes a name as the key of a msgpack map.
 func field(name string) []byte { return append([]byte{0xa0 | byte(len(name))}, name...) }
 
-// F6. A message announces 256 MiB for AppendedAt, which is a byte string on the wire, and
+// Hazard F6: A message announces 256 MiB for AppendedAt, which is a byte string on the wire, and
 // sends 20 bytes. The transport must not allocate the announced size.
 func announcedBytes(s *stage) {
 	frame := append([]byte{0, 0x81}, field("Entries")...)
@@ -61,7 +61,7 @@ func announcedBytes(s *stage) {
 	}
 }
 
-// F6. A message announces an array of 2^32-1 entries and sends none. The transport must not
+// Hazard F6: A message announces an array of 2^32-1 entries and sends none. The transport must not
 // allocate that array.
 func announcedEntries(s *stage) {
 	frame := append([]byte{0, 0x81}, field("Entries")...)
@@ -120,7 +120,7 @@ func unknownType(s *stage) {
 	s.unhurt(n, lead)
 }
 
-// F6. A follower must reject entries that are not consecutive, because its log would have a
+// Hazard F6: A follower must reject entries that are not consecutive, because its log would have a
 // gap.
 func gapInRequest(s *stage) {
 	n, lead := s.victim()
@@ -130,7 +130,7 @@ func gapInRequest(s *stage) {
 	s.unhurt(n, lead)
 }
 
-// F6. A request names the largest uint64 as its term. The server's term must not wrap around
+// Hazard F6: A request names the largest uint64 as its term. The server's term must not wrap around
 // to 0 when it next campaigns.
 func largestTerm(s *stage) {
 	n, lead := s.victim()
@@ -145,7 +145,7 @@ func largestTerm(s *stage) {
 	}
 }
 
-// F6. The leader must reject a snapshot from an old term at once, even if its stream stalls.
+// Hazard F6: The leader must reject a snapshot from an old term at once, even if the snapshot's data stream stalls.
 func stalledOldSnapshot(s *stage) {
 	conf := voters("n", "b", "c")
 	n := s.server("n").timeouts(2 * prompt).holds(logOf(conf)...).start()

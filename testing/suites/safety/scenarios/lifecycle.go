@@ -14,7 +14,7 @@ var lifecycle = []scenario{
 	{"A17", "two goroutines wait for the future of a command that fails", sharedFuture},
 }
 
-// L14. Shutdown is called while the FSM is busy with the first command. Every future must
+// Hazard L14: Shutdown is called while the FSM is busy with the first command. Every future must
 // complete, with or without an error.
 func pendingAtShutdown(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...).start()
@@ -34,7 +34,7 @@ func pendingAtShutdown(s *stage) {
 	s.allEnd("Apply", futures)
 }
 
-// L14. Every call after Shutdown must complete. Each is repeated, because a faulty library
+// Hazard L14: Every call after Shutdown must complete. Each is repeated, because a faulty library
 // hangs only by chance.
 func callsAfterShutdown(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
@@ -81,7 +81,7 @@ func (s *stage) allEnd(call string, futures []raft.Future) {
 	}
 }
 
-// A2. The function GetConfiguration only inspects the stores, and must not modify the Config
+// Hazard A2: The function GetConfiguration only inspects the stores, and must not modify the Config
 // that NewRaft gets afterwards.
 func spoiltConfig(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
@@ -93,7 +93,7 @@ func spoiltConfig(s *stage) {
 	}
 }
 
-// A17. Two goroutines wait on the future of a failed command, and both must get the error.
+// Hazard A17: Two goroutines wait on the future of a failed command, and both must get the error.
 func sharedFuture(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")

@@ -22,7 +22,7 @@ var liveness = []scenario{
 	{"A9", "nobody reads the channel of a blocking observer", unreadObserver},
 }
 
-// L1. The leader's disk hangs. One of the two healthy followers must take over and commit
+// Hazard L1: The leader's disk hangs. One of the two healthy followers must take over and commit
 // writes.
 func hungLeader(s *stage) {
 	cluster := s.cluster("a", "b", "c")
@@ -77,7 +77,7 @@ func (s *stage) writes(cluster []*server, not *server, limit time.Duration) bool
 	})
 }
 
-// L2. The server with the full disk has the shortest timeouts, and must not keep winning
+// Hazard L2: The server with the full disk has the shortest timeouts, and must not keep winning
 // elections against the two healthy ones.
 func failingLeader(s *stage) {
 	ids := []raft.ServerID{"a", "b", "c"}
@@ -118,7 +118,7 @@ func failingLeader(s *stage) {
 	}
 }
 
-// L4. Replication must continue after a follower rejects one pipelined request. Both ends use
+// Hazard L4: Replication must continue after a follower rejects one pipelined request. Both ends use
 // a real network transport. The scripted follower accepts slowly, so that the pipeline is full
 // when it rejects.
 func wedgedPipeline(s *stage) {
@@ -191,8 +191,8 @@ func serve(s *stage, t raft.Transport, id raft.ServerID, edit func(*raft.AppendE
 	}
 }
 
-// L5. The leader is deposed while its TimeoutNow to b is unanswered. When it is elected again,
-// it must accept writes.
+// Hazard L5: The leader is deposed while its TimeoutNow to b is unanswered. When the same server is elected again, it
+// must accept writes.
 func interruptedTransfer(s *stage) {
 	n, _, c, transfer := s.transferUnderWay()
 	c.append(n, n.CurrentTerm()+1, 1, 1, 1)
@@ -208,8 +208,7 @@ func interruptedTransfer(s *stage) {
 	}
 }
 
-// L6. Another server than the target b is elected, so the transfer's future must not report
-// success.
+// Hazard L6: A leadership transfer targets b, but another server is elected. The transfer's future must not report success.
 func transferToAnother(s *stage) {
 	n, _, c, transfer := s.transferUnderWay()
 	c.append(n, n.CurrentTerm()+1, 1, 1, 1)
@@ -238,7 +237,7 @@ func (s *stage) transferUnderWay() (n *server, b, c *peer, transfer raft.Future)
 	return n, b, c, transfer
 }
 
-// L12. A single server must accept writes although its NotifyCh is never read.
+// Hazard L12: A single server must accept writes although its NotifyCh is never read.
 func unreadNotify(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
 	n.conf.NotifyCh = make(chan bool)
@@ -247,7 +246,7 @@ func unreadNotify(s *stage) {
 	s.must(s.mustEnd(func() error { return n.Apply([]byte("x"), 0).Error() }, "the server does nothing until NotifyCh is read"))
 }
 
-// L13. A late reader of NotifyCh must get all changes of leadership, in order.
+// Hazard L13: A late reader of NotifyCh must get all changes of leadership, in order.
 func lateNotify(s *stage) {
 	notify := make(chan bool)
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...)
@@ -273,7 +272,7 @@ func lateNotify(s *stage) {
 	}
 }
 
-// A9. A single server must accept writes although the channel of a blocking observer is never
+// Hazard A9: A single server must accept writes although the channel of a blocking observer is never
 // read.
 func unreadObserver(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...).start()
@@ -283,7 +282,7 @@ func unreadObserver(s *stage) {
 	}
 }
 
-// L15. Shutdown must not wait for a peer that never answers. The scenario uses a real network
+// Hazard L15: Shutdown must not wait for a peer that never answers. The scenario uses a real network
 // transport with long timeouts.
 func shutdownWithStalledPeer(s *stage) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// scenario is one hazard to test, with its ID and a line of description. If run returns, the
-// library is safe. Otherwise run ends through one of the stage's verdict methods.
+// scenario is one hazard to test, with its ID and a line of description. If the function run returns, the library
+// is safe. Otherwise run ends by calling a method such as stage.violated or stage.hangs, which does not return.
 type scenario struct {
 	id, line string
 	run      func(*stage)

@@ -15,7 +15,7 @@ var membership = []scenario{
 	{"A1", "GetConfiguration().Index()", configurationIndex},
 }
 
-// L8. A server that was unreachable during its removal must be told of it later. Otherwise it
+// Hazard L8: A server that was unreachable during its removal must be told of it later. Otherwise it
 // campaigns for ever.
 func removedUnaware(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b", "c"))...).start()
@@ -32,7 +32,7 @@ func removedUnaware(s *stage) {
 	}
 }
 
-// L18. A membership change with timeout 0 must fail eventually if the previous change cannot
+// Hazard L18: A membership change with timeout 0 must fail eventually if the previous change cannot
 // be committed. The followers answer heartbeats but accept no entries.
 func endlessChange(s *stage) {
 	n := s.server("n").timeouts(1500 * time.Millisecond).holds(logOf(voters("n", "b", "c"))...).start()
@@ -55,7 +55,7 @@ func endlessChange(s *stage) {
 	}
 }
 
-// L20. A snapshot must succeed even if the last entry is a membership change.
+// Hazard L20: A snapshot must succeed even if the last entry is a membership change.
 func snapshotAfterChange(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...).start()
 	d := s.peer("d")
@@ -71,7 +71,7 @@ func snapshotAfterChange(s *stage) {
 	}
 }
 
-// H4. A leader that is demoted has not been removed, and must not shut down.
+// Hazard H4: A leader that is demoted has not been removed, and must not shut down.
 func demotedLeader(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b := s.peer("b")
@@ -85,7 +85,7 @@ func demotedLeader(s *stage) {
 	}
 }
 
-// A1. GetConfiguration must return the configuration's index, because callers need it for
+// Hazard A1: GetConfiguration must return the configuration's index, because callers need it for
 // prevIndex.
 func configurationIndex(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b"))...).start()

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// exchangeLimit is the timeout of a request. It is longer than any scenario keeps a gate shut.
+// exchangeLimit is the timeout of a request. It is longer than any scenario deliberately blocks a request.
 const exchangeLimit = time.Minute
 
 var errCut = errors.New("the link is cut")
@@ -67,7 +67,7 @@ type endpoint struct {
 	id   raft.ServerID
 	addr raft.ServerAddress
 
-	// script answers instead of a server, on the caller's goroutine.
+	// script, if set, answers the requests in place of a real server. It runs on the sender's goroutine.
 	script func(req any, body io.Reader) (any, error)
 
 	// pipelining makes AppendEntriesPipeline work.

@@ -16,7 +16,7 @@ var reads = []scenario{
 	{"S13", "appends get no answer, heartbeats are answered with a newer term", heartbeatAnswers},
 }
 
-// S4. Answers from non-voters must not confirm a leader that has lost all other voters.
+// Hazard S4: Answers from non-voters must not confirm a leader that has lost all other voters.
 func nonvotersConfirm(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(withNonvoters(voters("n", "b", "c"), "x", "y"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -31,9 +31,8 @@ func nonvotersConfirm(s *stage) {
 	}
 }
 
-// S5. Answers to heartbeats that were sent before VerifyLeader must not confirm it, because
-// the followers may have elected another leader since. Here they answer all later heartbeats
-// with a newer term.
+// Hazard S5: VerifyLeader must not succeed on answers to heartbeats that were sent before the call, because the followers
+// may have elected another leader since. Here the followers answer all later heartbeats with a newer term.
 func oldAnswersConfirm(s *stage) {
 	n := s.server("n").timeouts(time.Second).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -72,9 +71,9 @@ func oldAnswersConfirm(s *stage) {
 	}
 }
 
-// S6. The leader of term 1 acknowledged entry 2. The new leader has that entry, but cannot
-// know that it is committed until an entry of its own term is, which the followers delay.
-// VerifyLeader must not succeed before entry 2 is applied.
+// Hazard S6: The leader of term 1 acknowledged entry 2. The new leader has that entry, but cannot know that it is
+// committed until an entry of the new term is committed too. The followers delay that commit. VerifyLeader must
+// not succeed before entry 2 is applied.
 func readBeforeOwnEntry(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"), command(2, 1, "acknowledged"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -101,7 +100,7 @@ func readBeforeOwnEntry(s *stage) {
 	}
 }
 
-// S12. A pipelined request that fails late must not count as contact with the follower.
+// Hazard S12: A pipelined request that fails late must not count as contact with the follower.
 func failureIsContact(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b"))...)
 	n.end.pipelining = true
@@ -154,7 +153,7 @@ func failureIsContact(s *stage) {
 	}
 }
 
-// S13. A leader must step down if the answers to its heartbeats name a newer term, even though
+// Hazard S13: A leader must step down if the answers to its heartbeats name a newer term, even though
 // its appends get no answer.
 func heartbeatAnswers(s *stage) {
 	n := s.server("n").timeouts(time.Second).holds(logOf(voters("n", "b", "c"))...).start()

@@ -16,7 +16,7 @@ var replication = []scenario{
 	{"F2", "a follower is to get 64 entries of 1 MiB", largeEntries},
 }
 
-// L10. Replication must resume soon after a follower returns. The delay is measured in
+// Hazard L10: Replication must resume soon after a follower returns. The delay is measured in
 // heartbeats that the follower answers before it gets an entry.
 func backoff(s *stage) {
 	n := s.server("n").timeouts(300 * time.Millisecond).holds(logOf(voters("n", "b", "c"))...).start()
@@ -40,7 +40,7 @@ func backoff(s *stage) {
 	}
 }
 
-// L11. Two logs of 1,000 entries share only the first 100. The leader must find the common
+// Hazard L11: Two logs of 1,000 entries share only the first 100. The leader must find the common
 // entry in a few round trips.
 func divergence(s *stage) {
 	const common, last = 100, 1000
@@ -71,7 +71,7 @@ func divergence(s *stage) {
 	}
 }
 
-// D1. The leader should replicate an entry while its own disk is still writing it.
+// Hazard D1: The leader should replicate an entry while its own disk is still writing it.
 func serialDisk(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b := s.peer("b")
@@ -93,7 +93,7 @@ func serialDisk(s *stage) {
 	}
 }
 
-// P1. While the follower receives a snapshot, the leader takes the next one and compacts its
+// Hazard P1: While the follower receives a snapshot, the leader takes the next one and compacts its
 // log. The leader must keep the entries after the first snapshot, so that the follower does
 // not need one snapshot after another.
 func snapshotTurnover(s *stage) {
@@ -151,7 +151,7 @@ func snapshotTurnover(s *stage) {
 	s.violated("each snapshot is followed by the next, the follower never gets to the log")
 }
 
-// F2. The leader must limit the size of a request. A request with all 64 MiB would time out,
+// Hazard F2: The leader must limit the size of a request. A request with all 64 MiB would time out,
 // and be sent again and again.
 func largeEntries(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()

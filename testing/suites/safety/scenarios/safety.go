@@ -20,9 +20,9 @@ var safety = []scenario{
 	{"S20b", "one of two servers has the entry, the leader's disk is busy with it: not committed", commitBeforeDurable},
 }
 
-// S1. The follower's entry 3 is from a deposed leader, and the leader of term 2 has committed
-// a different entry 3. Its first request verifies only entry 2, so the follower must not apply
-// its own entry 3.
+// Hazard S1: The follower's entry 3 is from a deposed leader, and the leader of term 2 has committed a different entry 3.
+// The new leader's first request shows only that the logs match up to entry 2, so the follower must not apply its
+// own entry 3.
 func unverifiedSuffix(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"), command(2, 1, "good"), command(3, 1, "never committed"))...).start()
 	lead := s.peer("lead")
@@ -34,7 +34,7 @@ func unverifiedSuffix(s *stage) {
 	}
 }
 
-// S2. A newly elected leader that hears of a newer term must not append entries in that term.
+// Hazard S2: A newly elected leader that hears of a newer term must not append entries in that term.
 // NotifyCh is not read at first, so that the newer leader's heartbeat arrives while the server
 // is becoming leader.
 func staleLeaderStamps(s *stage) {
@@ -52,8 +52,8 @@ func staleLeaderStamps(s *stage) {
 		}
 	}()
 
-	// The node must not create an entry in the newer term. If it does, it has done so by the
-	// time it answers the next request.
+	// The node must not create an entry in the newer term. A faulty node would have created the entry by the time it
+	// answers this request.
 	c.append(n, newer, 1, 1, 1)
 	ofNewerTerm := func(entry *raft.Log) bool { return entry.Term == newer }
 	for _, entry := range n.disk.logs.entries() {
@@ -66,7 +66,7 @@ func staleLeaderStamps(s *stage) {
 	}
 }
 
-// S15. A follower truncates its log and then fails to store the new entries. It must not
+// Hazard S15: A follower truncates its log and then fails to store the new entries. It must not
 // acknowledge them, and must accept them once its store works again.
 func failedStore(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"), commandsOf(2, 10, 1, "old")...)...).start()
@@ -91,7 +91,7 @@ func failedStore(s *stage) {
 	}
 }
 
-// S16. The server has applied entries 2 to 10, and a leader sends different ones. The server
+// Hazard S16: The server has applied entries 2 to 10, and a leader sends different ones. The server
 // must refuse them and wait for a snapshot, or its FSM would mix both histories.
 func deniedHistory(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"), commandsOf(2, 10, 1, "x")...)...).start()
@@ -108,13 +108,13 @@ func deniedHistory(s *stage) {
 	}
 }
 
-// S18. The future of an entry that was overwritten must not succeed, even if the same server
+// Hazard S18: The future of an entry that was overwritten must not succeed, even if the same server
 // leads when that index is committed.
 func overwrittenEntry(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
 	n.leads(b)
-	n.settled() // entry 2 is the first of the term, 3 the barrier
+	n.settled() // entry 2 is the new leader's no-op, and entry 3 is the barrier
 	b.behave(silent)
 	c.behave(silent)
 	lost := n.Apply([]byte("lost"), 0)
@@ -134,7 +134,7 @@ func overwrittenEntry(s *stage) {
 	}
 }
 
-// S19. A new leader must not append a configuration while the first entry of its term is
+// Hazard S19: A new leader must not append a configuration while the first entry of its term is
 // uncommitted. The followers refuse that entry.
 func changeBeforeOwnEntry(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
@@ -145,7 +145,7 @@ func changeBeforeOwnEntry(s *stage) {
 		}
 		return nil, nil
 	}
-	b.append(n, 2, 1, 1, 1) // commits the current configuration, so that it is not what blocks the change
+	b.append(n, 2, 1, 1, 1) // commits the current configuration, which would otherwise block the change too
 	b.behave(stubborn)
 	c.behave(stubborn)
 	n.leads(b)
@@ -161,7 +161,7 @@ func changeBeforeOwnEntry(s *stage) {
 	s.await("the new configuration once that is committed", changed)
 }
 
-// S20. A follower must not acknowledge an entry before its disk has stored it.
+// Hazard S20: A follower must not acknowledge an entry before its disk has stored it.
 func ackBeforeDurable(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"))...).start()
 	lead := s.peer("lead")
@@ -184,7 +184,7 @@ func ackBeforeDurable(s *stage) {
 	}
 }
 
-// S20. In a cluster of two, the leader must not commit an entry before its own disk has stored
+// Hazard S20: In a cluster of two, the leader must not commit an entry before its own disk has stored
 // it.
 func commitBeforeDurable(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b"))...).start()

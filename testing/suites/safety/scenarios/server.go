@@ -85,15 +85,15 @@ func (n *server) restarted(d *disk) *server {
 	return next
 }
 
-// shown waits until the FSM holds exactly these commands.
+// shown waits until the FSM's state consists of exactly these commands.
 func (n *server) shown(commands ...string) {
 	n.stage.await(fmt.Sprintf("the FSM of %s to hold %q", n.id, commands), func() bool {
 		return same(n.machine.commands(), commands...)
 	})
 }
 
-// leads makes the node the leader of a new term: the peer claims the leadership, and then
-// transfers it to the node.
+// leads makes the node the leader of a new term. The given peer first claims the leadership, and then transfers it
+// to the node.
 func (n *server) leads(by *peer) {
 	by.heartbeat(n, n.CurrentTerm()+1)
 	by.timeoutNow(n)
@@ -263,7 +263,7 @@ func command(index, term uint64, data string) *raft.Log {
 	return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: []byte(data)}
 }
 
-// commandsOf returns the entries first to last, each with a command of its own.
+// commandsOf returns log entries with the indexes first to last, each with a distinct command.
 func commandsOf(first, last, term uint64, name string) (list []*raft.Log) {
 	for i := first; i <= last; i++ {
 		list = append(list, command(i, term, fmt.Sprintf("%s-%d", name, i)))

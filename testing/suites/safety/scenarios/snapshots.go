@@ -20,7 +20,7 @@ var snapshots = []scenario{
 	{"H16", "a snapshot was installed on a blank server and nothing happens afterwards: no snapshots", snapshotLoop},
 }
 
-// S7. A late, older snapshot must not move the FSM or the applied index backward.
+// Hazard S7: A late, older snapshot must not move the FSM or the applied index backward.
 func olderSnapshot(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n").holds(logOf(conf, commandsOf(2, 50, 1, "x")...)...).start()
@@ -36,7 +36,7 @@ func olderSnapshot(s *stage) {
 	}
 }
 
-// S8. After a snapshot the follower must accept the next entry, despite its own conflicting
+// Hazard S8: After a snapshot the follower must accept the next entry, despite its own conflicting
 // entries. Otherwise the leader resends the same snapshot for ever.
 func snapshotBelowStaleTail(s *stage) {
 	conf := voters("n", "lead", "c")
@@ -49,7 +49,7 @@ func snapshotBelowStaleTail(s *stage) {
 	n.shown("good", "next")
 }
 
-// S8. A snapshot replaces a deposed leader's entries. When the server later leads, it must not
+// Hazard S8: A snapshot replaces a deposed leader's entries. When the server later leads, it must not
 // replicate those entries.
 func staleLogReplicated(s *stage) {
 	conf := voters("n", "lead", "behind")
@@ -59,7 +59,7 @@ func staleLogReplicated(s *stage) {
 	lead.sendSnapshot(n, 5, 300, 5, conf, "state")
 	lead.append(n, 5, 300, 5, 301, command(301, 5, "next"))
 
-	// The follower has the same 44 entries, and needs what comes next.
+	// The peer named behind has only the first 44 entries, so the server must bring it up to date.
 	var reached atomic.Bool
 	behind.behave(func(req any) (any, error) {
 		switch req := req.(type) {
@@ -82,7 +82,7 @@ func staleLogReplicated(s *stage) {
 	}
 }
 
-// L16. A server must answer a vote request while the stream of an incoming snapshot is
+// Hazard L16: A server must answer a vote request while the stream of an incoming snapshot is
 // stalled.
 func voteDuringIntake(s *stage) {
 	conf := voters("n", "lead", "c")
@@ -95,7 +95,7 @@ func voteDuringIntake(s *stage) {
 	s.must(s.mustEnd(func() error { return c.asksAsTarget(n, 3, 100, 2) }, "a vote request while a snapshot stands still"))
 }
 
-// L16. A server must answer a vote request while its FSM restores a snapshot.
+// Hazard L16: A server must answer a vote request while its FSM restores a snapshot.
 func voteDuringRestore(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n").holds(logOf(conf)...).start()
@@ -107,16 +107,16 @@ func voteDuringRestore(s *stage) {
 	s.must(s.mustEnd(func() error { return c.asksAsTarget(n, 3, 100, 2) }, "a vote request while the FSM restores"))
 }
 
-// asksAsTarget asks for a vote as the target of a leadership transfer, so the voter does not
-// refuse it for having a leader.
+// asksAsTarget asks for a vote as the target of a leadership transfer, so that the voter does not refuse on the
+// grounds that it still has a leader.
 func (p *peer) asksAsTarget(to *server, term, last, lastTerm uint64) error {
 	req := p.voteRequest(term, last, lastTerm)
 	req.LeadershipTransfer = true
 	return p.RequestVote(to.id, to.addr, req, new(raft.RequestVoteResponse))
 }
 
-// H16. The log ends before the installed snapshot. The server must not mistake that for new
-// entries and take snapshots in a loop.
+// Hazard H16: The log ends before the index of the installed snapshot. The server must not mistake the difference between
+// the two indexes for new entries, and then take snapshots in a loop.
 func snapshotLoop(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n")
@@ -132,8 +132,7 @@ func snapshotLoop(s *stage) {
 	}
 }
 
-// H38. The FSM has failed to restore a snapshot and has lost its state. No entry may be
-// applied to it.
+// Hazard H38: The FSM has failed to restore a snapshot and has lost its state. The server must not apply any entry to that FSM.
 func appliedToBrokenState(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n").holds(logOf(conf, commandsOf(2, 5, 1, "x")...)...).start()

@@ -16,8 +16,8 @@ const (
 	// patience is the timeout for a step that must happen with any library.
 	patience = 20 * time.Second
 
-	// prompt is the timeout for a step that a faulty library never takes. It is far longer
-	// than a correct library needs.
+	// prompt is the timeout for a step that only a correct library takes, so reaching it reveals a bug. It is far
+	// longer than a correct library needs.
 	prompt = 10 * time.Second
 
 	// settle is how long a scenario waits for internal events that it cannot observe. A
@@ -61,15 +61,14 @@ func (s *stage) hangs(format string, args ...any) {
 	s.decide(verdict.Hangs, fmt.Sprintf(format, args...))
 }
 
-// must ends the scenario without a verdict if a step of it fails.
+// must ends the scenario as undecided if err is not nil.
 func (s *stage) must(err error) {
 	if err != nil {
 		s.decide(verdict.Undecided, err.Error())
 	}
 }
 
-// await waits for a condition that the scenario needs, and ends it as undecided after a
-// timeout.
+// await waits for a condition that the scenario needs. After a timeout it ends the scenario as undecided.
 func (s *stage) await(what string, condition func() bool) {
 	if !within(patience, condition) {
 		s.decide(verdict.Undecided, "timed out waiting for "+what)
@@ -86,7 +85,7 @@ func within(limit time.Duration, condition func() bool) bool {
 	return condition()
 }
 
-// ends makes a call, and returns its error and whether it returned within limit.
+// ends runs call. It returns call's error, and whether call returned within limit.
 func ends(limit time.Duration, call func() error) (err error, ended bool) {
 	done := make(chan error, 1)
 	go func() { done <- call() }()

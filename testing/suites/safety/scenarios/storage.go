@@ -32,7 +32,7 @@ func (f shortFSM) ApplyBatch(entries []*raft.Log) []any {
 	return make([]any, len(entries)-1)
 }
 
-// D4. An FSM that returns too few results must fail the future, and not crash the process.
+// Hazard D4: An FSM that returns too few results must fail the future, and not crash the process.
 func shortBatch(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
 	n.fsm = shortFSM{n.machine}
@@ -43,7 +43,7 @@ func shortBatch(s *stage) {
 	}
 }
 
-// D4. A follower's store briefly fails to read committed entries. The follower must apply them
+// Hazard D4: A follower's store briefly fails to read committed entries. The follower must apply them
 // once the store works again.
 func unreadableEntry(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"), commandsOf(2, 20, 1, "x")...)...).start()
@@ -65,7 +65,7 @@ func unreadableEntry(s *stage) {
 	}
 }
 
-// D4. If the FSM fails to restore a user's snapshot, Restore must return an error, and not
+// Hazard D4: If the FSM fails to restore a user's snapshot, Restore must return an error, and not
 // crash the process.
 func failedUserRestore(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...).start()
@@ -80,12 +80,12 @@ func failedUserRestore(s *stage) {
 	}
 }
 
-// forgetful is a log store that keeps nothing, so that only the cache does.
+// forgetful is a log store that discards all entries, so that only the LogCache in front of it uses memory for them.
 type forgetful struct{ raft.LogStore }
 
 func (forgetful) StoreLogs([]*raft.Log) error { return nil }
 
-// D5. A LogCache must limit its size in bytes, and not only in entries.
+// Hazard D5: A LogCache must limit its size in bytes, and not only in entries.
 func cacheOfLargeEntries(s *stage) {
 	cache, err := raft.NewLogCache(512, forgetful{raft.NewInmemStore()})
 	s.must(err)
@@ -110,7 +110,7 @@ func (s *stage) tracking() (*server, *raft.InmemCommitTrackingStore) {
 	return n, store
 }
 
-// D6. With many committed entries to restore, NewRaft must apply all of them and return.
+// Hazard D6: With many committed entries to restore, NewRaft must apply all of them and return.
 func manyCommitted(s *stage) {
 	const last = 9000
 	n, store := s.tracking()
@@ -128,7 +128,7 @@ func manyCommitted(s *stage) {
 	}
 }
 
-// D6. With RestoreCommittedLogs, a server must still find its configuration among the
+// Hazard D6: With RestoreCommittedLogs, a server must still find its configuration among the
 // committed entries.
 func committedConfiguration(s *stage) {
 	n, store := s.tracking()
@@ -140,7 +140,7 @@ func committedConfiguration(s *stage) {
 	}
 }
 
-// D8. A new node must start on a StableStore that wraps its error for a missing key.
+// Hazard D8: A new node must start on a StableStore that wraps its error for a missing key.
 func wrappedNotFound(s *stage) {
 	n := s.server("n")
 	n.disk.stable.missing = fmt.Errorf("key: %w", raft.ErrLogNotFound)
@@ -149,7 +149,7 @@ func wrappedNotFound(s *stage) {
 	}
 }
 
-// D10. With TrailingLogs 0 the log is empty after a snapshot. The server must still restart,
+// Hazard D10: With TrailingLogs 0 the log is empty after a snapshot. The server must still restart,
 // lead, and bring a new follower up to date.
 func noTrailingLogs(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)

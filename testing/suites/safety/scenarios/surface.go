@@ -20,7 +20,7 @@ type name string
 func (name) Network() string  { return "tcp" }
 func (n name) String() string { return string(n) }
 
-// A6. A transport must be able to advertise a host name, because orchestrators assign names
+// Hazard A6: A transport must be able to advertise a host name, because orchestrators assign names
 // rather than fixed addresses.
 func hostName(s *stage) {
 	t, err := raft.NewTCPTransport("127.0.0.1:0", name("localhost:7000"), 3, time.Second, io.Discard)
@@ -32,7 +32,7 @@ func hostName(s *stage) {
 	}
 }
 
-// A6. A request to a restarted server must succeed, although the pooled connection belongs to
+// Hazard A6: A request to a restarted server must succeed, although the pooled connection belongs to
 // the old process.
 func staleConnection(s *stage) {
 	t := s.tcp()
@@ -58,7 +58,7 @@ func staleConnection(s *stage) {
 	}
 }
 
-// A15. InmemTransport must use the heartbeat handler, so that tests behave like production.
+// Hazard A15: InmemTransport must use the heartbeat handler, so that tests behave like production.
 func inmemHeartbeats(s *stage) {
 	addrA, a := raft.NewInmemTransport("a")
 	addrB, b := raft.NewInmemTransport("b")

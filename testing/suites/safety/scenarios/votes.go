@@ -18,7 +18,7 @@ var votes = []scenario{
 	{"L7", "a candidate with a newer log is not in the voter's own, stale configuration", unknownCandidate},
 }
 
-// S3. A slow write of term 5 must not overwrite the newer term 9. The write is blocked until
+// Hazard S3: A slow write of term 5 must not overwrite the newer term 9. The write is blocked until
 // the heartbeat of term 9 is answered, or for a short time if the library makes the heartbeat
 // wait.
 func termGoesBack(s *stage) {
@@ -55,7 +55,7 @@ func termGoesBack(s *stage) {
 	}
 }
 
-// S7b. A voter must check the candidate's log again for a repeated vote request, because the
+// Hazard S7b: A voter must check the candidate's log again for a repeated vote request, because the
 // candidate may have lost entries in between.
 func repeatedVote(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"), commandsOf(2, 10, 1, "x")...)...).start()
@@ -68,7 +68,7 @@ func repeatedVote(s *stage) {
 	}
 }
 
-// S9. c has moved to b's old address, which the configuration does not show yet. A server that
+// Hazard S9: c has moved to b's old address, which the configuration does not show yet. A server that
 // has voted for b must not also vote for c in that term.
 func recycledAddress(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
@@ -83,7 +83,7 @@ func recycledAddress(s *stage) {
 	}
 }
 
-// S10. The node has voted for b in term 4. Its next vote, for c in term 7, takes several
+// Hazard S10: The node has voted for b in term 4. Its next vote, for c in term 7, takes several
 // writes, and the power fails after each of them in turn. After the restart the node must
 // never vote for b in term 7, because b's log is too short.
 func tornVote(s *stage) {
@@ -120,7 +120,7 @@ func tornVote(s *stage) {
 	}
 }
 
-// S14. A non-voter must not campaign or raise its term when it gets TimeoutNow.
+// Hazard S14: A non-voter must not campaign or raise its term when it gets TimeoutNow.
 func nonvoterStands(s *stage) {
 	n := s.server("n").holds(logOf(withNonvoters(voters("b", "c"), "n"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -131,7 +131,7 @@ func nonvoterStands(s *stage) {
 	}
 }
 
-// S14. TimeoutNow carries no term, so a late one from another server must not depose a leader.
+// Hazard S14: TimeoutNow carries no term, so a delayed TimeoutNow from another server must not depose a leader.
 func leaderIsDisturbed(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -145,7 +145,7 @@ func leaderIsDisturbed(s *stage) {
 	}
 }
 
-// S14. A transfer to a non-voter must fail, without sending TimeoutNow.
+// Hazard S14: A transfer to a non-voter must fail, without sending TimeoutNow.
 func transferToNonvoter(s *stage) {
 	n := s.server("n").holds(logOf(withNonvoters(voters("n", "b", "c"), "d"))...).start()
 	b := s.peer("b")
@@ -164,7 +164,7 @@ func transferToNonvoter(s *stage) {
 	}
 }
 
-// L7. d was added by entries that this voter lacks. The voter must still vote for d, which may
+// Hazard L7: d was added by entries that this voter lacks. The voter must still vote for d, which may
 // be the only server that can win.
 func unknownCandidate(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()

@@ -10,8 +10,8 @@ type fact struct {
 	look func(*record, see)
 }
 
-// see is called for each event that a fact concerns, with whether the event agrees with the
-// fact.
+// see is the callback through which a check reports each event that it has examined. holds says whether the event
+// shows the expected behaviour.
 type see func(holds bool, e *event)
 
 var facts = []fact{
@@ -76,8 +76,8 @@ var facts = []fact{
 	{"futures", "a server that is alone leads a HeartbeatTimeout after its start", leadsLate},
 }
 
-// calls returns the recorded calls to one kind of part. If names are given, it returns only
-// the calls with those names.
+// calls returns the recorded calls to one kind of component, such as "FSM" or "LogStore". If names are given, it
+// returns only the calls of those methods.
 func (r *record) calls(kind string, names ...string) (list []*event) {
 	for _, e := range r.events {
 		if e.kind == kind && (len(names) == 0 || slices.Contains(names, e.call)) {
@@ -87,7 +87,7 @@ func (r *record) calls(kind string, names ...string) (list []*event) {
 	return list
 }
 
-// each is like calls, but groups the calls by the individual part that received them.
+// each is like the method calls, but groups the calls by the component instance that received them.
 func (r *record) each(kind string, names ...string) (list [][]*event) {
 	places := map[part]int{}
 	for _, e := range r.calls(kind, names...) {
@@ -101,7 +101,7 @@ func (r *record) each(kind string, names ...string) (list [][]*event) {
 	return list
 }
 
-// over reports whether the call e had returned when the other call began.
+// over reports whether the call e had returned when the call in the parameter before began.
 func (e *event) over(before *event) bool { return e.end > 0 && e.end < before.begin }
 
 func once(kind, call string) func(*record, see) {
@@ -122,8 +122,8 @@ func oneAtATime(kind string, names ...string) func(*record, see) {
 	}
 }
 
-// nothingAfter checks that the named calls to a part have returned before its final call of
-// the method last begins.
+// nothingAfter returns a check that no call of the named methods is running or begins once a component has got its
+// final call of the method in the parameter last.
 func nothingAfter(kind, last string, names ...string) func(*record, see) {
 	return func(r *record, see see) {
 		ends := r.calls(kind, last)
@@ -137,7 +137,7 @@ func nothingAfter(kind, last string, names ...string) func(*record, see) {
 	}
 }
 
-// succeeds checks that the calls were recorded without an error. A part may record an error
+// succeeds returns a check that the named calls were recorded without an error. A component may record an error
 // that it does not return to the library.
 func succeeds(kind string, calls ...string) func(*record, see) {
 	return func(r *record, see see) {

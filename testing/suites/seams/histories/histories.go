@@ -16,8 +16,8 @@ type history struct {
 	tell func(*story)
 }
 
-// Many histories are named after a habit of their services. Most habits are tested with a
-// history in which a new server must get every command, because that exposes damaged data.
+// Many histories are named after an unusual behaviour of their services (see the type habits). Most of these
+// behaviours are tested by adding a new server that must get every command, because that exposes damaged data.
 var histories = []history{
 	{"three servers write", habits{}, threeWrite},
 	{"a server is alone and restarts", habits{}, aloneAgain},
@@ -122,7 +122,7 @@ func joinsByLog(s *story) { join(s, func(*service) {}) }
 
 func joinsBySnapshot(s *story) { join(s, (*service).snapshot) }
 
-// join adds a second server to a cluster of one and makes it the leader, which then brings a
+// join adds a second server to a cluster of one and makes the new server the leader. That leader then brings a
 // third server up to date.
 func join(s *story, before func(*service)) {
 	a := s.cluster("a")[0]

@@ -22,8 +22,8 @@ import (
 // list.
 const incrementMark = "+"
 
-// handOver returns how many commands of the state the next snapshot leaves out, and begins the next increment. The caller
-// holds m.mu.
+// handOver returns how many leading commands the next snapshot omits because earlier snapshots have them. It then
+// counts all current commands as saved. The caller holds m.mu.
 func (m *machine) handOver() (omitted int) {
 	if m.service.incremental {
 		omitted, m.saved = m.saved, len(m.state)
@@ -31,8 +31,8 @@ func (m *machine) handOver() (omitted int) {
 	return omitted
 }
 
-// encode returns the bytes that Persist writes. An increment that leaves nothing out is
-// encoded as a full snapshot.
+// encode returns the bytes that Persist writes. An incremental snapshot that omits no commands is encoded as a
+// full snapshot.
 func (p *picture) encode() ([]byte, error) {
 	data, err := json.Marshal(p.state[p.omitted:])
 	if p.omitted > 0 {
@@ -41,8 +41,8 @@ func (p *picture) encode() ([]byte, error) {
 	return data, err
 }
 
-// complete turns an increment in the sink into a full state, and records whether that equals
-// the FSM's state. The caller holds the disk's lock.
+// complete turns an incremental snapshot in the sink into a full one, and records whether the result equals the
+// FSM's state. The caller holds the disk's lock.
 func (s *sink) complete() {
 	data, isIncrement := bytes.CutPrefix(s.file.state, []byte(incrementMark))
 	if !isIncrement {
@@ -66,13 +66,12 @@ func (s *sink) complete() {
 	e.returns(err)
 }
 
-// newestFirst is the order in which a store of increments lists its snapshots.
+// newestFirst is the order in which a store of incremental snapshots lists them.
 func newestFirst(a, b *snapshotFile) int {
 	return cmp.Or(cmp.Compare(b.meta.Term, a.meta.Term), cmp.Compare(b.meta.Index, a.meta.Index))
 }
 
-// proveSnapshots has each server take one more snapshot and restart from it. All servers must
-// then have all commands.
+// proveSnapshots makes each server take one more snapshot and restart from it. All servers must then have all commands.
 func (s *story) proveSnapshots(all ...*service) {
 	s.write(5, all...)
 	s.agree(all...)
@@ -89,7 +88,8 @@ func (s *story) proveSnapshots(all ...*service) {
 	s.agree(all...)
 }
 
-// proven extends a history with proveSnapshots for the servers that still run at its end.
+// proven returns a history that runs tell, and then checks with proveSnapshots that the servers still running can
+// restart from a new snapshot.
 func proven(tell func(*story)) func(*story) {
 	return func(s *story) {
 		tell(s)

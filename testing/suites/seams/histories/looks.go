@@ -8,10 +8,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the checks of the facts that involve more than one kind of call.
+// This file has the checks of library behaviour that involve more than one kind of call.
 
-// tellsCommitIndex checks that a request's commit index covers every entry that the leader had
-// acknowledged before.
+// tellsCommitIndex checks that the commit index in an AppendEntries request covers every entry that the leader had
+// acknowledged before it sent the request.
 func tellsCommitIndex(r *record, see see) {
 	requests := append(r.calls("Transport", "AppendEntries"), r.calls("AppendPipeline", "AppendEntries")...)
 	for _, e := range requests {
@@ -59,8 +59,8 @@ func sinksEnd(r *record, see see) {
 	}
 }
 
-// opened checks that each opened snapshot gets the named call. The check of Read is skipped
-// after a failed transfer, because neither library reads a snapshot that it cannot send.
+// opened returns a check that the library calls the named method on each snapshot that it opens. For Read, the
+// check is skipped after a failed transfer, because neither library reads a snapshot that it cannot send.
 func opened(and string) func(*record, see) {
 	return func(r *record, see see) {
 		if and == "Read" && slices.ContainsFunc(r.calls("Transport", "InstallSnapshot"), func(e *event) bool { return e.err != nil }) {
@@ -188,8 +188,8 @@ func toldBeforeFirstEntry(r *record, see see) {
 	}
 }
 
-// toldInTime checks that State agrees with each value on a leadership channel. It skips the
-// values that are sent during Shutdown.
+// toldInTime returns a check that Raft.State agrees with each value that NotifyCh or LeaderCh delivers. The check
+// skips the values that are sent during Shutdown.
 func toldInTime(kind string) func(*record, see) {
 	return func(r *record, see see) {
 		stops := r.calls("service", "Shutdown")

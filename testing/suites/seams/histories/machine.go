@@ -54,8 +54,8 @@ func (m *machine) apply(l *raft.Log) {
 	}
 }
 
-// asksRaft makes, from within Apply, calls to the library that do not wait for the FSM. It
-// does so only with the habit asksFromFSM.
+// asksRaft is called from Apply, and calls those methods of Raft that do not wait for the FSM. It does nothing
+// unless the service has asksFromFSM set.
 func (m *machine) asksRaft(l *raft.Log) {
 	r := m.raft.Load()
 	if !m.service.asksFromFSM || r == nil {

@@ -10,14 +10,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the histories in which this library makes calls that hashicorp/raft does not make at that moment.
+// This file has the histories in which this library calls a service's FSM or stores at moments when hashicorp/raft does not.
 
 // await waits until a condition holds.
 func (s *story) await(what string, holds func() bool) {
 	s.soon(what, func() error { return differs(true, holds()) })
 }
 
-// count returns how often the named method was called on the server's parts of the given kind.
+// count returns how often the named method was called on one kind of the server's components, such as "SnapshotStore".
 func (v *service) count(kind, call string) int {
 	r := v.story.record
 	r.mu.Lock()
@@ -39,7 +39,8 @@ func (s *story) warmCluster() []*service {
 	return append([]*service{l}, without(all, l)...)
 }
 
-// snapshotAll has each server take a snapshot, and then apply commands for the next increment.
+// snapshotAll takes a snapshot on each server. It then writes more commands, so that the next incremental snapshot
+// is not empty.
 func (s *story) snapshotAll(all []*service) {
 	for _, v := range all {
 		v.snapshot()
@@ -68,20 +69,20 @@ func overtaken(s *story) {
 	s.overtake(all, all[1], func(*service) {})
 }
 
-// refusedByFollower has a follower's FSM fail once on the leader's snapshot, after it has discarded its state.
+// refusedByFollower makes a follower's FSM discard its state and then fail to restore the leader's snapshot, once.
 func refusedByFollower(s *story) {
 	all := s.warmCluster()
 	s.snapshotAll(all)
 	s.overtake(all, all[1], func(*service) { all[1].machine.refusesOnce.Store(true) })
 }
 
-// takenForPeer leaves the leader no snapshot that it can open, so it must take one for a follower.
+// takenForPeer makes all of the leader's snapshots fail to open, so the leader must take a new one for a lagging follower.
 func takenForPeer(s *story) {
 	all := s.warmCluster()
 	s.overtake(all, all[1], func(l *service) { l.disk.lockSnapshots() })
 }
 
-// logFull lets the LogStore fail until the server has tried a snapshot to make room.
+// logFull makes the LogStore fail as if it were full, until the server has tried to take a snapshot to make room.
 func logFull(s *story) { fill(s, false) }
 
 // diskFull is logFull with a SnapshotStore that has no room either.
@@ -118,8 +119,8 @@ func archiveRestored(s *story) {
 	s.written = s.written[:then]
 }
 
-// refusedByLeader restores invalid data. A server with a custom snapshot store cannot roll
-// back, so it stops and is restarted.
+// refusedByLeader calls Restore on the leader with invalid data. A server with a custom snapshot store cannot
+// return to its earlier state, so it shuts down. The history then restarts it.
 func refusedByLeader(s *story) {
 	all := s.warmCluster()
 	s.snapshotAll(all)
@@ -130,15 +131,15 @@ func refusedByLeader(s *story) {
 	l.start()
 }
 
-// restoreAlone cuts the leader off, and has it restore a state that no other server gets.
+// restoreAlone cuts the leader off and calls Restore on it, so that no other server gets the restored state.
 func (s *story) restoreAlone(l *service) {
 	s.net.cut(l.addr, true)
 	s.must("Restore fails", differs(true, l.restore([]byte(`["restored"]`)) != nil))
 	s.must("the FSM has the state", differs(true, slices.Equal(l.machine.commands(), []string{"restored"})))
 }
 
-// restoreLost lets the other servers continue after restoreAlone. Their new leader has no
-// snapshot, and must take one to repair the old leader.
+// restoreLost cuts the leader off, calls Restore on it, and lets the other servers continue. Their new leader has
+// no snapshot, and must take one to replace the old leader's restored state.
 func restoreLost(s *story) {
 	all := s.warmCluster()
 	s.restoreAlone(all[0])
@@ -147,9 +148,9 @@ func restoreLost(s *story) {
 	s.agree(all...)
 }
 
-// stranded returns a server that has restored alone, and the only other running server. The
-// other server has since been elected but has committed nothing, so it needs the restorer for
-// a majority. All its snapshots sort below the restored one.
+// stranded returns two servers: restorer, which called Restore while it was cut off, and other, the only other
+// running server. other has since been elected but has committed nothing, so it needs restorer for a majority. All
+// snapshots of other sort as older than the restored snapshot.
 func (s *story) stranded() (restorer, other *service) {
 	all := s.warmCluster()
 	s.snapshotAll(all)
@@ -163,15 +164,16 @@ func (s *story) stranded() (restorer, other *service) {
 	return all[0], other
 }
 
-// switchedOver has the stranded server copy the log while it keeps the sink of the leader's snapshot open.
+// switchedOver reconnects a server that called Restore while it was cut off. The server receives the leader's
+// snapshot, and keeps the snapshot's sink open while it copies the leader's log.
 func switchedOver(s *story) {
 	restorer, other := s.stranded()
 	s.net.cut(restorer.addr, false)
 	s.agree(restorer, other)
 }
 
-// switchoverCancelled cuts the stranded server off again while its sink for the leader's
-// snapshot is still open.
+// switchoverCancelled reconnects a server that called Restore while it was cut off. It cuts the server off again
+// while the server's sink for the leader's snapshot is still open.
 func switchoverCancelled(s *story) {
 	restorer, other := s.stranded()
 	created := restorer.count("SnapshotStore", "Create")

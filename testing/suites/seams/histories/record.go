@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// record is the timeline of a history: every call that the library makes to a part of a
-// service, every observation, and every call that the service makes to the library.
+// record is the timeline of a history. It has every call that the library makes to a service's stores, FSM or
+// transport, every raft.Observation, and every call that the service makes to the library.
 type record struct {
 	start     time.Time
 	scribbled bool // the service itself modifies the memory that it is given
@@ -26,7 +26,7 @@ type record struct {
 type event struct {
 	part
 	call  string
-	index uint64        // the log entry that it is about, or the first of several
+	index uint64        // the index of the log entry that the call is about, or of the first of several
 	text  string        // the call's other relevant arguments
 	at    time.Duration // since the start of the history
 	until time.Duration
@@ -43,11 +43,11 @@ type event struct {
 type part struct {
 	record *record
 	server raft.ServerID
-	kind   string // the component's type, as named in the table of facts
-	number int    // counts the parts of this kind on this server
+	kind   string // the component's type, such as "FSM" or "LogStore"
+	number int    // distinguishes the components of the same kind on this server
 }
 
-// kept is memory that the library has passed to a part, with its content at that time.
+// kept is memory that the library has passed to a store, FSM or transport, with the content that it had at that time.
 type kept struct {
 	event *event
 	now   func() string

@@ -10,12 +10,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// habits are behaviours of real services and their parts that the Raft library's documentation
-// does not provide for.
+// habits selects behaviours that real services and their stores, FSMs and transports have, but that the Raft
+// library's documentation does not provide for.
 type habits struct {
 	reusesBuffer      bool // callers encode each command into the same buffer
 	changesCommands   bool // the FSM decodes commands in place
-	asksFromFSM       bool // the FSM calls raft
+	asksFromFSM       bool // the FSM calls methods of Raft from within Apply
 	locksState        bool // the FSM's snapshots are read transactions, and Restore waits for their end
 	leavesSinkOpen    bool // Persist closes the sink only when it fails
 	batches           bool // the FSM is a BatchingFSM and a ConfigurationStore
@@ -42,7 +42,7 @@ type habits struct {
 	reusesRequests    bool // the transport uses the memory of a request again once it is answered
 }
 
-// service is a server with custom parts, all of which record their calls.
+// service is a server with its own implementations of the stores, the FSM and the transport, which all record their calls.
 type service struct {
 	*raft.Raft // nil while it is down
 	habits
@@ -54,7 +54,7 @@ type service struct {
 	disk    *disk
 	machine *machine
 	trans   *transport
-	parts   parts // the parts of the current start
+	parts   parts // the stores, FSM and transport; each start creates new ones
 	client  part  // records the service's calls to the library
 	buffer  []byte
 }
@@ -183,7 +183,7 @@ func differs[T comparable](want, is T) error {
 
 var errSilent = errors.New("no answer in a minute")
 
-// ask makes a call to raft and waits for its future.
+// ask records a call to Raft, makes the call by running the function ask, and waits for the returned future.
 func (v *service) ask(call, text string, ask func() raft.Future) error {
 	e := v.client.called(call, 0, text)
 	future, done := ask(), make(chan error, 1)
@@ -202,7 +202,7 @@ func (v *service) ask(call, text string, ask func() raft.Future) error {
 	}
 }
 
-// apply has the server replicate the next command.
+// apply calls Apply on the server with the next command.
 func (v *service) apply() error {
 	command := fmt.Sprintf("command %04d", v.story.number.Add(1))
 	data := []byte(command)
@@ -222,8 +222,8 @@ func (v *service) apply() error {
 	return err
 }
 
-// extension is set as the Extensions of each command, as services do that split large commands
-// into pieces.
+// extension is the value of Extensions in each command. Real services set that field when they split large
+// commands into pieces.
 const extension = "piece 1 of 1"
 
 // snapshot takes a snapshot with TrailingLogs set to 3, and records whether the log was
@@ -240,8 +240,8 @@ func (v *service) snapshot() {
 	v.story.must("ReloadConfig", v.ReloadConfig(reloadable))
 }
 
-// member makes the named membership call on this server, to change the membership of the given
-// server.
+// member calls the named method, such as AddVoter, on the server v, to change the membership of the server in the
+// parameter of.
 func (v *service) member(call string, of *service) {
 	v.story.must(call, v.ask(call, string(of.id), func() raft.Future {
 		switch call {
@@ -257,8 +257,7 @@ func (v *service) member(call string, of *service) {
 	}))
 }
 
-// stop shuts the server down, and then waits ten seconds so that any late call to its parts is
-// recorded.
+// stop shuts the server down, and then waits ten seconds so that any late call to its stores, FSM or transport is recorded.
 func (v *service) stop() {
 	if v.hangsUpFirst {
 		v.trans.Close()
@@ -291,7 +290,7 @@ func (v *service) look() {
 
 func addressOf(id raft.ServerID) raft.ServerAddress { return "at-" + raft.ServerAddress(id) }
 
-// backup returns the state in a new snapshot.
+// backup takes a snapshot and returns its data.
 func (v *service) backup() []byte {
 	f := v.Snapshot()
 	v.story.must("Snapshot", f.Error())

@@ -20,7 +20,7 @@ import (
 type disk struct {
 	mu             sync.Mutex
 	first, last    uint64 // the first and last index in logs
-	staged, commit uint64 // the commit index for the next StoreLogs, and that of the last one
+	staged, commit uint64 // the commit index that the next StoreLogs will save, and the one that the last StoreLogs saved
 	logs           map[uint64]raft.Log
 	values         map[string][]byte
 	numbers        map[string]uint64
@@ -32,7 +32,7 @@ type disk struct {
 type snapshotFile struct {
 	meta     raft.SnapshotMeta
 	state    []byte
-	isLocked bool // Open fails, but an increment can still be added to the snapshot
+	isLocked bool // Open fails, but the snapshot can still be the base of an incremental snapshot
 }
 
 func newDisk() *disk {
@@ -206,8 +206,8 @@ func isOfThree(key string) bool {
 
 var errNotFound = errors.New("not found")
 
-// knows returns an error for a key that the store does not accept, which happens only with the
-// habit threeKeys.
+// knows returns an error for a key that the store does not accept. The store refuses keys only if the service has
+// threeKeys set.
 func (s *stableStore) knows(key []byte) error {
 	if s.service.threeKeys && !isOfThree(string(key)) {
 		return fmt.Errorf("this store has no field %q", key)
@@ -252,8 +252,8 @@ func get[T any](s *stableStore, from map[string]T, key []byte) (value T, err err
 	return value, err
 }
 
-// snapshotStore is a SnapshotStore that records its calls. Each sink and each opened snapshot
-// is recorded as a separate part.
+// snapshotStore is a SnapshotStore that records its calls. Each sink and each opened snapshot is recorded as a
+// separate component.
 type snapshotStore struct {
 	part
 	disk    *disk
@@ -310,14 +310,13 @@ func (r *reader) Read(p []byte) (int, error) {
 
 func (r *reader) Close() error { return r.called("Close", 0, "").returns(nil) }
 
-// sink is a SnapshotSink that records its calls. With the habit namesLate it has no ID until
-// it is closed.
+// sink is a SnapshotSink that records its calls. If the service has namesLate set, the sink has no ID until it is closed.
 type sink struct {
 	part
 	store *snapshotStore
 	file  *snapshotFile
 
-	pictured []string // the FSM's whole state, to check an increment against
+	pictured []string // the FSM's whole state, which an incremental snapshot plus its base must equal
 }
 
 func (s *sink) Write(p []byte) (int, error) {

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft/testing/suites/seams/histories/finding"
 )
 
-// story is the state of a running history.
+// story holds the state of one running test history, such as its network and its recorded calls.
 type story struct {
 	*record
 	habits
@@ -33,8 +33,8 @@ func (s *story) acknowledged(command string) {
 	s.written = append(s.written, command)
 }
 
-// through runs the history, and returns a finding for each fact that applied to at least one
-// event.
+// through runs the history and checks the recorded calls. It returns a finding for each expected behaviour (fact)
+// that applied to at least one call.
 func (h history) through(log io.Writer) []finding.Finding {
 	s := &story{record: newRecord(), habits: h.habits, log: log,
 		net: &network{ports: map[raft.ServerAddress]*port{}, off: map[raft.ServerAddress]bool{}}}
@@ -57,8 +57,7 @@ func (h history) through(log io.Writer) []finding.Finding {
 	return found
 }
 
-// told runs the history and stops all servers cleanly. It returns the finding of whether that
-// worked.
+// told runs the history and stops all servers cleanly. The returned finding says whether both succeeded.
 func (s *story) told(h history) (f finding.Finding) {
 	f = finding.Finding{Part: "service", Fact: finding.Works(h.name), Holds: true}
 	defer func() {
@@ -128,7 +127,7 @@ func (s *story) leader(among ...*service) (leader *service) {
 	return leader
 }
 
-// write has the leader replicate n commands, one after the other.
+// write replicates n commands through the leader, one after the other.
 func (s *story) write(n int, among ...*service) {
 	for range n {
 		s.must("Apply", s.leader(among...).apply())

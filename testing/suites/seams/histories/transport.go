@@ -43,7 +43,7 @@ func (t *transport) Consumer() <-chan raft.RPC {
 	return t.requests
 }
 
-// tap returns a channel that delivers the incoming requests after receive has processed them.
+// tap returns a channel that delivers the incoming requests after the method receive has processed them.
 func (t *transport) tap() <-chan raft.RPC {
 	from, to := t.NetworkTransport.Consumer(), make(chan raft.RPC)
 	go func() {
@@ -64,7 +64,7 @@ func (t *transport) tap() <-chan raft.RPC {
 	return to
 }
 
-// receive applies the service's habits to an incoming request and to its answer.
+// receive changes an incoming request and its answer in the ways that the service's options (its habits) select.
 func (t *transport) receive(rpc *raft.RPC) {
 	if t.service.packsSnapshots && rpc.Reader != nil {
 		rpc.Reader = &unpacked{from: rpc.Reader}
@@ -94,8 +94,8 @@ func (t *transport) receive(rpc *raft.RPC) {
 	}()
 }
 
-// loseNames removes the sender's ID and address from a message, as transports do that were
-// written before the header had these fields.
+// loseNames removes the sender's ID and address from a message. It imitates transports that were written before
+// RPCHeader had these fields.
 func loseNames(message any) {
 	if header := reflect.ValueOf(message).Elem().FieldByName("RPCHeader"); header.IsValid() {
 		header.Set(reflect.ValueOf(raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}))
@@ -112,7 +112,7 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	return t.sends(args).returns(t.NetworkTransport.AppendEntries(id, to, args, resp))
 }
 
-// sends records a request of AppendEntries.
+// sends records an outgoing AppendEntries request.
 func (p part) sends(args *raft.AppendEntriesRequest) *event {
 	index := uint64(0)
 	if len(args.Entries) > 0 {

@@ -92,6 +92,6 @@ type Status struct {
 	Installs    int    // snapshots restored since the node started
 	Servers     []Server
 	Cluster     string // the node's cluster ID; empty if none
-	Required    uint64 // the required version
-	Compared    uint64 // index of the last comparison of states; 0 if none
+	Required    uint64 // the version that RequireVersion has set
+	Compared    uint64 // index of the last CompareStates entry; 0 if none
 }

@@ -260,7 +260,7 @@ func (t *transport) InstallSnapshot(_ raft.ServerID, to raft.ServerAddress, req 
 	return nil
 }
 
-// pipeline sends requests by a stream.
+// pipeline sends AppendEntries requests over a gRPC stream.
 type pipeline struct {
 	stream   grpc.ClientStream
 	cancel   context.CancelFunc

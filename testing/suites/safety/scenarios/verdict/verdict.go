@@ -1,9 +1,9 @@
 // Package verdict defines the JSON that the program of scenarios prints for its driver.
 package verdict
 
-// A Scenario is one history that a library under test is taken through.
+// A Scenario describes one sequence of events with which a Raft library is tested.
 type Scenario struct {
-	ID   string // the hazard, with a letter if it has several scenarios
+	ID   string // the hazard's ID in README.md, such as S14, plus a letter if the hazard has several scenarios
 	Line string // a one-line description, for the table
 }
 
