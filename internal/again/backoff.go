@@ -20,8 +20,8 @@ const maxFailures = 32
 // Reset resets the backoff to its shortest wait, after a corrective action has succeeded.
 func (c *Backoff) Reset() { c.failures = 0 }
 
-// Delay returns how long to wait before the next attempt: the duration least, doubled for each consecutive
-// attempt that did not help, and capped at most.
+// Delay returns how long to wait before the next attempt. The wait starts at the argument least, doubles with each
+// consecutive attempt that did not help, and never exceeds the argument most.
 func (c Backoff) Delay(least, most time.Duration) time.Duration {
 	for range c.failures {
 		if least >= most/2 {

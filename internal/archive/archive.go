@@ -19,12 +19,12 @@ const (
 	sumsName  = "SHA256SUMS"
 )
 
-// maxMeta limits the size in bytes of a backup's metadata and of its checksums, which are read into memory. It has 256
+// maxMeta limits the size in bytes of a backup's metadata and of its checksums, which are read into memory. It allows 256
 // bytes for each server of the largest configuration.
 const maxMeta = 16 << 20
 
 // Origin says where and when a backup was made. Its fields follow those of the snapshot in meta.json, where other readers
-// ignore them; raft-snapshot would refuse a file of their own.
+// ignore them; raft-snapshot would refuse an archive with a separate file for them.
 type Origin struct {
 	Cluster string    `json:",omitempty"` // the cluster's ID in hexadecimal, if it had one
 	Group   string    `json:",omitempty"`

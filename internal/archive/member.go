@@ -21,7 +21,7 @@ const (
 	maxStored = 1<<16 - 1 // the maximum size of one uncompressed deflate block
 	blockSize = 4 * maxStored
 
-	memberHeader  = len(memberMark) + 8 + 2 // the mark, the extra field's content, and a checksum of both
+	memberHeader  = len(memberMark) + 8 + 2 // memberMark, the extra field's content, and a checksum of both
 	memberTrailer = 8
 	storedHeader  = 5
 	maxMember     = 2 * blockSize
@@ -92,7 +92,7 @@ func (b *block) store() {
 	}
 }
 
-// storedLength returns the length of the members that hold so many bytes uncompressed.
+// storedLength returns the total length of the gzip members that hold the given number of bytes without compression.
 func storedLength(plain int64) int64 {
 	return plain + parts(plain, maxStored)*storedHeader + parts(plain, blockSize)*int64(memberHeader+memberTrailer)
 }
@@ -103,7 +103,7 @@ func headerOf(member []byte) []byte {
 	return binary.LittleEndian.AppendUint16(header, uint16(crc32.ChecksumIEEE(header)))
 }
 
-// lengthIn returns the length of the member that begins with header, or 0 if this package has not written it.
+// lengthIn returns the length of the gzip member that begins with header, or 0 if another program wrote that member.
 func lengthIn(header []byte) int {
 	if len(header) < memberHeader || !bytes.HasPrefix(header, []byte(memberMark)) {
 		return 0

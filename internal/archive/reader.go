@@ -28,7 +28,7 @@ type Reader struct {
 	Meta []byte // the content of meta.json, which lists no more servers than a configuration may have
 	Size int64  // the length of the state, according to Meta
 
-	// Packed is the time of the state's file in the archive. It dates a backup that has no Origin.
+	// Packed is the modification time of state.bin in the archive. It serves as the date of a backup that has no Origin.
 	Packed time.Time
 
 	unzipped *unzipper
@@ -38,7 +38,7 @@ type Reader struct {
 	stateSum hash.Hash
 	sums     []byte // the content of SHA256SUMS, once it has been read
 
-	early *spool    // the state, if it precedes the metadata
+	early *spool    // buffers the state if it precedes the metadata in the archive
 	state io.Reader // the source of Read
 	err   error     // the result of verifying the archive, once its end is reached
 }
@@ -70,7 +70,8 @@ func NewReader(archive io.Reader) (*Reader, error) {
 	return r, nil
 }
 
-// Verify reads an archive to its end, and returns a Reader that has only its fields. It needs no temporary file.
+// Verify reads and checks a whole archive, and discards the state: only the exported fields of the returned Reader are of
+// use. It needs no temporary file.
 func Verify(archive io.Reader) (*Reader, error) {
 	r := newReader(archive)
 	_, err := io.Copy(io.Discard, r)
@@ -85,7 +86,7 @@ type (
 func (f readerFunc) Read(p []byte) (int, error)  { return f(p) }
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// keep spools a part of a state that precedes the metadata.
+// keep buffers a part of the snapshot's state, for an archive in which the state precedes the metadata.
 func (r *Reader) keep(p []byte) (int, error) {
 	r.early.stateSize = r.listed
 	if err := r.early.reserve(r.listed - r.early.size); err != nil {
@@ -120,8 +121,8 @@ func (r *Reader) readState(p []byte) (n int, err error) {
 	return n, r.err
 }
 
-// nextState advances to the next state.bin, and reads the metadata and the checksums that it passes. Without one it sets
-// r.err, to io.EOF if the archive is intact.
+// nextState advances to the next file named state.bin, and reads any metadata and checksums on the way. If there is no such
+// file it sets r.err, which is io.EOF for an intact archive.
 func (r *Reader) nextState() {
 	for r.err == nil {
 		head, err := r.files.Next()

@@ -39,7 +39,7 @@ func (s *spool) reserve(more int64) (err error) {
 	}
 	if s.file == nil {
 		if s.file, err = os.CreateTemp("", "raft-backup-*.tmp"); err == nil {
-			s.hasName = os.Remove(s.file.Name()) != nil // without a name, even a crash frees the space
+			s.hasName = os.Remove(s.file.Name()) != nil // the space of an unlinked file is freed even after a crash
 		}
 	}
 	return err

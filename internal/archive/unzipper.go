@@ -12,7 +12,7 @@ import (
 type unzipper struct {
 	in      *bufio.Reader
 	current io.Reader // the rest of the member that is being read; nil between two members
-	block   *block    // holds current, if the member states its length
+	block   *block    // the buffer behind current, if the gzip member states its length
 	ahead   []*block  // the following members
 	err     error     // why no more members can be read ahead
 	stream  gzip.Reader

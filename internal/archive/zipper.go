@@ -20,12 +20,12 @@ const maxDelay = 20 * time.Second
 // zipper writes a gzip file. Other goroutines compress the blocks, and the caller's goroutine writes them.
 type zipper struct {
 	w        io.Writer
-	left     int64    // the number of plain bytes that no block in packing has taken yet
-	filling  *block   // nil between two blocks
-	packing  []*block // in the order of the file
+	left     int64    // the number of input bytes that have not been passed on for compression yet
+	filling  *block   // the block that receives the input; nil between two blocks
+	packing  []*block // the blocks that are being compressed, in the order of the file
 	isStored bool     // further blocks stay uncompressed
 
-	held  *spool // takes the members until the length is announced; nil afterwards, and without an Announcer
+	held  *spool // buffers the output until its length is announced; nil afterwards, and without an Announcer
 	began time.Time
 }
 
@@ -52,7 +52,7 @@ func (z *zipper) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// pack begins to pack the filled block.
+// pack starts to compress the block that has just been filled.
 func (z *zipper) pack() error {
 	if err := z.drain(blocksAtOnce() - 1); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (z *zipper) pack() error {
 	return nil
 }
 
-// drain writes members until at most keep blocks are left.
+// drain writes compressed blocks to the output, until no more blocks are pending than the argument keep allows.
 func (z *zipper) drain(keep int) error {
 	w := z.w
 	if z.held != nil {
@@ -86,7 +86,7 @@ func (z *zipper) drain(keep int) error {
 	return nil
 }
 
-// announce tells the Announcer the length, and writes the members that were held back.
+// announce tells the Announcer the archive's total length, and then writes the output that was buffered until now.
 func (z *zipper) announce() error {
 	if err := z.drain(0); err != nil {
 		return err

@@ -60,8 +60,9 @@ func (p *Peer[ID]) Attest(sender []byte) ([]byte, error) {
 	return sender, p.Check(sender)
 }
 
-// Verified is the Reader of a raft.RPC that asks for a backup, if the request has come with a verified certificate to a
-// transport that takes no other connections. No transport outside this module can name it, so none serves backups by mistake.
+// Verified is a marker value for the Reader of a raft.RPC that asks for a backup. It means that the request came with a
+// verified certificate, to a transport that requires one on every connection. Transports outside this module cannot import
+// the marker, so they never serve backups by mistake.
 var Verified io.Reader = verified{}
 
 type verified struct{}

@@ -19,13 +19,13 @@ const notice = 14 * 24 * time.Hour
 // Files names the files of a TLS configuration, for messages. Either may be empty.
 type Files struct{ Certificate, Authority string }
 
-// Certificate is the certificate that a TLS configuration presents, with those that vouch for it.
+// Certificate is the certificate that a TLS configuration presents, together with its chain of issuers.
 type Certificate struct {
 	config    *tls.Config
 	files     Files
 	presented []*x509.Certificate // the server's own comes first
 	chain     []*x509.Certificate // the chain from the server's certificate to the authority's, as far as it is known
-	issuerErr error               // why the configuration's authority does not vouch for it, apart from dates
+	issuerErr error               // why the certificate does not verify against the configured CA, ignoring dates
 }
 
 // Examine returns the certificate of a configuration, or an error if the configuration presents none.

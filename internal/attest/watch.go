@@ -51,7 +51,7 @@ type Watch struct {
 	pending chan struct{} // closed when the read in progress ends; nil if there is none
 }
 
-// reading is the immutable result of Read.
+// reading is the immutable result of loading and checking the server's TLS certificate once; see Watch.Read.
 type reading struct {
 	at          time.Time
 	loadErr     error        // why the configuration could not be read
@@ -59,8 +59,9 @@ type reading struct {
 	servers     []string
 	logged      hclog.Level // the level of the last log line about the certificate; NoLevel while all is well
 
-	// distrust is the result of checkBothEnds. It counts only if an earlier certificate has passed that check, because
-	// a server need not trust its own issuer, and a server without peers need not dial.
+	// distrust is why a peer with the same TLS configuration would reject the certificate (see checkBothEnds), or nil. It
+	// counts only if an earlier certificate has passed that check, because a server need not trust its own issuer, and a
+	// server without peers need not dial.
 	distrust   error
 	wasTrusted bool
 }
@@ -117,7 +118,7 @@ func (w *Watch) report(r *reading) {
 	}
 }
 
-// state judges the reading at the present time. The certificate must name the server id, unless that is empty.
+// state evaluates the loaded certificate at the current time. Unless id is empty, the certificate must name that server ID.
 func (r *reading) state(id string) *State {
 	s, c := new(State), r.certificate
 	if r.loadErr != nil {
@@ -147,8 +148,8 @@ func (r *reading) state(id string) *State {
 	return s
 }
 
-// State returns the state of the certificate of the server id, or nil if w is nil. It waits at most patience for a new
-// reading, and otherwise uses the last one.
+// State returns the state of the certificate of the server id, or nil if w is nil. It waits for the certificate to be
+// loaded again, for at most the duration patience, and otherwise uses the last result.
 func (w *Watch) State(id string, patience time.Duration) *State {
 	if w == nil {
 		return nil
@@ -164,8 +165,8 @@ func (w *Watch) State(id string, patience time.Duration) *State {
 	return w.last.Load().state(id)
 }
 
-// awaitReading waits for a reading that begins after the call. A read that is already in progress may have missed a
-// change, so awaitReading then also waits for the next one.
+// awaitReading waits until the certificate has been loaded by a read that began after this call. A read that is already in
+// progress may have missed a change, so awaitReading then also waits for the next read.
 func (w *Watch) awaitReading(patience time.Duration) {
 	timeout := time.NewTimer(patience)
 	defer timeout.Stop()
@@ -192,7 +193,7 @@ func (w *Watch) refresh() (done <-chan struct{}, isNew bool) {
 	pending := make(chan struct{})
 	w.pending = pending
 	read := func() {
-		_ = w.Read() // the reading has the error
+		_ = w.Read() // Read also stores the error, for State to report
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.pending = nil

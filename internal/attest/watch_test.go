@@ -67,7 +67,7 @@ func (s *server) start(config *tls.Config) {
 	}
 }
 
-// expect compares a new reading with want, whose Error may be only the beginning.
+// expect reloads the certificate and compares its state with want. want.Error need only be a prefix of the actual error.
 func (s *server) expect(want State) {
 	s.t.Helper()
 	got := s.State("n1", Patience)

@@ -1,12 +1,12 @@
 // Package backupcall carries backups over the Raft port, for raftctl.
 //
 // An archive travels in pieces, each in a Forward request of its own, so the transports need no stream for it. The client
-// draws a number for the transfer, and sends one request at a time:
+// picks a random number to identify the transfer, and sends one request at a time:
 //
 //	backup:   BeginBackup, then Pull until the answer is empty
 //	restore:  BeginRestore, then Push for each piece, then Finish
 //
-// Cancel ends either. No request is repeated: any failure ends the transfer.
+// Cancel aborts a backup or a restore. No request is repeated: any failure ends the transfer.
 package backupcall
 
 import (
@@ -88,7 +88,7 @@ func cancelAfter(ctx context.Context, call Caller, transfer uint64, err *error) 
 	}
 }
 
-// nextPiece reads a piece, which is empty only at the end.
+// nextPiece reads the next piece of a backup archive from r. The piece is empty only at the end of the archive.
 func nextPiece(r io.Reader) (piece []byte, err error) {
 	piece = make([]byte, 0, pieceSize)
 	for len(piece) < pieceSize && err == nil {

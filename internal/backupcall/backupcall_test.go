@@ -34,7 +34,7 @@ func (n *node) RestoreBackup(_ context.Context, r io.Reader) error {
 	return errors.Join(err, n.err)
 }
 
-// serve runs test in a bubble, which fails if a transfer leaves a goroutine behind.
+// serve runs test in a synctest bubble, which fails if a transfer leaves a goroutine behind.
 func serve(t *testing.T, size int, test func(t *testing.T, n *node, call Caller, stop func())) {
 	race.Synctest(t, func(t *testing.T) {
 		var s Server

@@ -29,13 +29,13 @@ type Server struct {
 	transfers map[uint64]*transfer
 }
 
-// transfer is a running call of the Node, which writes to a pipe or reads from it.
+// transfer is a running call of the Node's Backup or RestoreBackup. The archive passes through a pipe.
 type transfer struct {
 	begun  Step
 	r      *io.PipeReader
 	w      *io.PipeWriter
 	cancel context.CancelCauseFunc
-	silent *time.Timer // runs while no request is being served
+	silent *time.Timer // the timeout for the client's next request; stopped while one is being served
 
 	done chan struct{} // closed when the call has returned
 	err  error         // the result of the call
@@ -48,7 +48,8 @@ var (
 	errStopped  = errors.New("the server is shutting down")
 )
 
-// Serve answers a request, and blocks until the node has done the step. Closing stopping ends the transfer.
+// Serve answers one request of a backup or restore, and blocks until the node has done that step. The transfer is aborted
+// when the channel stopping is closed.
 func (s *Server) Serve(node Node, stopping <-chan struct{}, req Request) (piece []byte, err error) {
 	if req.Step == BeginBackup || req.Step == BeginRestore {
 		return nil, s.begin(node, stopping, req)

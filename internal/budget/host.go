@@ -8,7 +8,7 @@ const DefaultBytes = 64 << 20
 // SnapshotsAtOnce is how many snapshots a host sends to one destination at a time.
 const SnapshotsAtOnce = 4
 
-// Host is the budget of all groups of a process.
+// Host is the memory and traffic budget that all Raft groups of a process share.
 type Host struct {
 	Proposals Pool // entries that are queued, or appended and not applied
 	Cache     Pool // other entries in memory, which can be read from the disk again
@@ -35,7 +35,7 @@ func NewHost() *Host {
 	return h
 }
 
-// Resize sets the size of the budget in bytes. Destinations that were returned before keep their lanes.
+// Resize sets the size of the budget in bytes. A Destination that [Host.To] has already returned keeps its old limits.
 func (h *Host) Resize(bytes int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -63,7 +63,7 @@ var Of func(coordinator any) *Host
 // Use is how much of each part of a budget is taken, for all destinations together.
 type Use struct{ Proposals, Cache, Applying, Current, CatchUp, Snapshots int }
 
-// InUse returns what the groups hold now.
+// InUse returns how much of each part of the budget the Raft groups are using now.
 func (h *Host) InUse() Use {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// Pool is an amount of memory that many holders share. A holder may grow while it has less than the pool has free. So
-// holders that never give anything back leave room for the others, and none waits for another one: a holder of nothing
-// may always take one item, whatever its size. The pool is exceeded by at most that item for each holder.
+// Pool is an amount of memory that many holders share. A holder may take more as long as it holds less than the pool has
+// free. So holders that never release anything still leave room for the others. No holder waits for another: an empty
+// holder may always take one item, whatever its size. The pool is exceeded by at most one such item for each holder.
 type Pool struct{ size, used atomic.Int64 }
 
 // Resize sets the size of the pool in bytes.
@@ -31,7 +31,7 @@ func (s *Share) Hold(bytes int) {
 	}
 }
 
-// Limit returns how many bytes the holder may have: half of those that the others leave.
+// Limit returns how many bytes this holder may use: half of the pool's bytes that the other holders are not using.
 func (s *Share) Limit() int {
 	if s.Pool == nil {
 		return math.MaxInt

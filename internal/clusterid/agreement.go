@@ -3,14 +3,16 @@ package clusterid
 // Agreement tracks a leader's progress towards a binding cluster ID. The leader first asks the members for their IDs,
 // then offers one ID, and finally makes it binding.
 type Agreement struct {
-	// Tag is the tag of the leader's messages. It is None while the leader asks.
+	// Tag is the cluster tag in the leader's messages. It is None while the leader is still asking the members for their
+	// IDs.
 	Tag Tag
 
 	held [2]ID // the first two IDs that members have reported, while the leader asks
 }
 
-// Begin returns the initial Agreement of a new leader whose own tag is own. isFirst says that its log has only the
-// bootstrap entry: nothing is committed then, so no ID binds anybody. draw returns a new ID.
+// Begin returns the initial Agreement of a new leader. own is the leader's current cluster tag. isFirst says that the
+// leader's log has only the bootstrap entry: nothing is committed then, so no server is bound to a cluster ID. draw
+// generates a random cluster ID.
 func Begin(own Tag, isFirst bool, draw func() ID) Agreement {
 	switch {
 	case own == Absent || own.Bound() != 0:
@@ -24,19 +26,19 @@ func Begin(own Tag, isFirst bool, draw func() ID) Agreement {
 	}
 }
 
-// Member is a leader's knowledge of another member's tag.
+// Member is what a leader knows about another member's cluster tag.
 type Member struct {
-	Last Tag // the tag in its last response
+	Last Tag // the cluster tag in the member's last response
 
-	kept       Tag  // the tag with which it has last acknowledged an entry of this term
+	kept       Tag  // the member's tag when it last acknowledged an entry of this term
 	isUntagged bool // its last response had no tag
-	isDeaf     bool // it has acknowledged an ID without copying it: its transport drops the field in requests
+	isDeaf     bool // the member acknowledged a request without adopting its cluster ID: the transport drops the field
 }
 
-// HasReported reports whether the member has told the leader which ID it holds, if any.
+// HasReported reports whether the member has told the leader which cluster ID it holds, if any.
 func (m Member) HasReported() bool { return m.kept != Absent }
 
-// Hear notes the tag in a member's successful response.
+// Hear records the cluster tag in a member's successful response.
 func (m *Member) Hear(t Tag) {
 	if t == Absent {
 		*m = Member{isUntagged: true}
@@ -45,8 +47,9 @@ func (m *Member) Hear(t Tag) {
 	m.Last, m.isUntagged = t, false
 }
 
-// Acknowledged notes the tag with which a member has acknowledged an entry of the leader's term, in answer to a request
-// with the tag sent. Only such a tag is durable, and known to belong to this cluster's log.
+// Acknowledged records that a member has acknowledged an entry of the leader's term. sent is the cluster tag in the
+// request, and t the tag in the response. Only the tag in such a response is durable, and known to belong to this cluster's
+// log.
 func (a *Agreement) Acknowledged(m *Member, sent, t Tag) {
 	m.kept, m.isDeaf = t, t != Absent && sent.ID() != 0 && t.ID() != sent.ID()
 	switch id := t.ID(); {
@@ -58,22 +61,22 @@ func (a *Agreement) Acknowledged(m *Member, sent, t Tag) {
 	}
 }
 
-// Owes reports whether a member needs a request that fits its log, to copy the leader's tag or to report its own.
-// Heartbeats do not serve, since they prove nothing about the log.
+// Owes reports whether the leader must send a member an AppendEntries that matches the member's log, so that the member
+// adopts the leader's cluster tag or reports its own. A heartbeat is not enough, since it proves nothing about the log.
 func (a *Agreement) Owes(m Member) bool {
 	return a.Tag != Absent && m.Last != Absent && !m.isDeaf && (m.kept != m.Last || a.Tag != None && m.Last != a.Tag)
 }
 
-// Census sums up what a leader knows of all members.
+// Census sums up what a leader knows about the cluster IDs of all members.
 type Census struct {
 	IsCommitted bool // an entry of the leader's term is committed
-	IsWaiting   bool // a member that has not reported is expected to, and may hold an ID
+	IsWaiting   bool // a member that may hold a cluster ID has not reported yet, and is expected to
 
 	voters, reported, holding, unable int // counts of voters
 	isIncomplete                      bool
 }
 
-// CountLeader adds the leader to the census, if it is a voter. isStored says that its tag is durable.
+// CountLeader adds the leader to the census, if it is a voter. isStored says that the leader's cluster tag is on its disk.
 func (c *Census) CountLeader(isStored bool) {
 	c.voters++
 	c.reported++
@@ -82,7 +85,7 @@ func (c *Census) CountLeader(isStored bool) {
 	}
 }
 
-// Count adds another member to the census of a leader whose messages have the tag leader.
+// Count adds a member other than the leader to the census. The argument leader is the cluster tag in the leader's messages.
 func (c *Census) Count(leader Tag, m Member, isVoter bool) {
 	c.isIncomplete = c.isIncomplete || !m.HasReported()
 	if !isVoter {
@@ -100,8 +103,8 @@ func (c *Census) Count(leader Tag, m Member, isVoter bool) {
 	}
 }
 
-// Advance takes the leader's next step, if the census of the members allows: it offers a cluster ID, makes the offered
-// ID binding, or turns a binding ID back into an offer. draw returns a new ID.
+// Advance takes the leader's next step, if the census of the members allows: it offers a cluster ID, makes the offered ID
+// binding, or turns a binding ID back into an offer. draw generates a random cluster ID.
 func (a *Agreement) Advance(c Census, draw func() ID) {
 	quorum := c.voters/2 + 1
 	switch {
@@ -116,7 +119,7 @@ func (a *Agreement) Advance(c Census, draw func() ID) {
 			a.Tag = a.Tag.ID().Binding()
 		}
 	case c.reported < quorum:
-	case a.held[1] != 0 && c.isIncomplete: // either ID may bind a silent member
+	case a.held[1] != 0 && c.isIncomplete: // a member that has not answered may be bound to either cluster ID
 	case a.held[0] != 0:
 		*a = Agreement{Tag: a.held[0].Offer()}
 	case !c.IsWaiting:

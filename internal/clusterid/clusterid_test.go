@@ -92,7 +92,7 @@ func TestOwes(t *testing.T) {
 		{"a transport that drops the field", func() { m.Hear(None); a.Acknowledged(&m, a.Tag, None) }, false},
 	} {
 		if tt.step(); a.Owes(m) != tt.want {
-			t.Errorf("after %s the leader owes a request: %v", tt.name, !tt.want)
+			t.Errorf("after %s, Owes returns %v", tt.name, !tt.want)
 		}
 	}
 }

@@ -23,7 +23,7 @@ type server struct {
 	term, lastTerm uint8 // lastTerm is 0 for the bootstrap entry
 	tag            Tag
 	isOld          bool // the server runs a version without IDs
-	missedTerm     bool // such a version has begun a term since the tag was stored
+	missedTerm     bool // a version without cluster IDs has begun a term since the tag was stored
 }
 
 type leader struct {
@@ -31,10 +31,10 @@ type leader struct {
 	server  int
 	isAlive bool
 	isOld   bool
-	sent    [3]Tag // the tags of its requests under way: no ID, offered, binding
+	sent    [3]Tag // the cluster tags in the leader's requests in flight: no ID, offered, binding
 	acked   [voters]bool
 	members [voters]Member
-	isSaved bool // its own tag is durable
+	isSaved bool // the leader's own cluster tag is durable
 }
 
 type cluster struct {
@@ -63,7 +63,7 @@ func (l *leader) noteSent() {
 	}
 }
 
-// stop ends a server's leadership. Its requests stay under way.
+// stop ends a server's leadership. The requests that it has sent may still be delivered.
 func (c *cluster) stop(i int) {
 	for term := range c.leaders {
 		if l := &c.leaders[term]; l.isAlive && l.server == i {
@@ -203,7 +203,7 @@ func (c cluster) eachMove(visit func(next cluster, move string, args ...any)) {
 	}
 }
 
-// key encodes a state, without the leaders that all servers have left behind.
+// key encodes a state of the model for comparison. It omits the leaders of terms that all servers have passed.
 func (c *cluster) key() string {
 	bit := func(b bool) byte {
 		if b {
@@ -226,13 +226,13 @@ func (c *cluster) key() string {
 	return string(b)
 }
 
-// fault returns an error if a member refuses the newest leader, or would after its upgrade. It then upgrades and
-// connects all servers, and requires that one ID comes to bind them.
+// fault returns an error if a member rejects the newest leader's cluster ID, or would do so after an upgrade. Otherwise
+// fault upgrades and connects all servers, and returns an error unless they all end up bound to one cluster ID.
 func (c cluster) fault() error {
 	best := 0
 	for i := range voters {
 		if c.restart(i, false).servers[i].tag.Refuses(c.leaders[c.term].Tag, true) {
-			return fmt.Errorf("%d is locked out", i)
+			return fmt.Errorf("server %d rejects the cluster ID of the newest leader", i)
 		}
 	}
 	for i := range voters {

@@ -15,7 +15,7 @@ import (
 // tagPrefix begins the Extensions of the log entry at which the servers compare their states. A random salt follows.
 const tagPrefix = "raft-compare/1:"
 
-// NewTag returns the tag of a new comparison.
+// NewTag returns a random tag that identifies a new comparison of state machines. It goes into a log entry's Extensions.
 func NewTag() []byte { return []byte(tagPrefix + rand.Text()) }
 
 // IsTag reports whether the Extensions of a no-op entry ask for a comparison.
@@ -29,7 +29,7 @@ type Sum = func(context.Context) ([]byte, error)
 type Digester struct {
 	Capture func() (scheme string, sum Sum)
 	Go      func(func())  // starts a goroutine
-	Turn    chan struct{} // capacity 1; shared by the Digesters of a host, or nil
+	Turn    chan struct{} // a lock (capacity 1) that lets one Digester of a host compute at a time; may be nil
 
 	HasChanged atomic.Bool // a command has been applied since the last capture
 
@@ -38,7 +38,7 @@ type Digester struct {
 	last       *job         // the job that ends last
 
 	mu     sync.Mutex
-	latest *job // the job for the last tag in the log; nil if that was passed over, or the state was replaced since
+	latest *job // the job for the last comparison in the log; nil if it was skipped, or the state was replaced since
 	closed bool
 }
 
@@ -50,8 +50,8 @@ type job struct {
 	answer Answer
 }
 
-// Begin captures the state and starts to compute its digest, after it has cancelled the previous one. Begin captures
-// nothing if two earlier computations are still running, which happens when one ignores its context.
+// Begin cancels the previous computation, captures the FSM's state, and starts to compute the digest of that state. Begin
+// captures nothing if two earlier computations are still running, which happens when one ignores its context.
 func (d *Digester) Begin(tag []byte) {
 	d.Discard()
 	if d.running.Load() > 1 {
@@ -101,7 +101,7 @@ func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Ans
 	return Answer{Scheme: scheme, Sum: salted[:]}
 }
 
-// Discard cancels and forgets the latest digest. The state then waits for a verdict.
+// Discard cancels and forgets the latest digest. The FSM's state then counts as unchecked until a comparison has judged it.
 func (d *Digester) Discard() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -134,7 +134,8 @@ func (d *Digester) Close() {
 	d.Discard()
 }
 
-// Answer returns the digest for a tag that the state machine has passed. It waits for the computation until ctx is done.
+// Answer returns this server's digest for the comparison that tag identifies. The state machine must have reached the
+// comparison's log entry. Answer waits for the computation until ctx is done.
 func (d *Digester) Answer(ctx context.Context, tag []byte) Answer {
 	d.mu.Lock()
 	j := d.latest
@@ -150,7 +151,8 @@ func (d *Digester) Answer(ctx context.Context, tag []byte) Answer {
 	}
 }
 
-// Judged notes the verdict on a tag, and reports whether that concerns the latest digest.
+// Judged records that the comparison identified by tag has a verdict. It reports whether the latest digest belongs to that
+// comparison.
 func (d *Digester) Judged(tag []byte) bool {
 	if d == nil {
 		return false
@@ -165,5 +167,6 @@ func (d *Digester) Judged(tag []byte) bool {
 	return isLatest
 }
 
-// IsUnjudged reports whether the state waits for a verdict. It is false for a nil Digester.
+// IsUnjudged reports whether the FSM's state still awaits the verdict of a comparison with the other servers. It is false
+// for a nil Digester.
 func (d *Digester) IsUnjudged() bool { return d != nil && d.isUnjudged.Load() }

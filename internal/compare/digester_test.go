@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// blockingSums counts the digests of some Digesters. Each sum waits for release, whatever its context says.
+// blockingSums counts the digest computations of some Digesters. Each computation blocks until the test releases it, even
+// if its context is cancelled.
 type blockingSums struct {
 	captured, called, running atomic.Int32
 	release                   chan struct{}
@@ -59,7 +60,7 @@ func TestDigestersOfAHostTakeTurns(t *testing.T) {
 			t.Errorf("equal states give %+v and %+v", x, y)
 		}
 		if a.Judged(NewTag()) || !a.IsUnjudged() || !a.Judged(tag) || a.IsUnjudged() {
-			t.Error("only the verdict on its own tag must count for a digest")
+			t.Error("Judged must return true only for the tag of the latest digest")
 		}
 	})
 }

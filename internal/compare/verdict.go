@@ -26,12 +26,12 @@ const (
 	ForDigest Wait = "digest" // the digest is being computed
 )
 
-// maxAsksForEntry limits the questions to a server that is behind. Such a server asks for a comparison once it has
-// caught up.
+// maxAsksForEntry limits how often a server is asked for its digest while it has not reached the comparison's log entry.
+// Such a server requests a new comparison once it has caught up.
 const maxAsksForEntry = 10
 
-// Collect asks all members at once, and each again while it waits. ask must block for a while before it returns a Wait.
-// When ctx is done, a member keeps its last answer.
+// Collect asks all members for their digests concurrently, and asks a member again as long as its answer is a Wait. ask
+// must block for a while before it returns a Wait. When ctx is done, each member's last answer is returned.
 func Collect[ID comparable](ctx context.Context, members []ID, ask func(context.Context, ID) (Answer, error)) map[ID]Answer {
 	answers := make([]Answer, len(members))
 	var wg sync.WaitGroup
@@ -74,9 +74,9 @@ func Early(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // Verdict is the result of a comparison.
 type Verdict[ID cmp.Ordered] struct {
-	Equal    [][]ID // the members with equal digests: the set with most voters first, each sorted
+	Equal    [][]ID // the sets of members with equal digests, each sorted; the set with most voters is first
 	Missing  map[ID]string
-	Diverged []ID // the members outside Equal[0], if that has a majority of all voters
+	Diverged []ID // the members outside Equal[0], if Equal[0] holds a majority of all voters
 
 	HasMajority bool
 }

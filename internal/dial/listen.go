@@ -6,8 +6,8 @@ import (
 	"net"
 )
 
-// ExplainListen adds the remedy to the error of listening at an address that is not this machine's. It is for packages
-// whose Config has the fields Advertise and Listen, and returns any other error unchanged.
+// ExplainListen adds advice to the error of listening at an address that does not belong to this machine, and returns any
+// other error unchanged. It is for packages whose Config has the fields Advertise and Listen.
 func ExplainListen(err error, address string) error {
 	if !errors.Is(err, notLocal) && !errors.As(err, new(*net.DNSError)) {
 		return err

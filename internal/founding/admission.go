@@ -19,7 +19,7 @@ type Admission struct {
 	Founders []uint64 // the random numbers that identify the disks of the cluster's founders, if known
 	Since    uint64   // the index of the configuration that admitted this server; 0 if none has
 
-	// Cluster is the ID that comes with the admission, if any. It is stored under its own key (R38).
+	// Cluster is the cluster ID that the server learned when it was admitted, if any. It is stored under its own key (R38).
 	Cluster clusterid.ID `json:"-"`
 }
 
@@ -30,9 +30,9 @@ func (a *Admission) isFounder() bool { return slices.Contains(a.Founders, a.Numb
 // server that was started without JoinCluster.
 func (a *Admission) IsAdmitted() bool { return a != nil && (a.isFounder() || a.Since > 0) }
 
-// MayVote reports whether the server may vote and campaign. configuration is the index of its latest configuration. Once
-// the log reaches the admitting configuration, it has every committed entry that the server acknowledged before it lost
-// its disk.
+// MayVote reports whether the server may vote and campaign. configuration is the log index of the server's latest
+// configuration. Once the server's log includes the configuration that admitted it, the log has every committed entry that
+// the server acknowledged before it lost its disk.
 func (a *Admission) MayVote(configuration uint64) bool {
 	return a == nil || a.isFounder() || a.Since > 0 && configuration >= a.Since
 }

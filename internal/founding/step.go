@@ -12,7 +12,7 @@ import (
 type Introduction struct {
 	ID       string
 	Leader   string   // the ID of the leader that the server follows; empty if it has none
-	Number   uint64   // the server's disk number; 0 if it was started without JoinCluster
+	Number   uint64   // the random number that identifies the server's disk; 0 without JoinCluster
 	List     uint64   // a hash of the server's address list
 	Founders []uint64 // the disk numbers of the cluster's founders, if the server knows them
 	HasLog   bool
@@ -29,16 +29,16 @@ type Step struct {
 	Wait  string   // keep waiting; the text names the awaited event, and follows "waits for" in a log line
 }
 
-// NextStep decides whether a server without a log founds a cluster, joins one or waits, from the listed
-// servers' responses to the previous and the current poll. Both are in the order of the list, and include this
-// server's own. round rotates requests for admission among the members.
+// NextStep decides whether a server without a log founds a cluster, joins one or waits, from the listed servers' responses
+// to the previous and the current poll. before and now are in the order of the address list, and include this server's own
+// response. round counts the polls, so that each request for admission goes to another member.
 func (a *Admission) NextStep(self string, before, now []Introduction, round int) Step {
 	var own clusterid.Tag
 	if i := slices.Index(a.Servers, self); i >= 0 {
 		own = now[i].Tag
 	}
-	// If the cluster that admitted this server has got a new ID since, this server would refuse it, and must be
-	// admitted again.
+	// If the cluster that admitted this server has a new cluster ID by now, this server would reject the cluster's
+	// messages. It must then be admitted again.
 	isSuccessor := func(s Introduction) bool { return s.HasLog && own.Refuses(s.Tag, false) }
 	for _, s := range now {
 		if slices.Contains(s.Founders, a.Number) && (!a.isFounder() || isSuccessor(s) && s.Former == 0) {
@@ -66,9 +66,9 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 	return Step{Found: true}
 }
 
-// followersOfOneLeader returns the positions of the servers with a log that follow the same leader, if they are a majority of
-// all servers with a log. This guards against a listed address that now belongs to another cluster. Servers from
-// before another's recovery do not count.
+// followersOfOneLeader returns the positions of the servers with a log that follow the same leader, if they are a majority
+// of all servers with a log. This guards against a listed address that now belongs to another cluster. A server does not
+// count if another server's recovery has replaced its cluster ID.
 func followersOfOneLeader(now []Introduction) (members []int) {
 	var counted []int
 	for i, s := range now {
@@ -90,8 +90,9 @@ func followersOfOneLeader(now []Introduction) (members []int) {
 	return members
 }
 
-// ClusterID returns the ID of the cluster that was founded with the given disk numbers, or 0 if no server is bound by
-// one. A server with a log is preferred: a founder that crashed before its first entry may have founded it anew.
+// ClusterID returns the ID of the cluster that was founded with the given disk numbers, or 0 if no server is bound to such
+// an ID. The answer of a server with a log is preferred: a founder that crashed before writing its first entry may have
+// founded the cluster a second time.
 func ClusterID(now []Introduction, founders []uint64) (id clusterid.ID) {
 	for _, s := range now {
 		if slices.Equal(s.Founders, founders) && s.Tag.Bound() != 0 && (s.HasLog || id == 0) {

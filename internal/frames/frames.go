@@ -84,7 +84,7 @@ func (l *list) pop() *Frame {
 
 // Queue holds the frames that wait for a connection. It has no limit: its users bound what they put in.
 type Queue struct {
-	filled chan struct{} // one slot: a frame has been put in
+	filled chan struct{} // signals that a frame has been queued; capacity 1
 
 	mu             sync.Mutex
 	urgent, others list

@@ -99,8 +99,9 @@ func readBatches(b []byte) (entries [][]byte, end int) {
 	return entries[:committed], end
 }
 
-// hasBatchAfter reports whether an intact batch follows the broken one at an offset. Each batch is durable before the next
-// is written, so the broken one was then not torn by a crash. Each byte is summed once at most.
+// hasBatchAfter reports whether an intact batch follows the invalid batch at the offset broken. If so, the invalid batch is
+// damaged and not torn by a crash, because each batch is durable before the next is written. The search checksums each byte
+// at most once.
 func hasBatchAfter(b []byte, broken int) bool {
 	start := 0 // the end of the last frame that looks like a commit
 	for at := broken; at+frameHead <= len(b); at += frameHead {
@@ -115,7 +116,8 @@ func hasBatchAfter(b []byte, broken int) bool {
 	return false
 }
 
-// decodeEntry decodes index, term and type as varints, data and extensions each after its length, and the time.
+// decodeEntry decodes a log entry of hashicorp/raft-wal. Index, term and type are varints. Data and extensions follow, each
+// with a length prefix, and the time comes last.
 func decodeEntry(b []byte, e *raft.Log) (ok bool) {
 	var numbers [5]uint64
 	var data [2][]byte

@@ -21,7 +21,7 @@ import (
 	"github.com/hashicorp/raft/internal/salvage"
 )
 
-// ErrUndecided is wrapped by the error for a log that can't be read, and may be intact nevertheless.
+// ErrUndecided is wrapped by the error for a log that this package can't read, although the log may be intact.
 var ErrUndecided = errors.New("only hashicorp/raft-wal can open this log")
 
 // Store is a read-only log and stable store. It is not safe for concurrent use.
@@ -33,7 +33,7 @@ type Store struct {
 
 	loaded  *segment // the segment whose entries are in memory
 	entries [][]byte
-	loadErr error // why the entries of loaded end early
+	loadErr error // why only some entries of the loaded segment could be read
 }
 
 var (
@@ -55,7 +55,7 @@ func Open(dir string, timeout time.Duration) (*Store, error) {
 	return s, nil
 }
 
-// listSegments reads the list of segments, and finds where the open one ends.
+// listSegments reads the list of segments, and finds the last entry of the segment that is still being appended to.
 func (s *Store) listSegments() error {
 	list, err := s.value(bucketMeta, keyMeta)
 	if err != nil || list == nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// Group is the name under which a host takes the requests. It is longer than layout.MaxGroupName, so no Raft group has it.
+// Group is the reserved group name to which requests for a whole host are addressed. It is longer than layout.MaxGroupName,
+// so no Raft group can have that name.
 const Group = "the requests that concern a whole host, under a name that is too long for any of its groups"
 
 // Kind says what a [Request] asks for.
@@ -22,7 +23,7 @@ type Kind string
 
 const (
 	Describe Kind = "describe" // the state of the host and of its groups
-	Drain    Kind = "drain"    // hand all leaderships away, and avoid new ones
+	Drain    Kind = "drain"    // transfer the leadership of all groups to other hosts, and avoid leading again
 	Undrain  Kind = "undrain"  // end a Drain
 )
 

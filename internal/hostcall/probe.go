@@ -8,14 +8,15 @@ import (
 	"github.com/hashicorp/raft/internal/dial"
 )
 
-// Heartbeats is the name of the group on which the hosts of all releases take batched heartbeats.
+// Heartbeats is the reserved group name to which batched heartbeats are addressed. It is the same in all releases.
 const Heartbeats = ""
 
 // badBatch is the error text with which a raft.Coordinator refuses any request other than batched heartbeats.
 const badBatch = "the request is no batch of heartbeats"
 
-// AreHosts reports whether the first of the servers that answers is a host, of any release. trans is the transport of
-// [Heartbeats]. An ordinary request without a group would not work, because a host never answers it.
+// AreHosts reports whether the servers are hosts of many Raft groups, of any release. The first server that answers
+// decides. trans is the transport of [Heartbeats]. An ordinary request without a group would not work, because a host never
+// answers it.
 func AreHosts(ctx context.Context, trans *raft.GroupTransport, servers []raft.ServerAddress) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -70,7 +70,7 @@ func (p *Page) Find(group string) *Replica {
 	return &p.Replicas[i]
 }
 
-// Members returns the members that the replica lists. It lists none while it does not run.
+// Members returns the members of the replica's Raft group, or none if the replica is not running.
 func (r *Replica) Members() []raft.Member {
 	if r.Status == nil {
 		return nil

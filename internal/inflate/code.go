@@ -2,8 +2,9 @@ package inflate
 
 import "math/bits"
 
-// symbol is the meaning of a code word: its length in the lowest 4 bits, the number of extra bits that follow it in the next
-// 4, its kind, and a value in the upper 16. A symbol without a kind is invalid.
+// symbol packs the meaning of a Huffman code word into 32 bits. The lowest 4 bits hold the word's length, and the next 4
+// the number of extra bits that follow the word in the input. Then come flags for the symbol's kind, and the upper 16 bits
+// hold a value. A symbol without a kind is invalid.
 type symbol uint32
 
 const (
@@ -18,12 +19,13 @@ func (s symbol) value() int   { return int(s >> 16) }
 
 var literalSymbols, distanceSymbols = alphabets()
 
-// alphabets returns the symbols of section 3.2.5, without their lengths.
+// alphabets returns the literal/length and the distance symbols of RFC 1951, section 3.2.5. Their code lengths are not set.
 func alphabets() (literals [288]symbol, distances [32]symbol) {
 	for b := range symbol(256) {
 		literals[b] = b<<16 | isLiteral
 	}
-	// Each range of values begins where the previous one ends. After two steps of ranges, each step doubles their size.
+	// Each symbol stands for a range of values, which begins where the previous range ends. The first 2*step ranges hold
+	// one value each. After that, the size of the ranges doubles every step symbols.
 	ranges := func(symbols []symbol, value, step int) {
 		for i := range symbols {
 			extra := max(i/step-1, 0)

@@ -50,13 +50,13 @@ func (d *Decoder) Expand(dst, src []byte) (n int, err error) {
 // input is a stream of bits, the lowest of each byte first. Zeros follow its end.
 type input struct {
 	src   []byte
-	next  int    // the first byte that count does not cover
+	next  int    // the offset of the first input byte that is not loaded yet
 	bits  uint64 // the next bits
-	count uint   // how many of them are loaded
+	count uint   // how many bits are loaded
 }
 
-// load returns the state of an input with at least 56 bits loaded, which is enough for a match. It takes the fields apart so
-// that they can stay in registers.
+// load refills the bit buffer of an input to at least 56 bits, which is enough to decode a match. It takes and returns the
+// input's fields as separate values, so that they can stay in registers.
 func load(src []byte, next int, bits uint64, count uint) (int, uint64, uint) {
 	var word uint64
 	if next+8 <= len(src) {
@@ -81,7 +81,7 @@ func (in *input) take(n uint) int {
 	return int(value)
 }
 
-// used returns the number of bytes of which a bit has been taken.
+// used returns the number of input bytes that have been consumed, wholly or in part.
 func (in *input) used() int { return in.next - int(in.count/8) }
 
 func (d *Decoder) copyStored(dst []byte, n int) (int, bool) {
@@ -141,7 +141,8 @@ func (d *Decoder) readCodes() bool {
 	return len(lengths) == literals+distances && d.literals.set(lengths[:literals], literalSymbols[:]) && d.distances.set(lengths[literals:], distanceSymbols[:])
 }
 
-// expandBlock decodes literals and matches into dst from n on, and returns the new length.
+// expandBlock decodes the literals and matches of one block into dst, starting at offset n. It returns the new length of
+// the output.
 func (d *Decoder) expandBlock(dst []byte, n int) (int, bool) {
 	src, next, bits, count := d.in.src, d.in.next, d.in.bits, d.in.count
 	for n <= len(dst)-Slack {

@@ -14,20 +14,21 @@ type Mark struct{ Index, Term, Sum uint64 }
 
 var table = crc64.MakeTable(crc64.ECMA)
 
-// Of returns the mark of an entry or a configuration with the given data.
+// Of returns the Mark (index, term and checksum) of a log entry or a configuration with the given data.
 func Of(index, term uint64, data []byte) Mark { return Mark{index, term, crc64.Checksum(data, table)} }
 
 const (
-	// Dense is how many of the newest entries are all in a sample. Before those, the distance from the end of the log
-	// doubles with each sampled entry.
+	// Dense is the number of newest log entries that a sample includes without gaps. Among older entries, the distance from
+	// the end of the log doubles with each sampled entry.
 	Dense = 32
 
 	// MaxBytes limits how many bytes of entries are read for one sample.
 	MaxBytes = 1 << 20
 )
 
-// Sample returns the mark of a configuration and those of some entries up to last, newest first, as one flat list. read
-// returns the mark and the size of the entry at an index, or false if that entry is missing or unreadable.
+// Sample returns a sample of a log as a flat list of numbers: the Mark (index, term and checksum) of a configuration, and
+// then the Marks of some entries up to the index last, newest first. read returns the Mark and the size of the entry at an
+// index, or false if that entry is missing or unreadable.
 func Sample(configuration Mark, last uint64, read func(index uint64) (m Mark, size int, ok bool)) []uint64 {
 	numbers := []uint64{configuration.Index, configuration.Term, configuration.Sum}
 	total := 0
@@ -55,7 +56,8 @@ func Parse(numbers []uint64) (marks []Mark) {
 	return marks
 }
 
-// ErrForeignLog reports a log with an entry that has the index and term of a local one, and other data.
+// ErrForeignLog reports that another server's log has an entry with the same index and term as a local entry, but different
+// data.
 var ErrForeignLog = errors.New("the server's log belongs to another cluster")
 
 // Recognize returns an error unless a sample of another server's log shows that the log belongs to this cluster (R33).

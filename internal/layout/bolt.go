@@ -35,8 +35,8 @@ func isBoltLog(path string) bool {
 	return slices.Contains(names, "logs") && slices.Contains(names, "conf") || HasReserve(path)
 }
 
-// MayBeBoltLog reports whether a file that is said to be a log is one in BoltDB, intact or not. It is false for a file of
-// another format, and for a Bolt file with other buckets.
+// MayBeBoltLog reports whether the file at path, which the caller was told is a Raft log, may be a BoltDB log, intact or
+// damaged. It is false for a file of another format, and for a Bolt file with other buckets.
 func MayBeBoltLog(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {

@@ -33,7 +33,7 @@ const (
 	LMDBName      = "data.mdb"    // in a directory of LMDB
 	OwnName       = "log"         // the directory in which raftnode keeps its log
 	OwnMarkName   = "log.default" // an empty file beside that directory, which remains if the directory is lost
-	ReserveSuffix = ".reserve"    // this library keeps such a file beside a Bolt file, and beside its snapshots
+	ReserveSuffix = ".reserve"    // ends the name of the file that reserves disk space beside a Bolt file or the snapshots
 
 	lmdbDirName = "mdb"
 	walMarkName = "closed"
@@ -91,8 +91,9 @@ func kindOfDir(dir string) Kind {
 	return None
 }
 
-// HasReserve reports whether this library has written the Bolt file, or the directory of snapshots, at path. The converse
-// does not hold: a full disk and early releases leave no reserve.
+// HasReserve reports whether a file that reserves disk space lies beside the Bolt file or snapshot directory at path. If
+// so, this library has written that store. A false result proves nothing: a full disk and early releases leave no such
+// file.
 func HasReserve(path string) bool {
 	_, err := os.Stat(path + ReserveSuffix)
 	return err == nil

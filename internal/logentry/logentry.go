@@ -26,11 +26,11 @@ func (e *Entry[Type]) Append(b []byte, newTime bool) []byte {
 	return e.appendAfterData(msgpack.AppendBytes(e.appendBeforeData(b, newTime), e.Data))
 }
 
-// maxOverhead is more than the encoding of an entry needs beside its Data and Extensions.
+// maxOverhead is an upper bound for the bytes of an encoded entry, not counting its Data and Extensions.
 const maxOverhead = 128
 
-// Write writes the encoding that Append makes, or nil for a nil entry. Data is copied only once, and not at all if w
-// passes it on directly. An error of w is reported by its Flush.
+// Write writes to w the same bytes that Append produces, or a msgpack nil for a nil entry. Data is copied only once, and
+// not at all if it bypasses w's buffer. A write error is reported by w.Flush.
 func (e *Entry[Type]) Write(w *bufio.Writer, newTime bool) {
 	if w.Available() < maxOverhead {
 		_ = w.Flush()

@@ -38,8 +38,9 @@ type pending[Resp, F any] struct {
 	answer <-chan Resp
 }
 
-// NewPipeline starts a pipeline to the peer that reads requests. The pipeline fails with errClosed when it is closed or
-// the link is cut. It calls complete once for each future, with the response or with the error that has ended the pipeline.
+// NewPipeline starts a pipeline to a peer; the channel requests is the peer's queue of incoming requests. The pipeline
+// fails with errClosed when it is closed or the link is cut. It calls complete once for each future, with the response or
+// with the error that has ended the pipeline.
 func NewPipeline[Req, Resp, F any](link *Link, requests chan<- Req, timeout time.Duration, errClosed error,
 	complete func(F, Resp, error)) *Pipeline[Req, Resp, F] {
 	p := &Pipeline[Req, Resp, F]{

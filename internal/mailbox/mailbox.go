@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// Box is a queue of events, and knows whether a goroutine is serving it. The sender that finds the box idle must have it
-// served, by calling [Box.Take] until that returns nil or by calling [Box.Leave]. So every event is taken, in the order
-// of arrival, and an idle box costs no goroutine.
+// Box is a queue of events, which at most one goroutine processes ("serves") at a time. A sender that finds the box idle
+// becomes responsible for it: the sender must either call [Box.Take] until that returns nil, or call [Box.Leave] to hand
+// the work to another goroutine. So every event is taken, in the order of arrival, and an idle box costs no goroutine.
 //
 // A Box has no limit. Each sender either waits ([Box.Hand]) or bounds the number of its own events.
 type Box struct {
-	// Summon has another goroutine serve the box. It must not block.
+	// Summon starts another goroutine that takes and processes the queued events. It must not block.
 	Summon func()
 
 	mu       sync.Mutex
@@ -33,7 +33,7 @@ type Outcome uint8
 
 const (
 	Queued  Outcome = iota // another goroutine will take the event
-	Yours                  // the event is queued, and the sender must have the box served
+	Yours                  // the event is queued in an idle box: the sender must call Take until it returns nil, or Leave
 	Taken                  // a goroutine has taken the event
 	Refused                // the box is closed, and the event will never be taken
 	Expired                // the sender has withdrawn the event
@@ -68,7 +68,8 @@ func (b *Box) Post(event any) bool {
 	return outcome != Refused
 }
 
-// Hand queues an event for another goroutine, and waits until it is Taken, Refused, or Expired. expired may be nil.
+// Hand queues an event for another goroutine, and waits for the outcome: Taken, Refused, or Expired if the timer channel
+// expired fires first. A nil channel means no timeout.
 func (b *Box) Hand(event any, expired <-chan time.Time) Outcome {
 	taken := make(chan Outcome, 1)
 	switch b.put(letter{event, taken}) {
@@ -86,7 +87,7 @@ func (b *Box) Hand(event any, expired <-chan time.Time) Outcome {
 	}
 }
 
-// withdraw removes the event of a waiting sender, unless that has an outcome already.
+// withdraw removes a waiting sender's event from the queue, unless the event has already been taken or refused.
 func (b *Box) withdraw(taken chan Outcome) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -113,7 +114,8 @@ func (b *Box) Take() any {
 	return l.event
 }
 
-// Leave ends the caller's service of the box, and summons another goroutine if events are left.
+// Leave tells the box that the caller stops taking events. If events are left, Leave calls Summon, so that another
+// goroutine takes them.
 func (b *Box) Leave() {
 	b.mu.Lock()
 	hasMore := b.next < len(b.letters)
@@ -124,8 +126,8 @@ func (b *Box) Leave() {
 	}
 }
 
-// Close refuses all later events, and those of waiting senders. It returns the other queued events, which the caller must
-// dispose of.
+// Close makes the box refuse all later events, and refuses the queued events whose senders wait in Hand. It returns the
+// other queued events, which the caller must dispose of.
 func (b *Box) Close() (left []any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// Exactly one sender must have the box served, until the box is empty again.
+// Only the first sender to an idle box is told to process its events. No other sender is, until the box is empty again.
 func TestFirstSenderServes(t *testing.T) {
 	summons := 0
 	b := Box{Summon: func() { summons++ }}

@@ -59,7 +59,7 @@ func TestEmitsIntoGlobalSinks(t *testing.T) {
 	checkEmits(t, "older, beside the newer", captureArmon(t))
 	IncrCounter([]string{"raft", "both"}, 1)
 	if !slices.Contains(newer(), "counter raft.both") {
-		t.Error("the newer library gets nothing more when the older one has a sink")
+		t.Error("hashicorp/go-metrics stops getting metrics once armon/go-metrics has a sink")
 	}
 }
 

@@ -80,8 +80,8 @@ func (f *Fields) Is(name string, position uint64) bool {
 	return false
 }
 
-// takeKey reads the name of a field if it is this one, in its shortest encoding, and has arrived. Otherwise it reads
-// nothing and returns false.
+// takeKey consumes the next map key if it equals name, has the shortest encoding, and is already buffered. Otherwise it
+// consumes nothing and returns false.
 func (d *Stream) takeKey(name string) bool {
 	size := 1 + len(name)
 	if d.err != nil || len(name) > 0x1f || d.r.Buffered() < size {

@@ -180,7 +180,7 @@ func TestStreamErrorSticks(t *testing.T) {
 	f := d.Struct()
 	n, _ := d.Array()
 	if d.Err() != broken || f.More() || n != 0 || d.Uint() != 0 || d.Bytes() != nil || !d.Time().IsZero() {
-		t.Errorf("after the error %v there are values", d.Err())
+		t.Errorf("the stream still returns non-zero values after the error %v", d.Err())
 	}
 }
 

@@ -1,5 +1,5 @@
-// Package nowait lets a goroutine that must not block write to a connection. That spares a small message the switch to
-// a goroutine that may block.
+// Package nowait lets a goroutine write to a connection without ever blocking. The goroutine can then send a small message
+// itself, which saves the cost of handing the message to a separate writer goroutine.
 package nowait
 
 import (
@@ -8,19 +8,20 @@ import (
 	"syscall"
 )
 
-// Writer writes to a connection. Between [Writer.Hurry] and [Writer.Relax] it never blocks: it gives the kernel what
-// fits, and keeps the remainder for a later call. It is not safe for concurrent use.
+// Writer writes to a connection. Between [Writer.Hurry] and [Writer.Relax] it never blocks: it writes as many bytes as fit
+// into the socket's send buffer, and keeps the rest in memory for a later call. It is not safe for concurrent use.
 type Writer struct {
 	blocking  io.Writer
-	socket    syscall.RawConn // nil unless the connection is a plain TCP socket; all hurried bytes are then kept
+	socket    syscall.RawConn // nil unless the connection is plain TCP; if nil, non-blocking writes only buffer
 	isHurried bool
 	kept      []byte
 
-	offered []byte           // the bytes that offer has yet to write
-	offer   func(fd uintptr) // is made once, because a closure for each write would be allocated
+	offered []byte           // the bytes that the function offer has yet to write
+	offer   func(fd uintptr) // writes offered to the socket; created once, to avoid allocating a closure per write
 }
 
-// NewWriter returns a Writer for conn. Writes that may block go through blocking, which can add deadlines.
+// NewWriter returns a Writer for conn. The argument blocking is the writer to use for writes that may block; it must write
+// to conn, and can add deadlines.
 func NewWriter(conn net.Conn, blocking io.Writer) *Writer {
 	w := &Writer{blocking: blocking}
 	if tcp, ok := conn.(*net.TCPConn); ok {
@@ -36,7 +37,7 @@ func NewWriter(conn net.Conn, blocking io.Writer) *Writer {
 	return w
 }
 
-// Hurry keeps writes from blocking, and from failing, until Relax.
+// Hurry switches to non-blocking mode: until Relax is called, Write neither blocks nor fails.
 func (w *Writer) Hurry() { w.isHurried = true }
 
 // Relax lets writes block again, and reports whether everything was written. If not, a goroutine that may block must call
@@ -46,7 +47,7 @@ func (w *Writer) Relax() (isWritten bool) {
 	return len(w.kept) == 0
 }
 
-// Drain writes the bytes that hurried writes have kept.
+// Drain writes the bytes that non-blocking writes have left in memory. It may block.
 func (w *Writer) Drain() (err error) {
 	if len(w.kept) > 0 {
 		_, err = w.blocking.Write(w.kept)
@@ -64,7 +65,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 	}
 	w.offered = p
 	if w.socket != nil && len(w.kept) == 0 {
-		_ = w.socket.Control(w.offer) // after an error all bytes are kept
+		_ = w.socket.Control(w.offer) // after an error, all bytes stay in memory for Drain
 	}
 	w.kept, w.offered = append(w.kept, w.offered...), nil
 	return len(p), nil

@@ -23,7 +23,7 @@ func tcpPair(t *testing.T) (a, b net.Conn) {
 	return a, b
 }
 
-// Hurried writes return although the peer reads nothing, and the peer later gets all bytes in order.
+// Writes after Hurry return although the peer reads nothing, and the peer later gets all bytes in order.
 func TestHurriedWritesNeverBlock(t *testing.T) {
 	for name, connect := range map[string]func(*testing.T) (a, b net.Conn){
 		"TCP":  tcpPair,

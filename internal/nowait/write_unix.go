@@ -17,6 +17,6 @@ func isNonBlocking(fd uintptr) bool {
 
 // writeSome writes as much of p as fits into the buffer of a non-blocking socket, and returns the number of bytes.
 func writeSome(fd uintptr, p []byte) int {
-	n, _ := syscall.Write(int(fd), p) // the blocking write of the remainder meets a lasting error again
+	n, _ := syscall.Write(int(fd), p) // a lasting error is reported later, by the blocking write of the rest
 	return max(n, 0)
 }

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// Worker calls Step on a goroutine of its own while HasWork holds. Steps never overlap, and each step sees the writes
-// of the previous one, even on another goroutine.
+// Worker calls Step on a goroutine of its own for as long as HasWork returns true. Steps never overlap, and each step sees
+// the writes of the previous one, even on another goroutine.
 type Worker struct {
 	// HasWork reports whether Step would return without waiting for work. Any goroutine may call it.
 	HasWork func() bool
@@ -16,18 +16,18 @@ type Worker struct {
 	// Step does one piece of work. If it returns false the worker ends for good.
 	Step func() bool
 
-	// Go has another goroutine call a function.
+	// Go runs a function on another goroutine.
 	Go func(func())
 
-	// Running, unless nil, counts the worker while it runs.
+	// Running, if not nil, is a WaitGroup to which the worker is added while its goroutine runs.
 	Running *sync.WaitGroup
 
 	task      func() // w.run, made once because each method value is allocated
 	isRunning atomic.Bool
 }
 
-// Wake starts the worker's goroutine unless it runs. Call it after each addition of work, from any goroutine. On a
-// nil Worker it does nothing.
+// Wake starts the worker's goroutine unless that goroutine is already running. Call it after each addition of work, from
+// any goroutine. On a nil Worker it does nothing.
 func (w *Worker) Wake() {
 	if w == nil || w.isRunning.Swap(true) {
 		return

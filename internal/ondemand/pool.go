@@ -8,11 +8,11 @@ import "sync"
 type Pool struct {
 	mu       sync.Mutex
 	tasks    []func()
-	next     int  // the position in tasks of the oldest
+	next     int  // the position in tasks of the oldest waiting task
 	hasSpare bool // a goroutine has been started, and has not taken a task yet
 }
 
-// Go has a task run soon, on another goroutine. It never waits.
+// Go queues a task, which will soon run on another goroutine. Go never waits.
 func (p *Pool) Go(task func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -25,7 +25,8 @@ func (p *Pool) Go(task func()) {
 	p.keepSpare()
 }
 
-// GoNext is Go for a task that continues the caller's. It overtakes the waiting tasks, while its data is still in the cache.
+// GoNext is like Go, but puts the task at the front of the queue if there is room. It is for a task that continues the
+// caller's work, and should run while that work's data is still in the processor's cache.
 func (p *Pool) GoNext(task func()) {
 	p.mu.Lock()
 	if p.next == 0 {

@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// Any number of blocked tasks holds up no other task. The bubble also checks that an idle pool has no goroutine.
+// Blocked tasks, however many, never delay another task. The synctest bubble also checks that an idle pool has no
+// goroutine.
 func TestBlockedTasksHoldUpNoOther(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		var p Pool

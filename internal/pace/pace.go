@@ -32,8 +32,8 @@ type Pace struct {
 	gather time.Time // until when the next batch waits for clients to propose again; zero if it does not
 	want   int       // the queue length that ends the wait for clients early
 
-	skip    int // how many batches go without waiting for clients; doubles after each futile wait
-	skipped int // how many batches have gone without waiting since the last wait
+	skip    int // how many batches skip the wait for clients; doubles after each futile wait
+	skipped int // how many batches have skipped the wait for clients since the last such wait
 }
 
 const (
@@ -86,9 +86,9 @@ func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 // diskBound reports whether fsync dominates the commit latency.
 func (p *Pace) diskBound() bool { return slowFlushes*p.flush >= p.span }
 
-// Written sets how long the leader's next batch may wait for the previous one to commit. took is the time that
-// the local disk needed to store that one, uncommitted the number of uncommitted entries, and waiting the number
-// of queued proposals.
+// Written sets how long the leader's next batch may wait for the previous one to commit. took is the time that the local
+// disk needed to store the previous batch, uncommitted is the number of uncommitted entries, and waiting is the number of
+// queued proposals.
 func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting int) {
 	p.flush, p.hold = took, time.Time{}
 	if uncommitted > 1 || waiting > 0 {

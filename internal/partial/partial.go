@@ -65,8 +65,8 @@ func (s *Snapshot) Resume(stream *Stream, delivery uint64, offset int64) (Sink, 
 	return sink, nil
 }
 
-// Keep retains the sink of an interrupted stream for lifetime. It returns false if the transfer cannot be resumed, and
-// the caller must then cancel the sink.
+// Keep retains the sink of an interrupted snapshot transfer, for at most the duration lifetime. It returns false if the
+// transfer cannot be resumed, and the caller must then cancel the sink.
 func (s *Snapshot) Keep(stream *Stream, sink Sink, arrived int64, lifetime time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

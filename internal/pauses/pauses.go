@@ -27,7 +27,8 @@ type Log struct {
 	pauses   []timeSpan // the most recent periods in which the process did not run, oldest first
 }
 
-// NewLog returns a log that begins now. Its owner must call Tick at each Interval, which is at most longest.
+// NewLog returns an empty record of pauses that begins at now. The caller must call Tick once every Interval; NewLog
+// chooses an Interval no greater than the argument longest.
 func NewLog(longest time.Duration, now time.Time) *Log {
 	return &Log{Interval: min(longest, maxInterval), lastTick: now}
 }
@@ -43,7 +44,7 @@ func (l *Log) current(now time.Time) (p timeSpan, ok bool) {
 	return timeSpan{l.lastTick.Add(l.Interval), now}, !l.lastTick.IsZero() && now.Sub(l.lastTick) > 2*l.Interval
 }
 
-// Tick records that the process runs now, and the pause before, if there was one.
+// Tick records that the process is running now. If the tick is overdue, it also records the pause that has just ended.
 func (l *Log) Tick(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -53,7 +54,7 @@ func (l *Log) Tick(now time.Time) {
 	l.lastTick = now
 }
 
-// Close tells the log that no more ticks will come, so that their absence counts as no pause.
+// Close tells the log that no more ticks will come, so that their absence is not mistaken for a pause.
 func (l *Log) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 // bytes that are not UTF-8.
 func Line[S ~string](s S) string { return escape(string(s), "") }
 
-// Text is like [Line], and keeps newlines and tabs. The output of encoding/json keeps its meaning.
+// Text is like [Line], but keeps newlines and tabs. Applied to the output of encoding/json, it yields equivalent JSON.
 func Text(s string) string { return escape(s, "\n\t") }
 
 func escape(s, kept string) string {

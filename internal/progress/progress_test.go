@@ -215,7 +215,7 @@ func TestProgressWants(t *testing.T) {
 func TestProgressProbesEmpty(t *testing.T) {
 	p := New(20, 4)
 	if p.ProbesEmpty() {
-		t.Error("the first probe may carry entries: most followers are up to date")
+		t.Error("the first probe should carry entries, because most followers are up to date")
 	}
 	p.do(t, "sent 0")
 	p.do(t, "rejected 20 9")
@@ -229,7 +229,7 @@ func TestProgressProbesEmpty(t *testing.T) {
 	}
 	q := Progress{State: Probing, Next: 1, Searching: true}
 	if q.ProbesEmpty() {
-		t.Error("the lowest probe fits any log: it may carry entries")
+		t.Error("a probe at the start of the log matches any follower, so it should carry entries")
 	}
 }
 
@@ -366,7 +366,7 @@ func TestProgressSearch(t *testing.T) {
 			t.Errorf("%s: %d round trips, want %d at most", name, trips, most)
 		}
 		if prev+searchSlack < common {
-			t.Errorf("%s: sends again from %d on", name, prev+1)
+			t.Errorf("%s: the leader resends entries from index %d on", name, prev+1)
 		}
 	}
 }

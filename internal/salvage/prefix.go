@@ -50,8 +50,8 @@ func (p *Prefix) GetLog(index uint64, e *raft.Log) error {
 // Get returns a stable value of the source.
 func (p *Prefix) Get(key []byte) ([]byte, error) { return p.source.Get(key) }
 
-// GetUint64 returns a stable value of the source. The current term is at least that of the last entry, because its own
-// record may be lost.
+// GetUint64 returns a stable value of the source. It raises the current term to at least the term of the last entry,
+// because the latest record of the current term may be lost.
 func (p *Prefix) GetUint64(key []byte) (uint64, error) {
 	n, err := p.source.GetUint64(key)
 	if string(key) == "CurrentTerm" && n < p.term {

@@ -29,7 +29,8 @@ type WAL struct {
 	entries     []place // the intact entries, by index
 	values      map[string][]byte
 
-	// hasGap says that records were lost since the last entry. They may have replaced that entry.
+	// hasGap is true if records were lost after the last entry that was read. The lost records may have replaced that
+	// entry.
 	hasGap bool
 
 	loaded  *segment // the file whose content is in memory
@@ -108,8 +109,8 @@ func (w *WAL) scan(g *segment) (end int, goesOn bool) {
 	return end, true
 }
 
-// apply changes the store by the record at an offset. It returns false for a record that steps back in the log: the
-// deletion before it is lost, or the file is another log's.
+// apply updates the store with the record at an offset. It returns false for a record that goes back to an earlier log
+// index. That means that the record of a truncation was lost, or that the file belongs to another log.
 func (w *WAL) apply(g *segment, h wal.Head, at int) bool {
 	record := w.content[at:min(len(w.content), at+wal.HeadSize+int(h.Length))]
 	switch h.Kind {
@@ -187,7 +188,7 @@ func (w *WAL) find(index uint64) (i int, isIntact bool) {
 // FirstIndex returns the index of the oldest entry, intact or not.
 func (w *WAL) FirstIndex() (uint64, error) { return w.first, nil }
 
-// LastIndex returns the index of the newest entry of which a trace is left.
+// LastIndex returns the highest index that the intact records show the log to have had, even if that entry is damaged.
 func (w *WAL) LastIndex() (uint64, error) { return max(w.next, 1) - 1, nil }
 
 var errDamaged = errors.New("the entry is damaged or missing in the files")

@@ -15,13 +15,14 @@ import (
 // This file reads the files that operators write by hand for raft.RecoverCluster. They are written under pressure and with
 // any editor, so several encodings are accepted and errors name the line.
 
-// maxElement limits the bytes of one server in a file, because looking for its mistakes takes many times that in memory.
+// maxElement limits the size in bytes of one server's JSON object, because diagnosing a mistake in the object takes many
+// times its size in memory.
 const maxElement = 256 << 10
 
 // ReadFile parses the first JSON value in a file as an array of servers. form describes an element, for errors.
 //
-// check validates the servers. With an error it returns the position of the first wrong one, or their number if no single
-// one is to blame.
+// check validates the servers. If check fails, it also returns the position of the first wrong server, or the number of
+// servers if no single server is to blame.
 func ReadFile[T any](path, form string, check func([]T) (wrong int, err error)) error {
 	text, err := handwritten.ReadFile(path)
 	if err != nil {
@@ -61,7 +62,7 @@ func ReadFile[T any](path, form string, check func([]T) (wrong int, err error)) 
 			return at(begins[i], fmt.Errorf("%q means nothing, and the server would get a vote: write \"non_voter\": true", name))
 		}
 	}
-	// hashicorp/raft ignores what follows the array. That stays so, unless it looks like more servers.
+	// hashicorp/raft ignores any text after the array. So does this function, unless the text looks like more servers.
 	if more := bytes.IndexAny(text[d.InputOffset():], `{"`); more >= 0 {
 		return at(d.InputOffset()+int64(more), errors.New("this follows the closing ] and would be left out: put all servers in one array"))
 	}
@@ -98,8 +99,8 @@ func repeatedKey(element json.RawMessage) string {
 // serverKeys are the keys that raft.ReadConfigJSON reads from a server's JSON object.
 var serverKeys = []string{"id", "address", "non_voter"}
 
-// mistypedSuffrage returns a key in a server's JSON object that is meant to deny it a vote but is not non_voter, or "".
-// That is a misspelling, or what a raft.Server or a raft.Member prints.
+// mistypedSuffrage returns a key in a server's JSON object that is meant to make the server a non-voter but is not
+// non_voter, or "". Such a key is a misspelling, or was copied from a printed raft.Server or raft.Member.
 func mistypedSuffrage(element json.RawMessage) string {
 	var fields map[string]any
 	if json.Unmarshal(element, &fields) != nil {
@@ -138,7 +139,8 @@ func offsetOf(err error, unknown int64) int64 {
 	}
 }
 
-// explainSyntax adds a likely cause to the error of a file that is no JSON array. offset is just behind the place.
+// explainSyntax adds a likely cause to the error of a file that is no JSON array. offset is the position just after the
+// syntax error.
 func explainSyntax(err error, text []byte, offset int64, form string) error {
 	if !errors.As(err, new(*json.SyntaxError)) {
 		return fmt.Errorf("the file must be an array in [ and ], and each server %s: %w", form, err)

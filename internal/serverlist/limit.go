@@ -16,7 +16,8 @@ func CheckCount(servers int) error {
 	return nil
 }
 
-// Counted takes the place of a JSON array of servers. Decoding it checks their number, and uses no memory for them.
+// Counted is a placeholder for a JSON array of servers. Decoding into it only checks the number of servers, and stores
+// none.
 type Counted struct{}
 
 func (*Counted) UnmarshalJSON(text []byte) error {

@@ -142,7 +142,7 @@ func (l *Log) cleanStep(budget int64) error {
 	err := m.from.ReadNow(func(f io.ReaderAt) error {
 		for ; len(groups) > 0; groups = groups[1:] {
 			l.mu.Lock()
-			g := *groups[0] // only the flusher changes the runs that the copy shares
+			g := *groups[0] // a shallow copy is safe: only the flusher changes the group's runs
 			l.mu.Unlock()
 			if err := m.move(f, &g); err != nil {
 				l.noteUnreadable(&g)
@@ -219,7 +219,7 @@ func (m *mover) move(f io.ReaderAt, g *group) error {
 // operation: as many as the budget allows, at least one.
 //
 // Frames keep their checksums, so an entry that was damaged on the disk remains an error for its own group and does not
-// stop the cleaning. Their lengths come from the index, because a damaged one would make the whole record malformed.
+// stop the cleaning. Their lengths come from the index, because a damaged length would make the whole record malformed.
 func (m *mover) copyFrames(f io.ReaderAt, group string, frames []wal.Place) error {
 	n := 0
 	for ; n < len(frames) && m.budget > 0; n++ {

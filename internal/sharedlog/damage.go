@@ -80,9 +80,9 @@ func partsOf(body []byte) (parts []part, err error) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hitEntries returns the entries of a body whose own checksums are wrong, if the rest of the body is intact. Entries and
-// records have the same linear checksum, so the record's can be computed as if each entry had the content that its
-// stored checksum stands for.
+// hitEntries returns the entries in a record's body whose own checksums are wrong, provided that the rest of the body is
+// intact. Entries and records use the same linear checksum (a CRC). So the record's checksum can be recomputed as if each
+// damaged entry still had its original content, from the entry's stored checksum alone.
 func hitEntries(body []byte, sum uint32) (hit []part, ok bool) {
 	parts, err := partsOf(body)
 	crc, from := uint32(0), 0
@@ -94,9 +94,9 @@ func hitEntries(body []byte, sum uint32) (hit []part, ok bool) {
 	return hit, err == nil && crc32.Update(crc, castagnoli, body[from:]) == sum
 }
 
-// hitByBit flips back the one bit that explains a body's checksum, and returns the part that it is in, if any. Larger
-// damage can look like one flipped bit by chance, so the repaired body must also be well-formed, with all its entries
-// intact.
+// hitByBit repairs a record's body whose wrong checksum is explained by one flipped bit. It returns the entry or the stable
+// values that contain the bit, if any. Larger damage can look like one flipped bit by chance, so the repaired body must
+// also be well-formed, with all its entries intact.
 func hitByBit(body []byte, sum uint32) (hit []part, ok bool) {
 	bit := flippedBit(crc32.Checksum(body, castagnoli)^sum, len(body))
 	if bit < 0 {
@@ -111,7 +111,8 @@ func hitByBit(body []byte, sum uint32) (hit []part, ok bool) {
 	return slices.DeleteFunc(parts, func(p part) bool { return at < p.from || at >= p.to }), true
 }
 
-// flippedBit returns the position of the bit among size bytes that changes their checksum by syndrome, or -1.
+// flippedBit returns the position of the bit, within size bytes, whose flip changes their checksum by the XOR difference
+// syndrome. It returns -1 if there is no such bit.
 func flippedBit(syndrome uint32, size int) int {
 	change := uint32(1)
 	for bit := 8*size - 1; bit >= 0; bit-- {
@@ -149,8 +150,9 @@ func (l *Log) mend(file *wal.Segment, body []byte, sum uint32) bool {
 	return true
 }
 
-// markDamaged marks the groups whose damaged entries are live, once all records are applied. The mark counts as data of
-// a segment no later than the entry's, so cleaning writes it before the evidence is gone.
+// markDamaged marks as damaged every group that still needs a damaged entry. It runs once all records are applied. The mark
+// counts as live data of the entry's segment or an earlier one, so cleaning writes the mark to disk before it removes the
+// damaged record.
 func (l *Log) markDamaged() {
 	for _, e := range l.hit {
 		g := l.groups[e.group]

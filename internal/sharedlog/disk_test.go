@@ -65,7 +65,8 @@ func TestDamage(t *testing.T) {
 		must(t, d.Remove(name))
 		wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
 	}
-	// Without the mark, a later record shows that the damaged one was acknowledged.
+	// Even without the file that records the log's durable end, a later record shows that the damaged record was
+	// acknowledged.
 	must(t, good.Remove(filepath.Join("d", wal.MarkName)))
 	last := wal.SegmentName("d", 3)
 	overwrite(t, good, last, bytes.Index(readFile(t, good, last), []byte("b/2.")), 0)

@@ -245,8 +245,8 @@ func TestTenThousandGroups(t *testing.T) {
 	}
 }
 
-// A write that was begun without a goroutine is reported only when it is durable. The store leaves anything but a few entries
-// that continue an idle log to StoreLogs.
+// BeginStoreLogs reports a write only when it is durable. It accepts only a few entries that continue the log of an idle
+// store, and declines all other writes, which need StoreLogs.
 func TestBeginStoreLogs(t *testing.T) {
 	disk := &quickFS{FS: crashtest.NewDisk()}
 	s := storeOf(t, open(t, "/log", Options{FS: disk}), "g")
@@ -256,7 +256,7 @@ func TestBeginStoreLogs(t *testing.T) {
 	}
 	must(t, add(s, 10))
 	if begin(3, 10) || begin(2, maxBegun+1) {
-		t.Fatal("the store has begun a write that leaves a gap, or a large one")
+		t.Fatal("BeginStoreLogs accepted a write that is large or leaves a gap in the log")
 	}
 	gate := disk.hold()
 	if !begin(2, 10) || begin(2, 10) {

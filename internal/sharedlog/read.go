@@ -52,7 +52,7 @@ type piece struct {
 
 const (
 	pieceSize    = 256 << 10 // bounds the bytes of a piece and of one read, unless an entry is larger
-	pieceEntries = 1024      // bounds the reads for a piece, during which its segment cannot be closed
+	pieceEntries = 1024      // bounds the reads that fill one piece, because they keep the segment from being closed
 )
 
 // readPiece reads the encoded log entry at index, and some that follow up to last, from disk into p, whose

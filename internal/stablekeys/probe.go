@@ -13,11 +13,11 @@ import (
 // hashicorp/raft, such as those with one struct field per key.
 //
 // A store that fails must never be taken for one that refuses a key, because that would hide a vote, an admission or
-// the cluster ID. So a refusal counts only if it repeats around a successful read of the term (askTwice). The probes run
-// only at the start, so that a later write error is never mistaken for a refusal either.
+// the cluster ID. So a refusal counts only if it occurs both before and after a successful read of the term (askTwice).
+// The probes run only at the start, so that a later write error is never mistaken for a refusal either.
 
-// askTwice makes a call of the store, and repeats it after an error. refusal is the error if the call failed twice while
-// the store worked in between. failure is not nil if the store does not work.
+// askTwice runs call, which accesses the store, and retries it once after an error. refusal is the call's error if it
+// failed both times although the store worked in between. failure is not nil if the store does not work.
 func (k Keys) askTwice(call func() error) (refusal, failure error) {
 	err := call()
 	if err == nil {
@@ -61,8 +61,9 @@ func (k Keys) tryAdded(key, value []byte) (refusal, failure error) {
 	return nil, failure
 }
 
-// OpenAdded reads an added key that the caller may write later. If there is no value yet, it tests the key by storing
-// empty, since a store may keep the keys of earlier releases and still refuse this one. The store must come from Check.
+// OpenAdded reads an added key that the caller may write later. If there is no value yet, it tests the key by storing the
+// value given as empty, since a store may keep the keys of earlier releases and still refuse this one. The store must come
+// from Check.
 func (k Keys) OpenAdded(key, empty []byte) (value []byte, refusal, failure error) {
 	value, refusal, failure = k.ReadAdded(key)
 	if !k.IsNative && len(value) == 0 && refusal == nil && failure == nil {

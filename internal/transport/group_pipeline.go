@@ -11,20 +11,20 @@ import (
 type groupPipeline struct {
 	group    *Group
 	id, addr string
-	mayBlock atomic.Bool // a call has been sent that is not prompt
+	mayBlock atomic.Bool // a call has been sent whose Owner may block in Publish (see Call.IsPrompt)
 
 	mu           sync.Mutex
-	changed      sync.Cond  // a call is done, or the pipeline has ended
+	changed      sync.Cond  // signaled when a call is done, or the pipeline has ended
 	sent         []*Call    // the calls that are not completed yet
-	unanswered   int        // counts those, and the reserved places
+	unanswered   int        // the number of calls in sent, plus the slots that Reserve has granted for further calls
 	link         *groupLink // the connection of the latest request; nil before the first
-	isCompleting bool       // a goroutine is in complete
+	isCompleting bool       // a goroutine is running the method complete
 	err          error      // the error that ended the pipeline
 	abandoned    chan struct{}
 }
 
-// Pipeline opens a pipeline over the shared connections. The Response of a Call that fails may still be written to
-// afterwards.
+// Pipeline opens a pipeline over the shared connections. The caller must not reuse the Response of a Call that has failed:
+// the connection's read loop may still be decoding a late response into it.
 func (g *Group) Pipeline(id, target string) (Pipeline, error) {
 	if g.isClosed.Load() {
 		return nil, g.net.errors.Shutdown
@@ -49,8 +49,9 @@ func (p *groupPipeline) Reserve() error {
 	return p.err
 }
 
-// Send chooses between the ordinary connection and the one for large requests. Requests arrive in order only within one
-// connection, so the pipeline changes it only when the previous request has been answered. A large request waits for that.
+// Send sends a request over either the ordinary connection or the connection for large requests. Requests arrive in order
+// only within one connection, so the pipeline switches connections only when the previous request has been answered. A
+// large request waits until that switch is possible.
 func (p *groupPipeline) Send(c *Call) error {
 	traits := p.group.net.protocol.Describe(c.Request)
 	p.mu.Lock()
@@ -98,8 +99,8 @@ func (p *groupPipeline) send(c *Call, class Class) {
 	p.link.send(&c.shared, class, c.Request)
 }
 
-// complete publishes the calls that are done, up to the first that is not. It is called after the end of each call. A
-// request without an answer breaks the pipeline; a refusal does not.
+// complete passes finished calls to their owners in the order sent, and stops at the first unfinished call. It runs
+// whenever a call ends. A request that got no response breaks the pipeline; an error response from the peer does not.
 func (p *groupPipeline) complete() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -124,7 +125,8 @@ func (p *groupPipeline) complete() {
 	p.isCompleting = false
 }
 
-// fail ends the pipeline and its unanswered calls, unless it has ended. The caller holds p.mu.
+// fail ends the pipeline and fails its unanswered calls with err, unless the pipeline has already ended. The caller holds
+// p.mu.
 func (p *groupPipeline) fail(err error) {
 	if p.err != nil {
 		return

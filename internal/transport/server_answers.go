@@ -9,9 +9,10 @@ import (
 	"github.com/hashicorp/raft/internal/metrics"
 )
 
-// This file passes the requests of an incoming connection to the node, and writes the responses in request order. One
-// goroutine at a time has the turn to write: a write loop that runs only while requests are unanswered, the read loop for a
-// heartbeat, or the goroutine on which the node responds to a Taker's request.
+// This file passes the requests of an incoming connection to the node, and writes the responses in request order. Only one
+// goroutine at a time may write to the connection. That is either a write loop, which runs only while requests are
+// unanswered; or the read loop, for a heartbeat; or the node's own goroutine, when it responds to a request that it got
+// through a Taker.
 
 // exchange tracks an incoming request until its response is written.
 type exchange struct {
@@ -19,7 +20,7 @@ type exchange struct {
 	conn       *serverConn
 	dispatched time.Time // when the request was dispatched
 
-	// The response arrives in reply or, if that is nil, by a call of Respond.
+	// The node's response arrives through reply. If reply is nil, the node calls Respond, which stores it in response.
 	reply    Reply
 	response Response
 	state    atomic.Uint32 // 0, hasTurn or responded
@@ -29,7 +30,7 @@ type exchange struct {
 	answered chan struct{}
 }
 
-// The states of a request that a Taker has taken.
+// The values of exchange.state, for a request that was passed to the node through a Taker.
 const (
 	hasTurn = iota + 1 // all earlier responses are written, and Respond must write this one
 	responded
@@ -72,7 +73,8 @@ func (c *serverConn) answerAlone(x *exchange) error {
 	return nil
 }
 
-// pass gives a request to a Taker. No goroutine waits for the response: the one that responds writes it.
+// pass hands a request to the node through the function take. No goroutine waits for the response: the goroutine that calls
+// Respond writes it, if the earlier responses are written by then.
 func (c *serverConn) pass(x *exchange, req any, take Taker) {
 	x.dispatched = time.Now()
 	c.unanswered.Add(x.Cost)
@@ -80,11 +82,12 @@ func (c *serverConn) pass(x *exchange, req any, take Taker) {
 		c.exchanges.Next()
 		x.state.Store(hasTurn)
 	}
-	metrics.MeasureSinceWithLabels(metricRPCEnqueue, x.dispatched, x.Labels) // first, because take may run the node's step
+	metrics.MeasureSinceWithLabels(metricRPCEnqueue, x.dispatched, x.Labels) // before take, which may process the request inline
 	take(req, x.Cost, x)
 }
 
-// Respond answers a request that a Taker has taken. If all earlier responses are written, it writes this one.
+// Respond receives the node's response to a request that was passed through a Taker. If all earlier responses are written,
+// Respond writes this response to the connection.
 func (x *exchange) Respond(resp any, err error) {
 	x.response = Response{resp, err}
 	if x.state.Swap(responded) == hasTurn {
@@ -92,9 +95,10 @@ func (x *exchange) Respond(resp any, err error) {
 	}
 }
 
-// writeFrom writes the response to x, unless that is nil, and then the following ones in request order. It returns when
-// no request is unanswered, or after it has left the turn to write to a Taker's request. If isHurried is set it never
-// blocks, and starts a goroutine for any work that might.
+// writeFrom writes responses in request order, beginning with the response to x, or with the next queued one if x is nil.
+// It returns when all requests are answered, or when it reaches a request for which the node has yet to call Respond; that
+// call then continues the writing. If isHurried is set, writeFrom never blocks, and starts a goroutine for any work that
+// might.
 func (c *serverConn) writeFrom(x *exchange, isHurried bool) {
 	for {
 		if x == nil {
@@ -128,7 +132,7 @@ func (c *serverConn) writeFrom(x *exchange, isHurried bool) {
 	}
 }
 
-// write buffers the response to x if it is due, and otherwise flushes the earlier ones.
+// write buffers the response to x if isDue is set. Otherwise it flushes the responses that are already buffered.
 func (c *serverConn) write(x *exchange, isDue bool) error {
 	if isDue {
 		return c.answer(x)
@@ -138,7 +142,8 @@ func (c *serverConn) write(x *exchange, isDue bool) error {
 
 func (c *serverConn) flush() error { return cmp.Or(c.socket.Drain(), c.w.Flush()) }
 
-// tryWrite is write for a caller that must not block. If it returns false, write must be called with the same arguments.
+// tryWrite is like write, but never blocks. If it returns false, a goroutine that may block must call write with the same
+// arguments.
 func (c *serverConn) tryWrite(x *exchange, isDue bool) bool {
 	if isDue && (x.reply != nil || x.response.Error != nil) {
 		return false

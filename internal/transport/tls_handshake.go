@@ -23,7 +23,7 @@ const (
 	// tlsRecord is the first byte of a TLS connection. A plaintext connection begins with a type byte instead.
 	tlsRecord = 0x16
 
-	// farewell is the longest time that a refused connection stays open so that the peer can read the reason.
+	// refusalLinger is the longest time that a refused connection stays open so that the peer can read the reason.
 	refusalLinger = time.Second
 )
 

@@ -52,7 +52,7 @@ type Tracker struct {
 
 	mu                  sync.Mutex
 	waiting             map[uint64][]Command // the waiting commands, by log index
-	sweepAt             int                  // the size of waiting at which abandoned commands are removed
+	sweepAt             int                  // the number of indexes in waiting at which abandoned commands are removed
 	lastIndex, lastTerm uint64               // the last applied entry that the FSM runner has reported
 	closed              error                // not nil once the node has shut down
 

@@ -27,13 +27,13 @@ type extentMap struct {
 const (
 	ioctlFiemap = 0xC020660B // FS_IOC_FIEMAP
 
-	// extentUnwritten has FIEMAP_EXTENT_UNWRITTEN and FIEMAP_EXTENT_DELALLOC. The version of the kernel decides which of
-	// them an extent has after its first write has failed.
+	// extentUnwritten combines the flags FIEMAP_EXTENT_UNWRITTEN and FIEMAP_EXTENT_DELALLOC. Which of the two an extent has
+	// after its first write has failed depends on the kernel version.
 	extentUnwritten = 0x800 | 0x4
 )
 
-// unwrittenIn returns the parts of a span that have an extent, and no data on the disk yet. If the query
-// fails on a file system that offers it, any part may be such, and the whole span is returned.
+// unwrittenIn returns the parts of a span that have an extent, and no data on the disk yet. If the query fails on a file
+// system that offers it, any part may be unwritten, so the whole span is returned.
 func unwrittenIn(fd uintptr, s span) (unwritten []span) {
 	for at := s.from; at < s.to; {
 		m := extentMap{start: uint64(at), length: uint64(s.to - at)}
@@ -66,7 +66,7 @@ func (f osFile) Fill(at, size, piece int64) error {
 	_ = unix.Fstatfs(int(f.Fd()), &s) // after an error the type is unknown
 	switch uint32(s.Type) {
 	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.TMPFS_MAGIC:
-		if unix.Fallocate(int(f.Fd()), 0, at, size) == nil { // otherwise the write below reports the cause, or needs no support
+		if unix.Fallocate(int(f.Fd()), 0, at, size) == nil { // on failure, fall back to writing, which reports any real error
 			return nil
 		}
 	case unix.BTRFS_SUPER_MAGIC:

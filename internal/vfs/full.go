@@ -19,8 +19,8 @@ func IsFull(err error) bool {
 	return errors.As(err, &number) && slices.Contains(fullErrors, number) && !IsBroken(err)
 }
 
-// NameInodes returns err, the result of creating a file or a directory, with the cause added if that is a lack of inodes.
-// The system reports a lack of inodes and a lack of bytes alike.
+// NameInodes takes the error of creating a file or a directory, and adds an explanation if the cause is a lack of inodes.
+// The operating system returns the same error for a lack of inodes as for a lack of bytes.
 func NameInodes(err error) error {
 	var file *fs.PathError
 	if !IsFull(err) || !errors.As(err, &file) || !SpaceOf(filepath.Dir(file.Path)).OutOfInodes {

@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openBoth creates two files that stand for one: f has the content of the page cache, and disk the content of the disk.
+// openBoth simulates a file whose page cache differs from the disk, with two files: f has the content of the page cache,
+// and disk has the content of the disk.
 func openBoth(t *testing.T, read, stored []byte, flags int) (f *os.File, disk directFile) {
 	t.Helper()
 	dir := t.TempDir()
@@ -28,7 +29,7 @@ func openBoth(t *testing.T, read, stored []byte, flags int) (f *os.File, disk di
 	}
 	disk.f, err = os.OpenFile(filepath.Join(dir, "stored"), flags|unix.O_DIRECT, 0)
 	if errors.Is(err, syscall.EINVAL) {
-		t.Skip("temporary files have no disk here")
+		t.Skip("the file system of the temporary directory does not support O_DIRECT")
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -194,7 +195,7 @@ func TestReadAhead(t *testing.T) {
 	count := func() (cached, all int) {
 		pages, err := cachedPages(f)
 		if err != nil || pages == nil {
-			t.Skip("the cache can't be asked:", err)
+			t.Skip("cannot find out which pages are in the page cache:", err)
 		}
 		for _, isCached := range pages {
 			if isCached {

@@ -68,14 +68,14 @@ type File interface {
 	Sync() error
 }
 
-// Filler is a File that knows how to take space on its file system.
+// Filler is a File that can allocate disk space in the way that suits its file system.
 type Filler interface {
 	// Fill extends the file from an offset by size bytes that take their full space. Truncating the file to a multiple of
 	// piece frees the rest.
 	Fill(at, size, piece int64) error
 }
 
-// WriteNoise writes size bytes at an offset that no file system can compress or share.
+// WriteNoise writes size random bytes at the offset at. No file system can compress or deduplicate them.
 func WriteNoise(f io.WriterAt, at, size int64) error {
 	noise := make([]byte, size)
 	_, _ = rand.Read(noise) // never fails

@@ -8,8 +8,8 @@ import (
 // This file lets Open tolerate some damage, for logs that set Config.Mend. No file is changed: each Open finds the
 // damage again, until the segment is removed.
 
-// Mend is called with the body of a record that was durable, the one at g.End, if the body's checksum is not sum. It may
-// change the body, and reports whether the record can be applied all the same.
+// Mend is a callback for a damaged record: the record at g.End was once durable, but the checksum of its body is not the
+// stored value sum. The callback may repair the body, and reports whether the record can be applied despite the damage.
 type Mend func(g *Segment, body []byte, sum uint32) bool
 
 // mendBit flips the bit of b that makes isValid true, and reports whether there is one. It is for a few bytes with a
@@ -63,14 +63,15 @@ func (r *scanner) mend(isSealed bool) (h Head, body []byte, err error) {
 	return h, body, nil
 }
 
-// endsLog reports whether the record at g.End is the last one that the mark covers. Open refuses a log whose last
-// record is damaged, as it does a truncated log, because no later record shows where the damage ends.
+// endsLog reports whether the record at g.End is the last one that the mark file records as durable. Open refuses a log
+// whose last record is damaged, as it does a truncated log, because no later record shows where the damage ends.
 func (r *scanner) endsLog(h Head) bool {
 	g, m := r.g, r.g.dir.mark
 	return m.Number == g.Number && m.Salt == g.Salt && m.PrevEnd == uint64(g.End+h.Size())
 }
 
-// wasDurable reports whether the mark or a later record shows that the record at g.End was completely written.
+// wasDurable reports whether the mark file (see mark.go) or a later record shows that the record at g.End was completely
+// written.
 func (r *scanner) wasDurable() bool {
 	g, m := r.g, r.g.dir.mark
 	return m.Number == g.Number && m.Salt == g.Salt && m.PrevEnd > uint64(g.End) || errors.Is(r.checkTorn(), g.dir.ErrCorrupt)

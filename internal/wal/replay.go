@@ -71,7 +71,8 @@ func (r *scanner) replay(end int64, apply Apply) error {
 			if err := r.checkTorn(); err == nil || reread == g.End {
 				return err
 			}
-			// A running server may have written both records just now. If so, the first is complete by now.
+			// A running server may have just written both the invalid record and the valid one after it. If so, the invalid
+			// record is complete by now, so read it again.
 			reread = g.End
 			r.seek(g.End)
 			continue

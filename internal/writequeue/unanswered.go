@@ -3,8 +3,8 @@ package writequeue
 import "sync/atomic"
 
 const (
-	// MaxUnanswered and MaxUnansweredBytes bound the requests of one connection that have been read and not been
-	// answered. One request may exceed the latter.
+	// MaxUnanswered and MaxUnansweredBytes bound the requests of one connection that have been read and not been answered.
+	// A single request may be larger than MaxUnansweredBytes.
 	MaxUnanswered      = 64
 	MaxUnansweredBytes = 16 << 20
 )
