@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"os"
+	"runtime"
 )
 
 // FreeAddresses returns n different loopback addresses on which nothing listens. Their ports are below the range
@@ -12,7 +14,7 @@ func FreeAddresses(n int) ([]string, error) {
 	const first, last, maxFailures = 20000, 32000, 100
 	var addresses []string
 	for failures := 0; len(addresses) < n; {
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", first+rand.IntN(last-first)))
+		l, err := net.Listen("tcp", fmt.Sprintf("%s:%d", ownLoopback(), first+rand.IntN(last-first)))
 		if err != nil {
 			if failures++; failures == maxFailures {
 				return nil, fmt.Errorf("no free port: %w", err)
@@ -23,4 +25,14 @@ func FreeAddresses(n int) ([]string, error) {
 		addresses = append(addresses, l.Addr().String())
 	}
 	return addresses, nil
+}
+
+// ownLoopback returns a loopback IP address that no other running process chooses, so that two tests cannot choose the
+// same free port at the same time. Only Linux has more than one such address by default.
+func ownLoopback() string {
+	if runtime.GOOS != "linux" {
+		return "127.0.0.1"
+	}
+	pid := os.Getpid() // has 22 bits at most
+	return net.IPv4(127, 1+byte(pid>>15), byte(pid>>7), 1+byte(pid&0x7f)).String()
 }
