@@ -57,8 +57,9 @@ func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
 	}
 }
 
-// hearHeartbeatTag records the cluster ID tag in a peer's heartbeat response. If the peer lacks the leader's tag, the
-// commit index is sent again, in a request that fits the peer's log.
+// hearHeartbeatTag records the cluster ID tag in a peer's heartbeat response. A peer adopts the leader's tag only from a
+// request that matches its log. So if the peer lacks the tag, the leader resends the commit index, which causes such a
+// request.
 func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
 	p.cluster.Hear(clusterid.Tag(field))
 	p.recall = notRecalled

@@ -16,9 +16,9 @@ import (
 // This file compares the state machines of a cluster. compare_mark.go schedules the comparisons and acts on their
 // results.
 //
-// The leader appends a no-op with a random tag in its Extensions. Each server captures its state when its FSM has
-// applied all entries before that one, so lag causes no alarm. The leader then collects the digests, and sends the
-// verdict to every member. All of this runs beside the main loop.
+// The leader appends a no-op with a random tag in its Extensions. Each server captures its state just before its FSM reaches
+// that no-op. All digests thus describe the same log index, even if a server lags. The leader then collects the digests, and
+// sends the verdict to every member. All of this runs beside the main loop.
 
 // ComparableFSM is an optional extension of [FSM] by which the servers of a cluster check that their states are equal.
 // They do so every Config.CompareInterval, after a restart or a restored snapshot, and on [Raft.CompareStates].
@@ -212,8 +212,8 @@ func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *
 // untilComparison returns how many of the next entries the FSM may get at once: those before the next comparison. If
 // the first entry is a comparison, it captures the state.
 //
-// The runner skips a comparison whose leader is gone, or whose entry was already in the log at the start. An FSM with
-// NoSnapshotRestoreOnStart may be ahead of such an entry.
+// No state is captured for a comparison from an earlier term. Nor is it if the entry was already in the log at startup,
+// because an FSM with NoSnapshotRestoreOnStart may then include later entries.
 func (f *fsmRunner) untilComparison(entries []*Log) int {
 	for i, e := range entries {
 		switch {

@@ -135,8 +135,8 @@ func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 func (c *comparisons) handleVerdict(n *node, e verdictEvent) {
 	c.noteEnd(n.now)
 	isOwn := n.fsm.digests.Judged(e.Tag)
-	// A server without a ComparableFSM keeps a first result only if the states differ, because a later comparison may
-	// never replace that result.
+	// Without a ComparableFSM no comparison runs automatically, so a result could stay in Status for ever. Such a server
+	// therefore keeps its first result only if the states differ.
 	if last := c.last.Load(); isOwn || (last == nil || e.Index > last.Index) && (n.fsm.digests != nil || last != nil || len(e.Equal) > 1) {
 		c.last.Store(&e.Comparison)
 	}

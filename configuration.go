@@ -302,8 +302,8 @@ func newConfigurations(base configEntry) configurations {
 func (c *configurations) latest() configEntry { return c.list[len(c.list)-1] }
 
 // isRemoved reports whether a server's removal from the cluster is final: it was a member, and the latest
-// configuration, which omits it, is committed. Former membership is required because a new server first
-// receives configurations from before it was added.
+// configuration, which omits it, is committed. Without the first condition a new server would count as removed while it
+// replays the configurations from before it was added.
 func (c *configurations) isRemoved(id ServerID, commit uint64) bool {
 	has := func(e configEntry) bool { _, ok := e.config.find(id); return ok }
 	latest := c.latest()

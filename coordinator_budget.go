@@ -102,8 +102,8 @@ func (in *outgoingSnapshot) awaitTurn() (release func(), ok bool) {
 }
 
 // paceOfSnapshots returns the rate limiter for this server's outgoing snapshots, and how long to wait before sending
-// the given number of bytes. The nodes of a Coordinator share one limiter. Each of their transfers still gets
-// minSendRate, or its receiver would consider the transfer dead.
+// the given number of bytes. The nodes of a Coordinator share one limiter. The wait is capped so that each transfer gets at
+// least minSendRate; a receiver would consider a slower transfer dead.
 func (s *shared) paceOfSnapshots(rate int64, bytes int) (*budget.Rate, time.Duration) {
 	if c := s.config.Load().Coordinator; c != nil {
 		return &c.budget.SendRate, min(c.budget.SendRate.Pause(rate), time.Duration(bytes)*time.Second/minSendRate)

@@ -106,9 +106,9 @@ func (m *groupMember) mayProbe(from ServerID) bool {
 	return false
 }
 
-// probeNow starts the postponed check of whether a disconnected leader is alive, if there is one. A node also calls it
-// without permission to campaign when another voter asks for its pre-vote: that voter would otherwise waste its own
-// permission waiting.
+// probeNow starts the postponed check of whether a disconnected leader is alive, if there is one. When another voter asks for
+// a pre-vote, the node calls probeNow even without permission to campaign: it can grant the pre-vote only after the check,
+// and the other voter would wait in vain.
 func (m *groupMember) probeNow() {
 	if m == nil || m.lost == "" {
 		return

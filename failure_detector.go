@@ -256,9 +256,9 @@ func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 	return ""
 }
 
-// campaignIfFormerLeader makes a former leader (restarted or stepped down) campaign early when a follower that has lost
-// it requests a pre-vote with an older log. That follower cannot get this node's vote, and the others are ready to
-// vote. Other nodes keep their timers, since the candidate that they voted for may be about to win.
+// campaignIfFormerLeader handles a pre-vote request from a follower that has lost its leader. If this node was that leader
+// (it has restarted or stepped down) and has a newer log, it campaigns early: the follower cannot get its vote, and the other
+// voters are ready to vote. Any other node keeps its timer, since the candidate that it voted for may be about to win.
 func (n *node) campaignIfFormerLeader(q voteQuestion) {
 	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hard.vote.is(serverRef{n.localID, n.localAddr})
 	soon := n.now.Add(firstQuestionWait)

@@ -159,7 +159,7 @@ func (f *forks) agree() {
 	}
 }
 
-// committed confirms a tentative base snapshot after the commit index has risen, since the index is then above the base.
+// committed confirms a tentative base snapshot when the commit index rises: a committed later entry commits the snapshot too.
 func (f *forks) committed() {
 	if f.isTentative {
 		f.confirm()
@@ -202,7 +202,7 @@ func (f *forks) followCommit(index uint64) {
 		s.leaderCommit = max(s.leaderCommit, index)
 		return
 	}
-	// Earlier releases announce a Restore as committed at once, but together with the entry that follows it.
+	// The log must end at the snapshot: older leaders report a Restore as committed too early, but always with a later entry.
 	if f.isTentative && index == f.commit && f.log.last == f.log.snap {
 		f.confirm()
 	}
@@ -268,8 +268,8 @@ func (f *forks) hearSnapshot(id entryID) error {
 	return nil
 }
 
-// leaveBase discards the entries after an unconfirmed base snapshot, before a leader's newer snapshot is stored. A start that
-// chooses the new snapshot must not find those entries, because they neither continue that snapshot nor end below it.
+// leaveBase discards the entries after an unconfirmed base snapshot, before a leader's newer snapshot is stored. Otherwise a
+// restart could load the new snapshot and find entries above it that belong to the abandoned history.
 func (f *forks) leaveBase() {
 	if f.yields() && f.isTentative {
 		f.discardLog()

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// This file carries RequireVersion and CompareStates from any server to the leader. Both may be repeated, so a call
-// simply begins again with the next leader.
+// This file carries RequireVersion and CompareStates from any server to the leader. Both are idempotent, so after a change of
+// leader the call is simply sent again.
 
 // maxLeaderCall limits how long the leader works on one such call.
 const maxLeaderCall = time.Hour

@@ -109,8 +109,8 @@ func (b *entryBatch) add(e *Log) bool {
 // addCopy appends a deep copy of a store's log entry to the batch, and reports whether reading should continue.
 func (b *entryBatch) addCopy(e *Log) bool { return b.add(b.copier.copy(e, b.left)) }
 
-// fewEntries is a number of log entries that every store accepts in one write, because it is the default
-// maximum of hashicorp/raft.
+// fewEntries is a number of log entries that every store accepts in one write: stores are written for hashicorp/raft, whose
+// batches have up to this many entries by default.
 const fewEntries = 64
 
 // storeLogs stores entries in one call and, if that fails, retries in small batches. Some databases limit the
