@@ -14,8 +14,8 @@ const unfinished = ".new"
 // create atomically creates an empty database at path, unless the path exists. bbolt initializes its file in
 // place, and a crash during that leaves a file on which bbolt fails or, more often, panics.
 //
-// The file gets its name by a hard link, which never replaces the file of a faster process. On a file system
-// without links, bbolt creates the file in place.
+// The file gets its name by a hard link, because a link never replaces a file that another process has created in the
+// meantime. On a file system without links, bbolt creates the file in place.
 func create(path string, o *bbolt.Options) error {
 	if o.ReadOnly || o.OpenFile != nil {
 		return nil // no file is to be created, or the caller's OpenFile creates it

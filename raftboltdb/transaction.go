@@ -130,8 +130,8 @@ func isFull(err error) bool {
 	return vfs.IsFull(err) || errors.Is(err, syscall.EFBIG) && !vfs.IsBroken(err)
 }
 
-// usable turns ErrInvalidMapping into an I/O error. bbolt returns ErrInvalidMapping for ever once remapping the
-// file has failed for lack of memory, so the node should stop and be restarted instead of retrying.
+// usable turns ErrInvalidMapping into an I/O error. Once remapping the file has failed for lack of memory, bbolt returns
+// ErrInvalidMapping for ever. Retrying is then useless, and an I/O error makes the node stop so that it can be restarted.
 func usable(err error) error {
 	if errors.Is(err, bolterrors.ErrInvalidMapping) {
 		return fmt.Errorf("raftboltdb: the file can't be used any more by this process: %w", vfs.Broken(err))

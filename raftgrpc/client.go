@@ -67,9 +67,10 @@ func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args
 	})
 }
 
-// call performs one RPC over an idle connection, or a new one if none is idle. A dead idle connection
-// suggests that the server has restarted, so call closes the other idle ones too and resends the request
-// once. The request may then arrive twice, which is harmless.
+// call performs one RPC over an idle connection, or a new one if none is idle. If the idle connection turns out to be
+// dead, the server has probably restarted, which breaks all connections to it. call then closes the other idle connections
+// to that server, and resends the request once over a new connection. The request may then arrive twice, which is
+// harmless.
 func (t *Transport) call(id raft.ServerID, target raft.ServerAddress, answer *raft.RPCHeader, exchange func(*conn) error) error {
 	addr := t.reach(id, target)
 	if c := t.conns.take(id, addr); c != nil {
@@ -86,9 +87,9 @@ func (t *Transport) call(id raft.ServerID, target raft.ServerAddress, answer *ra
 	return t.cause(t.use(c, answer, exchange))
 }
 
-// use performs one RPC over c by calling exchange, and then returns c to the pool or closes it. answer is the
-// header of the response. If the wrong server has responded, c is closed: the host name may resolve to the
-// right server at the next dial.
+// use performs one RPC over c by calling exchange, and then returns c to the pool or closes it. answer is the header of
+// the response. If the wrong server has responded, c is closed so that the next call dials again: the host name may then
+// resolve to the right server.
 func (t *Transport) use(c *conn, answer *raft.RPCHeader, exchange func(*conn) error) error {
 	err := exchange(c)
 	isFromOtherServer := len(answer.ID) > 0 && c.id != "" && string(answer.ID) != string(c.id)

@@ -84,8 +84,8 @@ func (t *Transport) forgery(ctx context.Context, err error) error {
 	return status.Error(codes.Unauthenticated, err.Error())
 }
 
-// destination verifies that a call reaches the intended server. It poses as the call's credentials, because
-// gRPC asks for those after connecting but before sending anything.
+// destination verifies that a call reaches the intended server. It implements gRPC's per-call credentials, because gRPC
+// consults credentials after connecting but before sending. A call to the wrong server thus fails before any data is sent.
 type destination struct {
 	t    *Transport
 	id   raft.ServerID            // the server that the call is meant for; empty accepts any

@@ -18,8 +18,8 @@ const (
 	// fit.
 	minMessage = 1 << 10
 
-	// maxLimits bounds the number of servers whose limit is remembered. Beyond it all limits are dropped and
-	// learned again.
+	// maxLimits bounds the number of servers whose limit is remembered. With more servers than that, all remembered limits
+	// are dropped and learned again.
 	maxLimits = 1000
 )
 

@@ -18,9 +18,9 @@ import (
 // This file splits and reassembles data that exceeds gRPC's message limit: snapshots, and requests with large
 // entries or commands.
 
-// These are the sizes in bytes of the pieces in which large requests and snapshots are sent. Larger pieces are faster,
-// but each must arrive within the timeout. Snapshot pieces are smaller because the leader may throttle a snapshot, and
-// the receiver may give up after minStall.
+// These are the sizes in bytes of the pieces in which large requests and snapshots are sent. Larger pieces are faster, but
+// each must arrive within the timeout. Snapshot pieces are smaller because the leader may throttle a snapshot: a large
+// piece could then take longer than minStall, after which the receiver may give up.
 const (
 	pieceSize         = 256 << 10
 	snapshotPieceSize = 64 << 10
@@ -115,9 +115,9 @@ func (t *Transport) appendEntries(c *conn, args *raft.AppendEntriesRequest, resp
 	return err
 }
 
-// exchangeInPieces sends a request in pieces, and once more in smaller ones if the server reports a lower
-// limit. It waits for the response until ctx is done or timeout expires; 0 means no timeout. The error has
-// the code Unimplemented if the server lacks the method.
+// exchangeInPieces sends a request in pieces. If the server reports a lower message size limit, the request is sent once
+// more in smaller pieces. It waits for the response until ctx is done or timeout expires; 0 means no timeout. The error
+// has the code Unimplemented if the server lacks the method.
 func (t *Transport) exchangeInPieces(ctx context.Context, c *conn, method *grpc.StreamDesc, req, answer message, timeout time.Duration) error {
 	whole, err := proto.Marshal(req)
 	if err != nil {
@@ -153,8 +153,8 @@ const (
 	// maximum size.
 	maxRequest = raft.MaxEntrySize + maxEntryOverhead + maxRequestOverhead
 
-	// maxPieces limits the total bytes of all requests that are being reassembled from pieces. A request may exceed the
-	// limit as long as it accounts for at least half of the total.
+	// maxPieces limits the total bytes of all requests that are being reassembled from pieces. A request that holds at
+	// least half of these bytes may continue beyond the limit; otherwise a very large request could never complete.
 	maxPieces = 64 << 20
 )
 

@@ -16,17 +16,17 @@ import (
 // maxIdle is how many idle connections are kept for each server.
 const maxIdle = 3
 
-// maxUnused is how long an idle connection is kept. There is a limit because the remote server may have left the
-// cluster.
+// maxUnused is how long an idle connection is kept. Without this limit, connections to a server that has left the cluster
+// would stay open forever.
 const maxUnused = 10 * time.Minute
 
 // answerWindow is the flow-control window for responses, which are small. Without a fixed window gRPC would estimate
 // the window's size, at the cost of a ping for each response.
 const answerWindow = 64 << 10
 
-// A conn is a connection used by one call, pipeline or snapshot at a time. It is closed after an unanswered
-// call. gRPC could multiplex them all over one connection, but heartbeats would then queue behind entries on
-// a slow link, and a dead connection would stay in use until gRPC noticed, even if a new one would work.
+// A conn is a connection used by one call, pipeline or snapshot at a time. It is closed after an unanswered call. gRPC
+// could multiplex all traffic over one connection, but heartbeats would then queue behind entries on a slow link. Also, a
+// dead connection would stay in use until gRPC noticed, even if a new connection would work.
 type conn struct {
 	*grpc.ClientConn
 	id         raft.ServerID // the intended server

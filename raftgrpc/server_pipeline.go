@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// This file is the receiving side of a pipeline. Requests are dispatched without waiting for earlier
-// responses, so that while one waits for the disk the following ones reach the node and can share an fsync.
+// This file is the receiving side of a pipeline. Requests are dispatched without waiting for earlier responses, so that
+// later requests reach the node, and can share an fsync, while an earlier request waits for the disk.
 
 // receivedPipeline serves one stream of requests. A reader goroutine dispatches the requests and responds to
 // heartbeats; the call's handler goroutine sends all other responses.

@@ -37,9 +37,9 @@ var osFiles = vfs.OS{FilePerm: fileMode, DirPerm: dirMode}
 
 // directory is the directory of an environment, locked for exclusive use.
 //
-// There are two locks. A flock on the directory excludes other stores of this package, even in the same process,
-// where LMDB would lose its own locks. A write lock on the first byte of lock.mdb excludes all other LMDB
-// programs, which hold a read lock on that byte while they have the environment open.
+// There are two locks. A flock on the directory excludes other stores of this package, even in the same process: LMDB
+// loses its own locks if one process opens an environment twice. A write lock on the first byte of lock.mdb excludes all
+// other LMDB programs, which hold a read lock on that byte while they have the environment open.
 type directory struct {
 	path string
 	dir  *os.File
@@ -134,8 +134,8 @@ func (d *directory) close() error {
 // data returns the path of data.mdb.
 func (d *directory) data() string { return filepath.Join(d.path, dataFile) }
 
-// makeDir creates a directory and its parents. It syncs the name of an existing directory too, whose creator may
-// have died before doing so, unless permission to read the parent is denied.
+// makeDir creates a directory and its parents. If the directory exists, makeDir still syncs its parent, because the
+// directory's creator may have died before that sync. This sync is skipped if permission to read the parent is denied.
 func makeDir(path string, sync bool) error {
 	made := os.Mkdir(path, dirMode)
 	if errors.Is(made, fs.ErrNotExist) {

@@ -97,8 +97,8 @@ func (s *MDBStore) commit(f func(txn) error) error {
 }
 
 // judge wraps err, a failed write whose errno is number, as the error of either a broken disk or a full disk. LMDB does
-// not say whether a write or an fsync failed, but the kernel reports a failed writeback once to every open descriptor
-// of the file.
+// not say whether a write or an fsync failed. To find out, judge syncs its own descriptor of the file: the kernel reports
+// a failed writeback once to every open descriptor.
 func (s *MDBStore) judge(err error, number syscall.Errno) error {
 	if s.dir.file.Sync() != nil {
 		return vfs.Broken(err)

@@ -68,9 +68,8 @@ func openReadOnly(path string) (*readOnlyStore, error) {
 }
 
 // checkUnused returns ErrLocked if another LMDB program has the environment in path open. It can't keep such a program
-// from starting later, because that would need a write lock, and so write access to lock.mdb.
-// The caller must hold the directory's flock, because closing lock.mdb would drop the locks of an MDBStore in this
-// process.
+// from starting later: that would need a write lock on lock.mdb, which a read-only store does not open for writing. The
+// caller must hold the directory's flock, because closing lock.mdb would drop the locks of an MDBStore in this process.
 func checkUnused(path string) error {
 	f, err := os.Open(filepath.Join(path, lockFile))
 	if errors.Is(err, fs.ErrNotExist) {

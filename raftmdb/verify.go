@@ -60,8 +60,9 @@ const (
 
 	numberKeys = 8 // database flag: the keys are integers
 
-	// firstPages is an upper bound on the pages written by the first transaction, which creates the databases.
-	// If a crash interrupts that transaction, LMDB sees an empty file.
+	// firstPages is an upper bound on the pages written by the first transaction, which creates the databases. If a crash
+	// interrupts that transaction, the file has up to this many pages although its meta pages describe it as empty. A
+	// larger file with such meta pages is damaged.
 	firstPages = 16
 
 	noPage      = ^uint64(0)
@@ -152,8 +153,8 @@ func verifyPages(f *os.File) error {
 	if err != nil {
 		return err
 	}
-	// Pages that were allocated and freed again are never written, so the file may end before its last page.
-	// Each such page takes 8 bytes in the free list, which bounds their number.
+	// Pages that were allocated and freed again are never written, so the file may end before its last page. Each
+	// unwritten page takes 8 bytes in the free list, so a file of n bytes can lack at most n/8 pages.
 	written := uint64(info.Size() / m.pageSize)
 	if m.txid == 0 && written > firstPages {
 		return errors.New("the meta pages describe an empty file, but the file has data")
@@ -223,9 +224,9 @@ func (p *pages) checkNamed(key []byte, flags uint16, read func() ([]byte, error)
 	return below.checkDatabase(fmt.Sprintf("database %q", key), readDB(b), 0, valuesOf(string(key)))
 }
 
-// valuesOf returns a function that checks whether a value belongs in the named database. A file that was copied while
-// the store was in use may have a page of the log in place of term and vote. Without this check it would open with both
-// missing.
+// valuesOf returns a function that checks whether a value belongs in the named database. A file that was copied while the
+// store was in use may have a page of the log in place of term and vote. Without this check the store would open such a
+// file, with term and vote missing.
 func valuesOf(name string) func(key []byte, flags uint16, read func() ([]byte, error)) error {
 	return func(key []byte, flags uint16, read func() ([]byte, error)) error {
 		mayBeIndex := len(key) == 8

@@ -9,9 +9,10 @@ import (
 
 // This file has the functions that the FSM calls. docs/formats.md describes the records.
 //
-// A used ticket either has its record, or an index of at most head.horizon, so it is never applied again. That holds for
-// any ticket that a client makes up. A ticket is applied only by an entry above its index, so no client can raise the
-// horizon to the index of a new ticket.
+// Every ticket contains a log index. When the Store forgets a used ticket, head.horizon rises to at least that ticket's
+// index, and Do refuses all tickets at or below the horizon. A used ticket is thus either still recorded or refused, and
+// is never applied again, even if a client has made it up. Do also refuses a ticket whose index is not below that of its
+// log entry. A made-up ticket therefore cannot raise the horizon so far that new tickets are refused.
 
 // DefaultLimit is the number of tickets that a Store keeps until [SetLimit] is called. It is the same in all releases,
 // because servers with different limits would diverge.
@@ -39,9 +40,9 @@ type Result struct {
 // Do calls apply if the ticket is new, and records its result. For a used ticket Do returns the first result. Call it from
 // FSM.Apply, with the entry's index. A refused ticket changes nothing, and is reported in the Result.
 //
-// An error means that apply or the Store has failed: roll the transaction back, and return [raft.Halt]. An error of apply
-// records no ticket, and apply must leave no change in memory. A command that all servers reject alike, such as an
-// overdraft, must say so in its result instead: a Halt would stop them all.
+// An error means that apply or the Store has failed: roll the transaction back, and return [raft.Halt]. If apply fails,
+// the ticket is not recorded, and apply must leave no change in memory. If all servers reject a command alike, such as an
+// overdraft, apply must report that in its result and not as an error, because a Halt would stop all servers.
 func Do(s Store, t Ticket, index uint64, apply func() ([]byte, error)) (Result, error) {
 	record, err := s.Get(recordKey(t))
 	switch {

@@ -13,8 +13,8 @@ import (
 type Ticket [24]byte
 
 // NewTicket returns a unique ticket that every server accepts. It calls [raft.Raft.ReadIndex], and blocks and fails as
-// ReadIndex does. A ticket holds a log index, and with the local index of a lagging server it could be too old from the
-// start.
+// ReadIndex does. ReadIndex is needed because a ticket holds a log index: with the local index of a lagging server, a new
+// ticket could be refused as too old.
 func NewTicket(ctx context.Context, node Node) (Ticket, error) {
 	var t Ticket
 	index, err := node.ReadIndex(ctx)

@@ -38,8 +38,7 @@ type command struct {
 	value []byte
 }
 
-// maxKey is the longest key in bytes. A key is part of a URL, and servers and
-// proxies limit those.
+// maxKey is the longest key in bytes. A key is part of a URL, and servers and proxies limit the length of URLs.
 const maxKey = 4096
 
 var (

@@ -143,8 +143,8 @@ func (s *service) announced(id raft.ServerID) string {
 }
 
 // announce writes this node's HTTP address to the replicated state at startup, and again whenever the stored address
-// differs, until ctx ends. A node without peers writes nothing, because a node can join a cluster only while its log is
-// almost empty.
+// differs, until ctx ends. A node without peers writes nothing: it may still have to join a cluster, which it can do only
+// while its log is almost empty.
 func (s *service) announce(ctx context.Context) {
 	tick := time.NewTicker(announcePause)
 	defer tick.Stop()

@@ -22,9 +22,8 @@ type table struct {
 	bytes  int64 // the total size of the clients' keys and values
 	sum    digest
 
-	// clientSum is the digest of the clients' keys and values. Unlike sum, it omits the internal keys that hold the
-	// nodes' HTTP addresses. Versions of this program store different addresses, so these keys may differ between correct
-	// nodes.
+	// clientSum is the digest of the clients' keys and values. Unlike sum, it omits the internal keys that hold the nodes'
+	// HTTP addresses. Those keys may differ between correct nodes that run different versions of this program.
 	clientSum digest
 }
 

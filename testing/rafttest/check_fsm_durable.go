@@ -25,8 +25,8 @@ import (
 // does at startup. The directory exists, and is empty at first. An FSM that is an [io.Closer] is closed before the
 // directory is opened again.
 //
-// The suite reruns the calling test in child processes, which get killed. A test should therefore call
-// CheckFSM with this option only once, and before any slow work.
+// The suite reruns the calling test in child processes, which get killed. Each child repeats everything that the test does
+// before CheckFSM. A test should therefore call CheckFSM with this option only once, and before any slow work.
 func FSMDirectory(open func(dir string) (raft.DurableFSM, error)) CheckOption {
 	return func(o *checkOptions) { o.openFSM = open }
 }

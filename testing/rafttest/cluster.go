@@ -52,7 +52,7 @@ type MakeClusterOpts struct {
 	MonotonicLogs bool
 
 	// CommitTrackingLogs gives the servers log stores that also keep the commit index, of type
-	// [raft.InmemCommitTrackingStore]. It excludes MonotonicLogs.
+	// [raft.InmemCommitTrackingStore]. It cannot be combined with MonotonicLogs.
 	CommitTrackingLogs bool
 
 	// PropagateError makes [MakeClusterCustomWithErr] return the error of a
@@ -258,8 +258,8 @@ func newStores(opts *MakeClusterOpts) (raft.LogStore, raft.StableStore) {
 	}
 }
 
-// FileSnapTest returns a snapshot store that keeps three snapshots in a
-// directory of its own, and that directory. The test removes it when it ends.
+// FileSnapTest returns a snapshot store that keeps three snapshots in a directory of its own, and that directory. The
+// directory is removed when the test ends.
 func FileSnapTest(t *testing.T) (string, *raft.FileSnapshotStore) {
 	t.Helper()
 	dir := t.TempDir()

@@ -108,8 +108,9 @@ func (d *Disk) begin(b *boot, w *write, count *int) (time.Duration, bool) {
 	return d.latency.draw(d.rng), true
 }
 
-// reach is called when the simulated delay of a write is over. It returns the fraction of the write that takes effect,
-// and the error to inject. After a crash it returns ErrCrashed, because the crash itself applies the pending writes.
+// reach is called when the simulated delay of a write is over. It returns the fraction of the write that takes effect, and
+// the error to inject. After a crash it returns ErrCrashed and nothing more may be written: the crash itself decides how
+// much of each pending write takes effect.
 func (d *Disk) reach(b *boot, w *write) (fraction, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

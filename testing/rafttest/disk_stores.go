@@ -131,9 +131,9 @@ func (s *diskLogs) beforeStore(logs []*raft.Log) (revert func()) {
 	}
 }
 
-// DeleteRange deletes entries in an order that leaves no gap if it is interrupted: backward if the range includes the
-// last entry, otherwise forward. A deletion of the whole log also runs backward: the log may conflict with the
-// leader's log, and then its newest entries must not survive.
+// DeleteRange deletes entries in an order that leaves no gap if it is interrupted: backward if the range includes the last
+// entry, otherwise forward. A deletion of the whole log also runs backward: this log may conflict with the leader's, and
+// an interrupted deletion must not leave only the newest, conflicting entries.
 func (s *diskLogs) DeleteRange(lo, hi uint64) error {
 	w := &write{do: func(f fraction) (int, int, error) { return s.delete(lo, hi, f) }}
 	if s.reachesEnd(hi) {

@@ -314,8 +314,8 @@ func (f *fabric) send(p *packet) {
 	time.AfterFunc(latency, s.next)
 }
 
-// next delivers the stream's oldest packet when the timer of any of its packets fires. This keeps the packets
-// in order, and none arrives sooner than the minimum latency.
+// next is called when the latency timer of any packet of the stream fires. It delivers the oldest packet, even if the
+// timer belongs to another, which keeps the packets in order. No packet arrives sooner than the minimum latency.
 func (s *stream) next() {
 	f := s.net.lock()
 	defer f.mu.Unlock()

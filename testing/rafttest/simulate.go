@@ -52,13 +52,12 @@ type SimulateOptions struct {
 	// minute if 0.
 	SettleWithin time.Duration
 
-	// Configure adjusts a server's randomly drawn configuration. It is called once for each server, and must
-	// not change LocalID. If it sets Group, each server gets a [raft.Coordinator].
+	// Configure adjusts a server's randomly generated configuration. It is called once for each server, and must not
+	// change LocalID. If it sets Group, each server gets a [raft.Coordinator].
 	Configure func(*raft.Config)
 
-	// MakeStores makes the empty stores of a server, once for a new server and again
-	// when it is wiped. They must work in a synctest bubble. Nil means stores in
-	// memory.
+	// MakeStores makes the empty stores of a server, once for a new server and again when it is wiped. The stores must
+	// work in a synctest bubble. Nil means stores in memory.
 	MakeStores func(id raft.ServerID) (Stores, error)
 
 	// Logger receives the servers' logs; nil discards them.

@@ -243,8 +243,8 @@ func isolate(s *simulation, on *simServer) (func(), bool) {
 	return s.sever("isolate", func(from, to *simServer) bool { return from == on || to == on })
 }
 
-// depose isolates the leader and sends it many writes. They cannot commit, so its log must be truncated
-// later.
+// depose isolates the leader and sends it many writes. These writes cannot commit, so the isolated server will have to
+// truncate its log when it rejoins.
 func depose(s *simulation, _ *simServer) (func(), bool) {
 	leader := s.leader()
 	if leader == nil {

@@ -203,8 +203,8 @@ func (f *simFSM) fails(left func(*fsmTrouble) *int) bool {
 	return true
 }
 
-// begin gives the FSM wrapper the ID of its server, which has finished starting. Later restores count as
-// snapshots installed by a leader.
+// begin is called when a server has finished starting, and gives the server's ID to its FSM wrapper. Later restores count
+// as snapshots installed by a leader.
 func (f *simFSM) begin(server raft.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

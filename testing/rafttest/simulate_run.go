@@ -26,8 +26,8 @@ const (
 	hookFailed   = "hook" // a hook returned an error that is not a Violation
 )
 
-// simulation is the state of one call of Simulate. Its methods run on the goroutine of play unless they say
-// otherwise. The agenda holds that goroutine's scheduled work.
+// simulation is the state of one call of Simulate. Its methods run on the goroutine of play unless they say otherwise. The
+// agenda is the queue of work scheduled for that goroutine.
 type simulation struct {
 	sim.Agenda
 	opts    SimulateOptions
@@ -391,7 +391,7 @@ func (s *simulation) converged() error {
 	for id, suffrage := range s.configuration() {
 		s.members[id] = true
 		if suffrage == raft.Staging {
-			return fmt.Errorf("%s waits for its vote", id)
+			return fmt.Errorf("%s has not been promoted to voter yet", id)
 		}
 	}
 	for _, sv := range s.servers() {

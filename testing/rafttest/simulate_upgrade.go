@@ -62,8 +62,8 @@ func (s *simulation) setVersion(c *raft.Config) {
 	}
 }
 
-// exchange upgrades a server or, a little less often, rolls one back. It schedules the next
-// exchange so that all servers are upgraded after about half of the simulation.
+// exchange upgrades a server or, a little less often, rolls one back. It also schedules its own next call, at a pace that
+// has all servers upgraded after about half of the simulation.
 func (s *simulation) exchange() {
 	if s.healed.Load() {
 		return
@@ -146,7 +146,7 @@ func (f *simFSM) containPanic(call string, fail func(error)) {
 }
 
 // checkUpgrade takes the part of the log that old FSMs have received, and replays it on one FSM of each binary. A
-// violation found here is reported first, because it explains any other violations.
+// difference between the two FSMs is reported before all other violations, because it may be their cause.
 func (s *simulation) checkUpgrade() {
 	log := slices.DeleteFunc(s.journal.entries(), func(e raft.Log) bool { return e.Index > s.journal.lastOld })
 	if s.binariesApart(log, 1+len(log)/100) == nil {

@@ -133,7 +133,7 @@ func (d *demo) newProcesses() ([]*process, error) {
 }
 
 // nodeFlags returns the flags that all nodes share. The flags make snapshots frequent, so that the leader compacts the
-// entries that the killed node lacks before that node restarts.
+// entries that the killed node lacks before that node restarts. The node must then catch up from a snapshot.
 func (d *demo) nodeFlags() []string {
 	return []string{
 		"-stop-on-eof",

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// A coder visits all fields of a message in turn. Depending on its mode it sums their sizes, encodes them, decodes the
-// field whose number matches the current input, or finds the message's RPCHeader.
+// A coder visits all fields of a message in turn. Depending on its mode it sums the fields' sizes, encodes the fields,
+// decodes the field whose number matches the current input, or finds the message's RPCHeader.
 type coder struct {
 	mode  coding
 	size  int             // the encoded size of the fields visited so far, when sizing

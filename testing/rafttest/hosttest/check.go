@@ -18,8 +18,8 @@ import (
 // This file has the checks at the end of a simulation of hosts.
 
 const (
-	// balanceWithin is how long the leaders may take to return to their preferred hosts. The time is long because a
-	// leader backs off after several leadership transfers.
+	// balanceWithin is how long the leaders may take to return to their preferred hosts. The time is long because after
+	// several leadership transfers a leader waits longer before it tries the next.
 	balanceWithin = 20 * time.Minute
 
 	// quietTime is how long the leaders must stay in office once clients and faults have ended.
