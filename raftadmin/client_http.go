@@ -58,7 +58,8 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	return c, nil
 }
 
-// urlTimeout is how long a handler has to deliver its report. The handler itself may wait for statusTimeout.
+// urlTimeout is how long a handler has to deliver its report. It exceeds statusTimeout, because the handler itself may
+// wait that long for the servers' answers.
 const urlTimeout = 2 * statusTimeout
 
 // report fetches the cluster's status from all URLs at once. It returns the first report that arrives, unless the reports

@@ -20,7 +20,8 @@ const (
 	// compareTimeout is the default time limit for comparing the states of one cluster.
 	compareTimeout = 10 * time.Minute
 
-	// parallelComparisons is the number of groups that are compared at a time. A host computes one digest at a time.
+	// parallelComparisons is the number of groups that are compared at a time. It is small because a host computes only
+	// one digest of a state at a time.
 	parallelComparisons = 4
 )
 

@@ -29,9 +29,9 @@ func isUnknownLog(err error) bool {
 	return errors.Is(err, errUnknownLog) || errors.Is(err, hashiwal.ErrUndecided) || errors.Is(err, bolterrors.ErrVersionMismatch)
 }
 
-// explainMissingLog returns the error for a directory that has snapshots but no log. The log counts as lost in two
-// cases: a log store of this library has left files behind, or this library has written the snapshots and no other file
-// could be the log.
+// explainMissingLog returns the error for a directory that has snapshots but no log. The log counts as lost if a log store
+// of this library has left files behind. It also counts as lost if this library has written the snapshots and no other
+// file could be the log.
 func (s *stored) explainMissingLog() error {
 	entries, err := os.ReadDir(s.home)
 	if err != nil {
@@ -69,8 +69,8 @@ func hasOnlyLogLeftovers(inside []fs.DirEntry) bool {
 	return len(inside) > 0 && !slices.ContainsFunc(inside, isData)
 }
 
-// mayHaveOtherEncoding reports whether the log is a BoltDB file that this library has never written. Forks of
-// raft-boltdb use the same buckets, but may encode or encrypt the entries in their own way.
+// mayHaveOtherEncoding reports whether the log is a BoltDB file that this library has never written. Such a file may come
+// from a fork of raft-boltdb, which uses the same buckets but may encode or encrypt the entries in its own way.
 func (s *stored) mayHaveOtherEncoding() bool {
 	return s.kind == layout.Bolt && !layout.HasReserve(s.log)
 }

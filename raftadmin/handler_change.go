@@ -34,8 +34,8 @@ func parseMembersForm(form url.Values) (operation, error) {
 	}
 }
 
-// parseTransferForm turns a posted form into a request to transfer leadership. It rejects unknown fields, since
-// a misspelled one would move leadership to an arbitrary server.
+// parseTransferForm turns a posted form into a request to transfer leadership. It rejects unknown fields, because a form
+// with a misspelled id field would otherwise name no server, and the leader would choose any successor.
 func parseTransferForm(form url.Values) (operation, error) {
 	for name := range form {
 		if name != "id" {

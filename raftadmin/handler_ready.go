@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// readyTimeout limits a readiness check. Most probes give up after one second.
+// readyTimeout limits a readiness check. It is short because most readiness probes give up after one second.
 const readyTimeout = 500 * time.Millisecond
 
 func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {

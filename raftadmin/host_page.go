@@ -20,7 +20,8 @@ type groupList struct {
 // link is a link to the status page of a group. Path is empty if the group does not run on this host.
 type link struct{ Name, Path string }
 
-// maxLinks limits the number of groups in each list of the status page, which a browser fetches every second.
+// maxLinks limits the number of groups in each list of the status page. The page must stay small, because a browser
+// fetches it every second.
 const maxLinks = 200
 
 func (h *HostHandler) newPage(r *hostsReport) hostPage {

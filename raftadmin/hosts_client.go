@@ -106,8 +106,8 @@ func (c *httpClient) fetch(ctx context.Context, target *url.URL, value any) erro
 	return json.Unmarshal(body, value)
 }
 
-// hosts returns the report of the first host that has groups. A host on a new disk is skipped, because it knows no other
-// hosts.
+// hosts returns the report of the first host that has groups. A host without groups, such as one on a new disk, knows no
+// other hosts, so its report would leave them out.
 func (c *httpClient) hosts() (r *hostsReport, err error) {
 	if c.hostURLs == nil {
 		if c.hostURLs, err = c.findHosts(); err != nil {

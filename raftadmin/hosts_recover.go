@@ -154,7 +154,8 @@ func (c *command) describeOutdated(p *hostsRecovery, dirs []string) {
 	}
 }
 
-// parallelRecoveries is the number of groups that are recovered at a time. They share the fsyncs of their log.
+// parallelRecoveries is the number of groups that are recovered at a time. Concurrent recoveries are faster, because
+// groups in the same log share its fsyncs.
 const parallelRecoveries = 32
 
 // carryOut recovers the groups in p.chosen. It skips a group if one of the group's members is still running.

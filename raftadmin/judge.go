@@ -136,8 +136,8 @@ func (v *view) hasLeader() bool {
 
 // isSettled reports whether the answers agree on a leader and on which servers are alive. The answers disagree during an
 // election, and just after a server has died: that server does not answer, but the others have not noticed yet. isSettled
-// is also false if there is a second leader, or a follower that rejects entries. Both conditions are normal for a moment
-// after an election, so they are reported only if they last.
+// is also false if there is a second leader, or a follower that rejects entries. Both are normal for a moment after an
+// election, so the caller asks the servers again before it reports them.
 func (v *view) isSettled() bool {
 	if slices.ContainsFunc(v.answers, func(a answer) bool { return a.status != nil && (v.isRival(a.status) || v.hasDuplicateID(a)) }) {
 		return false

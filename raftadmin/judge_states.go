@@ -7,11 +7,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file judges the comparisons of the servers' state machines. A diverged server still takes part in writes, so its
-// level is Warning.
+// This file judges the comparisons of the servers' state machines. A diverged server still takes part in writes, so it is
+// rated Warning instead of Bad.
 
 // differingSets returns the members grouped by equal state, as found by the comparison c, or nil if all have the same
-// state. Servers that were removed after the comparison are ignored, because an idle cluster is not compared again.
+// state. Servers that were removed after the comparison are ignored. Otherwise an idle cluster, which runs no new
+// comparison, would keep reporting the difference of a former member.
 func differingSets(c *raft.Comparison, members []raft.Member) (sets [][]raft.ServerID) {
 	if c == nil {
 		return nil
@@ -48,8 +49,8 @@ type stateFindings struct {
 }
 
 // compareStates sums up the state comparisons that the servers report. A member counts as diverged if its own status says
-// so. It also counts as diverged if only the latest comparison says so, because the member may have missed that
-// comparison's result.
+// so. It also counts as diverged if the latest comparison lists it as diverged but its own status does not, because the
+// member may have missed that comparison's result.
 func (v *view) compareStates(servers []Server) stateFindings {
 	f := stateFindings{latest: latestComparison(servers)}
 	for _, s := range servers {

@@ -115,8 +115,8 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 	return nil
 }
 
-// checkComplete returns an error if groups may be missing from the report. That is the case if so many hosts are silent
-// that they could be all the members of a group.
+// checkComplete returns an error if groups may be missing from the report. That is the case if the hosts that do not
+// answer are numerous enough to be all the members of a group, because no other host would know of that group.
 func (r *hostsReport) checkComplete() error {
 	var silent []string
 	for _, h := range r.Hosts {

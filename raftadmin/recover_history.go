@@ -44,8 +44,9 @@ func checkOneHistory(all []recovery, best *recovery) error {
 	return nil
 }
 
-// precedesRecovery reports whether directory a is from before a recovery and directory b from after it. Without cluster
-// IDs it relies on the jump of the term, which does not work for two servers that were each recovered alone.
+// precedesRecovery reports whether directory a is from before a recovery and directory b from after it. If either
+// directory has no cluster ID, precedesRecovery looks for the large increase of the term that a recovery causes. That test
+// does not work for two servers that were each recovered separately.
 func precedesRecovery(a, b *raft.RecoveryPlan) bool {
 	if a.Cluster != 0 && b.Cluster != 0 {
 		return a.Cluster == b.FormerCluster
@@ -69,8 +70,9 @@ func shareMember(a, b *raft.RecoveryPlan) bool {
 }
 
 // hasForcedMembers reports whether the members in directory a were overwritten by RecoverCluster with an FSM. Such a
-// recovery keeps the cluster ID and the term, and gives the new configuration the index 1. It is recognized because a's
-// snapshot is at least as new as b's latest configuration, but lists different members.
+// recovery keeps the cluster ID and the term, and gives the new configuration the index 1. The sign of such a recovery is
+// that the snapshot in directory a is at least as new as the latest configuration in directory b, but lists different
+// members.
 func hasForcedMembers(a, b *raft.RecoveryPlan) bool {
 	if a.ConfigurationIndex != 1 || a.SnapshotIndex < max(1, b.ConfigurationIndex) {
 		return false

@@ -119,8 +119,8 @@ func (r *recovery) salvage() (originals string, err error) {
 		}
 		defer unlock()
 	}
-	// The damaged log and its repaired copy are kept two directory levels below dir, so that no later command mistakes
-	// either of them for the server's log.
+	// The damaged log and its repaired copy are kept two directory levels below dir, where raftctl does not search for
+	// logs, so that no later command mistakes either of them for the server's log.
 	work, err := os.MkdirTemp(dir, "damaged-"+time.Now().UTC().Format("20060102-150405")+"-")
 	if err != nil {
 		return "", err

@@ -18,8 +18,8 @@ type side struct {
 // splitByCluster separates the answers of the cluster that the operator means from the answers of other clusters. Failed
 // requests, and servers that have never been in a cluster, count as part of the operator's cluster.
 //
-// The result does not depend on the order of the answers, because the first address that the operator has named may
-// belong to another cluster.
+// The order of the answers is deliberately ignored: even the first address that the operator has named may belong to
+// another cluster.
 func splitByCluster(answers []answer) (own []answer, others []*side) {
 	var placed []answer
 	for _, a := range answers {

@@ -183,9 +183,9 @@ func (r *Report) addFindings(found []finding) {
 	r.Advice = append(advice, r.Advice...)
 }
 
-// conflictOf describes the finding that makes it unsafe to change the cluster or to restart a server, or returns "". A
-// foreign server that the operator has not named, and that only occupies a member's address, is not a conflict:
-// otherwise that member could never be removed.
+// conflictOf describes the finding that makes it unsafe to change the cluster or to restart a server, or returns "". If a
+// server of another cluster only occupies a member's address, and the operator has not named that server, there is no
+// conflict. A conflict blocks all changes, so the member could otherwise never be removed.
 func conflictOf(found []finding) string {
 	for _, f := range found {
 		for _, a := range f.answers {

@@ -70,9 +70,9 @@ func verify(path, group string) (*inspection, error) {
 	return l, err
 }
 
-// confirm repeats an inspection of a server's files until it finds no problem, or the same problem twice in a
-// row. A running server deletes segments and snapshots while they are being read, which looks like damage, but
-// each time in another place.
+// confirm repeats an inspection of a server's files until it finds no problem, or the same problem twice in a row. A
+// running server may delete segments and snapshots while they are being read. That looks like damage, but unlike real
+// damage it appears in a different place each time.
 func confirm(read func() (*inspection, error)) (*inspection, error) {
 	const attempts = 20
 	var before []string

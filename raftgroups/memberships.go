@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/raft/internal/hostcall"
 )
 
-// Memberships asks other hosts which groups have this host's ID among their members, and returns the addresses of the
-// other members of each. After a lost disk, call [Host.Join] with them for each group that [Host.Groups] lacks.
+// Memberships asks other hosts which groups have this host's ID among their members, and returns, for each such group, the
+// addresses of its other members. After this host has lost its disk, call [Host.Join] with those addresses for each group
+// that [Host.Groups] does not list.
 //
 // hosts has one or more addresses. Memberships also asks all hosts that share a group with those hosts, and waits for
 // them until ctx is done, or for Config.Silence at most. An error means that groups may be missing, because a host did
@@ -63,7 +64,8 @@ func membershipsOf(self raft.ServerID, answers []hostcall.Answer) (map[string][]
 	return found, errors.Join(gaps...)
 }
 
-// newestStatus returns the status of the replica that knows a group's members best, or nil if none runs.
+// newestStatus returns the status of the replica with the most up-to-date configuration of a group, or nil if no replica
+// of the group runs.
 func newestStatus(answers []hostcall.Answer, group string) *raft.Status {
 	var running []*raft.Status
 	for _, a := range answers {

@@ -35,8 +35,8 @@ var (
 
 var errNoJoin = errors.New("this host does not have the group: pass the addresses of its hosts, this one included")
 
-// keep stores the arguments of Open or Join, and returns the arguments to use. If Open was called without a list of
-// hosts, those are the arguments stored earlier.
+// keep stores the arguments of Open or Join, and returns the arguments to use. If Open was called without a list of hosts,
+// keep returns the arguments stored earlier.
 func (r replica) keep(o opening) (opening, error) {
 	list, listErr := r.text(keyJoin)
 	mode, modeErr := r.number(keyJoinMode)
@@ -62,5 +62,6 @@ func (r replica) keep(o opening) (opening, error) {
 	return o, r.store.SetAll(values)
 }
 
-// stopAsking stores that the leader has added the host. If the host is taken out later, a restart must not bring it back.
+// stopAsking records on disk that the leader has added this host to the group. After a restart the host then does not ask
+// to be added again, which would undo any later removal from the group.
 func (r replica) stopAsking() error { return r.store.SetUint64(keyJoinMode, uint64(onlyJoins)) }

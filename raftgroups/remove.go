@@ -15,12 +15,14 @@ import (
 // mark (a tombstone) to the shared log. A replica without the mark is complete, and a replica with the mark is never
 // started again.
 
-// keyRemoved is the StableStore key that marks a replica as being removed. Its value is the log's last index plus 1. An
-// earlier release ignores the key and may store more entries; the value then no longer matches, and the mark is void.
+// keyRemoved is the StableStore key that marks a replica as being removed. Its value is the log's last index plus 1. After
+// a downgrade, an earlier release ignores the key, and may run the replica and append entries. The value then no longer
+// matches the last index, so the replica no longer counts as being removed.
 var keyRemoved = []byte("Removed")
 
 // Remove deletes this host's log, vote and snapshots of a group, whose node must be shut down. Unless the whole group is
-// to be deleted, remove the host from its members first: to a group that still counts on it, this is a lost disk.
+// to be deleted, first remove this host from the group's members. Otherwise the group still counts on the deleted data, as
+// if this host had lost its disk.
 //
 // After a crash during Remove the replica is either whole, and listed by [Host.Groups], or gone. After an error call
 // Remove again.

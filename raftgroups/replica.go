@@ -52,13 +52,13 @@ func (e *DamagedReplicaError) Error() string {
 func (e *DamagedReplicaError) Unwrap() error { return e.Err }
 
 var (
-	// keyBase is the StableStore key for the ID of the snapshot that replaced the log when the log was last emptied;
-	// its value is noBase if that never happened. Earlier releases do not write it. keyReceived is not enough, because
-	// package raft does not update it when a later compaction empties the log.
+	// keyBase is a StableStore key. Its value is the ID of the snapshot that replaced the log when the log was last
+	// emptied, or noBase if the log was never emptied. Earlier releases do not write this key. keyReceived can't serve the
+	// same purpose, because package raft does not update keyReceived when a later compaction empties the log.
 	keyBase = []byte("EmptiedFor")
 
-	// These are keys of package raft. The first line of keyReceived is the ID of the last snapshot that was received,
-	// or that emptied the log at once.
+	// These are keys of package raft. The first line of the value of keyReceived is the ID of the last snapshot that was
+	// received, or that emptied the log at once.
 	keyTerm     = []byte("CurrentTerm")
 	keyReceived = []byte("UnrestoredSnapshot")
 )
@@ -153,9 +153,10 @@ func (r replica) hasLostBase(newest position, hasDir bool, conf *raft.Config) (b
 	term, termErr := r.number(keyTerm)
 	received, _, _ = strings.Cut(received, "\n")
 	// A server that bootstrapped its group may have voted before storing its first entry. It has a term but no log and
-	// no snapshot, and must still start, because the group may need its vote. If an earlier release stored the replica,
-	// only two facts show that it has not lost a snapshot: its snapshot directory exists, and TrailingLogs is above 0,
-	// so its own snapshots never empty the log.
+	// no snapshot, and must still start, because the group may need its vote. A replica that has lost its snapshot looks
+	// the same. If an earlier release stored the replica, keyBase is missing, and the replica is accepted only if two
+	// conditions hold. Its snapshot directory must exist. TrailingLogs must be above 0, because then the replica's own
+	// snapshots can't have emptied the log.
 	isSuspect := term > 1 && newest == position{} && (!hasDir || base == "" && conf.TrailingLogs == 0)
 	return isSuspect || newest.isBefore(positionOf(base)) || newest.isBefore(positionOf(received)), errors.Join(baseErr, receivedErr, termErr)
 }

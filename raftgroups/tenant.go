@@ -121,8 +121,9 @@ type chores struct {
 	aside   int64             // the bytes that commands must leave free for the snapshots of waiting groups
 }
 
-// plan chooses the groups that free disk space next. A snapshot that is not expected to fit is put off until the disk
-// is full: the snapshot may then use the safety margin, and nothing else can free space.
+// plan chooses the groups that free disk space next. If a group's snapshot is not expected to fit, it is put off until the
+// disk counts as full. At that point nothing else can free space, so the snapshot may use the free space that is kept as a
+// safety margin.
 func (k *spaceKeeper) plan(stage vfs.DiskStage, isFull bool) (c chores) {
 	if !stage.Tight && !isFull {
 		return c
@@ -150,7 +151,8 @@ func (k *spaceKeeper) plan(stage vfs.DiskStage, isFull bool) (c chores) {
 	return c
 }
 
-// isReady reports whether a group may be asked to shrink its log: its last attempt freed space, or its backoff is over.
+// isReady reports whether a group may be asked to compact its log. That is the case if the group's last compaction freed
+// space, or if the backoff after an unsuccessful compaction is over.
 func (t *tenant) isReady(held sharedlog.Holding, now time.Time) bool {
 	return !t.isBusy.Load() && isRunning(t.node) && (held.First >= t.goal || !now.Before(t.retryAt))
 }

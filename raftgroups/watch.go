@@ -17,8 +17,9 @@ const (
 	looksPerSilence = 12
 
 	// stallLooks is how many consecutive disk checks must find the same fsync unfinished before the disk counts as
-	// stalled. Moving all leaders is worth it only for a long stall. Checks are counted, not time, so a suspended
-	// process does not blame the disk.
+	// stalled. A stall makes the host transfer the leadership of all its groups, which is worthwhile only if the stall is
+	// long. The host counts checks instead of elapsed time, so that a pause of the whole process is not mistaken for a
+	// disk stall.
 	stallLooks = 8
 
 	// recoveryLooks is the number of periodic disk checks after a stall during which the host still avoids
@@ -63,8 +64,8 @@ func (h *Host) watch() {
 	}
 }
 
-// activity is a summary that changes whenever a host's peers may have changed. Every membership change is a write to
-// the log.
+// activity is a summary that changes whenever a host's peers may have changed. It includes the number of fsyncs, because
+// every membership change is written to the log.
 type activity struct {
 	flushes uint64
 	nodes   int

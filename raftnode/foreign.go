@@ -22,8 +22,8 @@ type foreignLog struct {
 	dir, own string // dir is Config.Dir, and own is the directory of the default log store
 }
 
-// findForeignLog looks in dir for a log other than the default log. If it finds one and the default log does not exist,
-// it returns an error before anything is created.
+// findForeignLog looks in dir for a log other than the default log. If there is such a log and the default log does not
+// exist, findForeignLog returns an error. It creates no files.
 func findForeignLog(dir string) (foreignLog, error) {
 	dir = filepath.Clean(dir)
 	f := foreignLog{dir: dir, own: filepath.Join(dir, layout.OwnName)}
@@ -75,7 +75,7 @@ func (f foreignLog) refusal() error {
 		f.dir, f.Path, hint, openers[f.Kind], filepath.Join(home, layout.OwnName))
 }
 
-// judge returns an error if a foreign log exists and the default log is empty. If the default log has entries, it only
+// judge returns an error if a foreign log exists and the default log is empty. If the default log has entries, judge only
 // logs a warning about the foreign log.
 func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
 	if f.Kind == layout.None {

@@ -12,8 +12,8 @@ import (
 
 // TLSFiles returns a server's TLS settings, read from two PEM files. The file certificate holds the server's key and its
 // certificate, which has the server's ID as a DNS name. The file authority holds the certificate of the CA that has
-// signed the certificates of all servers. Both files are read for every new connection, and every few seconds, so replace
-// a file atomically, for example by a rename.
+// signed the certificates of all servers. Both files are read again for every new connection, and every few seconds.
+// Replace a file atomically, for example by a rename, so that the server never reads a half-written file.
 func TLSFiles(certificate, authority string) *raft.TransportTLS {
 	return &raft.TransportTLS{CertificateFile: certificate, AuthorityFile: authority, Config: func() (*tls.Config, error) {
 		pem, err := handwritten.ReadFile(certificate)
