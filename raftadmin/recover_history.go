@@ -38,7 +38,7 @@ func checkOneHistory(all []recovery, best *recovery) error {
 		}
 		if hasForcedMembers(&a.plan, &best.plan) || hasForcedMembers(&best.plan, &a.plan) {
 			return lineErrorf("nothing was changed: %s and %s disagree on the members, so one is from before a recovery and one from after it. "+
-				"Name only the directories from before it or only those from after it, and keep the others; raftctl inspect shows the members", a.path, best.path)
+				"Name only the directories from before the recovery or only those from after it, and keep the others; raftctl inspect shows the members", a.path, best.path)
 		}
 	}
 	return nil

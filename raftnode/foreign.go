@@ -88,7 +88,7 @@ func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
 	if last == 0 {
 		return fmt.Errorf("%w; %s has no entries: move that directory away before calling raftwal.Move, unless raftwal.Move has created it", f.refusal(), f.own)
 	}
-	logger.Warn("the directory has another log, which is ignored: if it was not taken over with raftwal.Move, its writes are missing here",
+	logger.Warn("the directory has another log, which is ignored: unless that log was converted with raftwal.Move, this server lacks its entries",
 		"path", f.Path, "log-in-use", f.own)
 	return nil
 }
