@@ -91,7 +91,7 @@ func (r *Reader) keep(p []byte) (int, error) {
 	r.early.stateSize = r.listed
 	if err := r.early.reserve(r.listed - r.early.size); err != nil {
 		return 0, fmt.Errorf("%s precedes %s in the archive, and so needs a temporary file: %w. "+
-			"Pack it again with %[2]s first, or set TMPDIR for the server", stateName, metaName, err)
+			"Repack the archive with %[2]s first, or set TMPDIR for the server", stateName, metaName, err)
 	}
 	return r.early.Write(p)
 }

@@ -18,8 +18,8 @@ const (
 var spaceOf = vfs.SpaceOf
 
 // spool buffers data for later reading: the beginning in memory, and the rest in a temporary file that only its owner
-// can read. That file may be on the disk of the log, so it always leaves spareSpace free, and room for the two
-// snapshots of a restore.
+// can read. The file may share a disk with the Raft log, so the spool always leaves free spareSpace bytes, plus room for
+// the two snapshots that restoring a backup writes.
 type spool struct {
 	stateSize int64
 	size      int64 // the number of bytes written

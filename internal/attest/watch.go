@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/metrics"
 )
 
-// This file keeps a server informed about its own certificate. Open connections outlive a certificate, so without
-// this a cluster would learn of an expiry only when a restarted server can't connect.
+// This file keeps a server informed about its own certificate. Open connections keep working after a certificate expires,
+// so without these checks the expiry would show only when a restarted server can't connect.
 
 const (
 	// Patience is how long an answer to an operator waits for the certificate to be read again.
@@ -60,8 +60,8 @@ type reading struct {
 	logged      hclog.Level // the level of the last log line about the certificate; NoLevel while all is well
 
 	// distrust is why a peer with the same TLS configuration would reject the certificate (see checkBothEnds), or nil. It
-	// counts only if an earlier certificate has passed that check, because a server need not trust its own issuer, and a
-	// server without peers need not dial.
+	// is reported only if an earlier certificate of this server has passed that check. Some valid setups never pass it: a
+	// server need not trust its own issuer, and a server without peers needs no client certificate.
 	distrust   error
 	wasTrusted bool
 }

@@ -42,7 +42,7 @@ type transfer struct {
 }
 
 var (
-	errUnknown  = errors.New("the server knows no such transfer: it has restarted, or has waited too long for the next piece")
+	errUnknown  = errors.New("the server knows no such transfer: the server has restarted, or timed out waiting for the next request")
 	errSilent   = fmt.Errorf("raftctl has been silent for %v", maxSilence)
 	errCanceled = errors.New("raftctl has given up")
 	errStopped  = errors.New("the server is shutting down")

@@ -95,7 +95,7 @@ func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Ans
 		err = ctx.Err() // a canceled sum may have returned an incomplete digest
 	}
 	if err != nil {
-		return Answer{Missing: fmt.Sprintf("the digest has failed: %v", err)}
+		return Answer{Missing: fmt.Sprintf("computing the digest has failed: %v", err)}
 	}
 	salted := sha256.Sum256(append([]byte(tag), digest...)) // a digest may be the state itself, and of any length
 	return Answer{Scheme: scheme, Sum: salted[:]}

@@ -116,7 +116,7 @@ func Judge[ID cmp.Ordered](answers map[ID]Answer, voters []ID) (v Verdict[ID]) {
 		return v
 	}
 	for _, id := range slices.Concat(schemes[1:]...) {
-		v.Missing[id] = fmt.Sprintf("its digest has the scheme %q, and those that were compared have %q", answers[id].Scheme, answers[schemes[0][0]].Scheme)
+		v.Missing[id] = fmt.Sprintf("the server's digest has the scheme %q, but the compared digests have %q", answers[id].Scheme, answers[schemes[0][0]].Scheme)
 	}
 	v.Equal = split(schemes[0], func(a Answer) string { return string(a.Sum) })
 	if v.HasMajority = votes(v.Equal[0]) > len(voters)/2; v.HasMajority {

@@ -31,8 +31,8 @@ func (a *Admission) isFounder() bool { return slices.Contains(a.Founders, a.Numb
 func (a *Admission) IsAdmitted() bool { return a != nil && (a.isFounder() || a.Since > 0) }
 
 // MayVote reports whether the server may vote and campaign. configuration is the log index of the server's latest
-// configuration. Once the server's log includes the configuration that admitted it, the log has every committed entry that
-// the server acknowledged before it lost its disk.
+// configuration. A server that is not a founder must wait until its log includes the configuration that admitted it. By
+// then the log has every committed entry that the server may have acknowledged before losing an earlier disk.
 func (a *Admission) MayVote(configuration uint64) bool {
 	return a == nil || a.isFounder() || a.Since > 0 && configuration >= a.Since
 }

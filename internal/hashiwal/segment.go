@@ -52,7 +52,7 @@ func (g *segment) read(dir string) (entries [][]byte, err error) {
 	name := g.path(dir)
 	b, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) && !g.isSealed() && g.MinIndex == g.BaseIndex {
-		return nil, fmt.Errorf("%s is missing, which is harmless only after a crash just before its first entry: %w", name, ErrUndecided)
+		return nil, fmt.Errorf("%s is missing, which is harmless only if the server crashed before writing the file's first entry: %w", name, ErrUndecided)
 	}
 	if err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func (g *segment) read(dir string) (entries [][]byte, err error) {
 	entries, end := readBatches(b)
 	switch {
 	case hasBatchAfter(b, end):
-		return entries, fmt.Errorf("%s is damaged after entry %d, and has later writes", name, g.BaseIndex+uint64(len(entries))-1)
+		return entries, fmt.Errorf("%s is damaged after entry %d, although intact data follows the damage", name, g.BaseIndex+uint64(len(entries))-1)
 	case end == 0:
 		return nil, nil
 	case b[versionAt] != 0:

@@ -115,7 +115,7 @@ func (s *Store) LastIndex() (uint64, error) {
 	return s.segments[len(s.segments)-1].MaxIndex, nil
 }
 
-// GetLog reads an entry. It verifies the entry's whole segment, and keeps that for the next call.
+// GetLog reads an entry. It verifies the entry's whole segment, and keeps the segment in memory for the next call.
 func (s *Store) GetLog(index uint64, e *raft.Log) error {
 	i := slices.IndexFunc(s.segments, func(g segment) bool { return max(g.BaseIndex, g.MinIndex) <= index && index <= g.MaxIndex })
 	if i < 0 {

@@ -15,8 +15,8 @@ const Heartbeats = ""
 const badBatch = "the request is no batch of heartbeats"
 
 // AreHosts reports whether the servers are hosts of many Raft groups, of any release. The first server that answers
-// decides. trans is the transport of [Heartbeats]. An ordinary request without a group would not work, because a host never
-// answers it.
+// decides. trans is the transport of [Heartbeats]. The test uses that group because a host never answers a request without
+// a group.
 func AreHosts(ctx context.Context, trans *raft.GroupTransport, servers []raft.ServerAddress) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

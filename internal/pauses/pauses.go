@@ -8,12 +8,12 @@ import (
 )
 
 const (
-	// maxInterval is the longest time between two checks for a pause of the process. A starved process stops
-	// many times for moments, and a pause shows only if it is longer than this.
+	// maxInterval is the longest time between two checks for a pause of the process. It is short because a process that is
+	// starved of CPU time has many brief pauses, and only pauses longer than the interval are detected.
 	maxInterval = 100 * time.Millisecond
 
-	// maxPauses is how many pauses of the process are remembered. It bounds the delay with which a process that hardly
-	// runs replaces a silent leader.
+	// maxPauses is how many pauses of the process are remembered. Remembered pauses do not count as silence of the leader,
+	// so the limit ensures that even a process that hardly runs starts an election eventually.
 	maxPauses = 128
 )
 
@@ -38,8 +38,8 @@ type timeSpan struct{ from, to time.Time }
 // after returns the length of the part of the period that lies after t.
 func (s timeSpan) after(t time.Time) time.Duration { return max(0, min(s.to.Sub(s.from), s.to.Sub(t))) }
 
-// current returns the ongoing pause of the process, if the next tick is overdue; otherwise ok is false. After a
-// pause the timers of nodes may fire before that tick.
+// current returns the ongoing pause of the process, if the next tick is overdue; otherwise ok is false. This check is
+// needed because, when the process resumes, a node's timer may fire before Tick has recorded the pause.
 func (l *Log) current(now time.Time) (p timeSpan, ok bool) {
 	return timeSpan{l.lastTick.Add(l.Interval), now}, !l.lastTick.IsZero() && now.Sub(l.lastTick) > 2*l.Interval
 }

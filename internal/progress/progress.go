@@ -200,8 +200,9 @@ func (p *Progress) Failed() {
 }
 
 // Distrust resets the follower's match index to 0 and, unless a snapshot is being sent, probes again at index
-// prev, since the follower may still have most entries. The probes carry entries, which may themselves repair
-// its log: hashicorp/raft keeps a deposed leader's entries after a snapshot until they are overwritten.
+// prev, since the follower may still have most entries. These probes carry entries, which can repair the follower's log.
+// That matters for a hashicorp/raft follower, which keeps a deposed leader's entries after installing a snapshot, until
+// they are overwritten.
 func (p *Progress) Distrust(prev uint64) {
 	p.Match = 0
 	if p.State != Installing {

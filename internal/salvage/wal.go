@@ -155,8 +155,8 @@ func (w *WAL) addValues(h wal.Head, record []byte) bool {
 
 // addEntries adds the intact entries of a record whose body is at an offset.
 //
-// After a gap, an entry continues the one before it only if both have the same term. Otherwise the earlier one may have
-// been replaced, and the later one is left out, which ends the intact prefix there.
+// If records were lost between two consecutive entries, the lost records may have replaced the earlier entry. So the later
+// entry is added only if both have the same term. Leaving it out ends the usable part of the log there.
 func (w *WAL) addEntries(g *segment, h wal.Head, body []byte, at int) {
 	for index := h.Index; index < h.Index+uint64(h.Sum) && len(body) >= wal.FrameHead; index++ {
 		var e raft.Log

@@ -79,7 +79,8 @@ func (l *Log) needsCleaning() bool {
 }
 
 // clean copies some live data from the oldest segment to the end of the log, if that segment is due to be
-// removed. The amount grows with written, the bytes that the groups have just stored, so that it keeps up.
+// removed. written is the number of bytes that the groups have just stored. clean copies more when written is larger, so
+// that cleaning keeps up with the growth of the log.
 func (l *Log) clean(written int64) error {
 	if !l.needsCleaning() {
 		return nil
@@ -93,7 +94,8 @@ func (l *Log) clean(written int64) error {
 	}
 	if err != nil && l.dir.Err() == nil && !l.cleaning.failed {
 		l.cleaning.failed = true
-		l.options.Logger.Warn("failed to empty the oldest segment of the shared log, which grows until that succeeds", "error", err)
+		l.options.Logger.Warn("failed to empty the oldest segment of the shared log, which grows until that succeeds", "error", err,
+			"hint", "the log's oldest file can't be deleted until its needed data is copied, so disk usage grows; the copy is retried")
 	}
 	return err
 }
@@ -130,7 +132,8 @@ func (l *Log) planCleaning() {
 }
 
 // cleanStep copies live data from the oldest segment into one new record at the end of the log, about budget
-// bytes but no less than a minimum. If none is left the record is empty, and removes the segment.
+// bytes but no less than a minimum. If no live data is left, it writes an empty record, whose header declares the segment
+// obsolete so that the segment is removed.
 func (l *Log) cleanStep(budget int64) error {
 	m := mover{from: l.cleaning.of, record: l.newRecord(), budget: max(budget, min(maxShare, l.options.SegmentSize/2))}
 	groups := l.cleaning.groups

@@ -176,7 +176,8 @@ func (l *Log) markDamaged() {
 func (l *Log) reportDamage() {
 	for _, s := range l.segments {
 		if s.IsMended {
-			l.options.Logger.Warn("a file of the shared log is damaged, which costs only the groups whose live data was hit: check the disk", "file", s.Name)
+			l.options.Logger.Warn("a file of the shared log is damaged; only groups that still need the damaged data are affected: check the disk",
+				"file", s.Name)
 		}
 	}
 }

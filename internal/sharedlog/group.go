@@ -16,8 +16,9 @@ type segment struct {
 	*wal.Segment
 	size int64 // the offset in the file at which the last indexed record ends
 
-	// live is an upper bound for the bytes that emptying the segment would write. It includes the heads of operations:
-	// if they counted as garbage, a log of tiny groups would be cleaned for ever.
+	// live is an upper bound for the bytes that must be copied before the segment can be removed. It includes the headers
+	// of operations. If headers counted as garbage, a log of tiny groups would still look mostly garbage after each copy,
+	// and would be cleaned for ever.
 	live int64
 }
 

@@ -12,9 +12,9 @@ import (
 // This file finds out which of this library's added keys a store keeps. Some stores accept only the three keys of
 // hashicorp/raft, such as those with one struct field per key.
 //
-// A store that fails must never be taken for one that refuses a key, because that would hide a vote, an admission or
-// the cluster ID. So a refusal counts only if it occurs both before and after a successful read of the term (askTwice).
-// The probes run only at the start, so that a later write error is never mistaken for a refusal either.
+// A failing store must never be mistaken for a store that refuses a key: the node would then ignore a stored vote,
+// admission or cluster ID. So a key counts as refused only if access to it fails both before and after a successful read of
+// the term (askTwice). These tests run only when the node starts, so a later write error never counts as a refusal.
 
 // askTwice runs call, which accesses the store, and retries it once after an error. refusal is the call's error if it
 // failed both times although the store worked in between. failure is not nil if the store does not work.
@@ -61,9 +61,9 @@ func (k Keys) tryAdded(key, value []byte) (refusal, failure error) {
 	return nil, failure
 }
 
-// OpenAdded reads an added key that the caller may write later. If there is no value yet, it tests the key by storing the
-// value given as empty, since a store may keep the keys of earlier releases and still refuse this one. The store must come
-// from Check.
+// OpenAdded reads one of this library's added keys, for a caller that may write the key later. If the key has no value yet,
+// OpenAdded stores the argument empty to test that the store accepts the key. A store may accept the keys of earlier
+// releases and still refuse a newer key. k.Store must be the result of Check.
 func (k Keys) OpenAdded(key, empty []byte) (value []byte, refusal, failure error) {
 	value, refusal, failure = k.ReadAdded(key)
 	if !k.IsNative && len(value) == 0 && refusal == nil && failure == nil {
@@ -164,8 +164,8 @@ func (s translatingStore) translate(key []byte, err error) error {
 }
 
 // TranslateNotFound tests how the store reports a missing key and, if the error is nonstandard, returns a wrapper that
-// translates it. If a transient failure were taken for that error, its next occurrence could hide a vote. So the store
-// must give the same error twice.
+// translates it. The store must return the same error twice. Otherwise a transient failure could be mistaken for "not
+// found", and the same failure could later make a stored vote look absent.
 func (k Keys) TranslateNotFound() (Store, error) {
 	if k.IsNative {
 		return k.Store, nil

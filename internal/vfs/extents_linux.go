@@ -58,9 +58,9 @@ func unwrittenIn(fd uintptr, s span) (unwritten []span) {
 	return unwritten
 }
 
-// Fill implements [Filler]. ext4, xfs and tmpfs neither compress nor share blocks, so they only have to allocate them.
-// btrfs frees an extent only as a whole, so there each piece is sent to the disk before the next is written, which gives it
-// an extent of its own.
+// Fill implements [Filler]. ext4, xfs and tmpfs neither compress nor share blocks, so fallocate is enough there. btrfs
+// frees an extent only as a whole, so each piece needs its own extent to be freed separately. On btrfs Fill therefore sends
+// each piece to the disk before it writes the next.
 func (f osFile) Fill(at, size, piece int64) error {
 	var s unix.Statfs_t
 	_ = unix.Fstatfs(int(f.Fd()), &s) // after an error the type is unknown

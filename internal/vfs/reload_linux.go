@@ -64,9 +64,10 @@ const pieceSize = 2048
 
 var pageSize = int64(os.Getpagesize())
 
-// storeCached writes the cached content of a file to the disk wherever the two differ. It works backwards, so
-// that a power cut leaves a file with a gap, which a store refuses, and not an older file that looks intact.
-// Only pages marked in cached can differ; if cached is nil, any page can.
+// storeCached writes the cached content of a file to the disk wherever the two differ. It works from the end of the file to
+// its start. A power cut midway then leaves a file with a gap, which a store refuses. In the other direction it would leave
+// a file that looks intact but lacks the newest data. Only pages marked in cached can differ; if cached is nil, any page
+// can.
 func storeCached(f *os.File, disk directFile, cached []bool) error {
 	info, err := f.Stat()
 	if err != nil || info.Size() == 0 {
@@ -136,8 +137,8 @@ func (p *piece) store(at int64, isCached func(page int64) bool) error {
 
 // storeRun makes the disk match the pages [from, to) of the buffer, all of which have been read through the
 // page cache. If the disk differs or is unreadable, it writes the whole run at once. Otherwise it writes only
-// the cached zeros whose extent is still marked as unwritten: ext4 would lose later writes to these. An intact
-// file must get no write, which costs time, and space where the file system copies on write.
+// the cached zeros whose extent is still marked as unwritten: ext4 would lose later writes to these. An intact file must
+// not be written to, because writing takes time, and needs free space on a copy-on-write file system.
 func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) error {
 	if from >= to {
 		return nil
@@ -185,7 +186,7 @@ func (p *piece) write(b []byte, at int64) error {
 	}
 	// The failed write has dropped the only copy of the pages from the cache, so put them back.
 	_, putBack := p.f.WriteAt(b[:size], at)
-	return fmt.Errorf("parts of %s exist only in memory since its disk failed, and the disk still refuses them; a reboot would lose them: %w",
+	return fmt.Errorf("parts of %s exist only in memory because of a disk failure, and writing them to the disk still fails; a reboot would lose them: %w",
 		p.f.Name(), errors.Join(err, putBack))
 }
 

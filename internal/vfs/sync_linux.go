@@ -8,8 +8,9 @@ import (
 // Sync calls fdatasync, which skips the modification time and so saves a journal write. Any failure means a
 // broken disk; see Broken.
 //
-// The call holds its Go processor while it blocks. Avoiding that, with io_submit or by releasing the processor
-// first, helps seven nodes in one process, but costs three nodes or a single client 8 to 17 % of their writes.
+// While the call blocks, it keeps its Go scheduler processor (P) from running other goroutines. Using io_submit, or
+// releasing the P first, is faster with seven nodes in one process, but lowers write throughput by 8 to 17 % with three
+// nodes or a single client.
 func (f osFile) Sync() error {
 	for {
 		err := syscall.Fdatasync(int(f.Fd()))

@@ -26,8 +26,8 @@ func CheckFollows(logs []*raft.Log, next uint64) error {
 }
 
 // IsVital reports whether entries may use the disk space that is reserved for votes. No-ops may, because a new leader
-// commits nothing, and so nothing is compacted, until its no-op is stored. Configurations may, so that a server with a
-// full disk can be removed.
+// cannot commit until its no-op is stored, and the log cannot be compacted to free space without commits. Configurations
+// may, so that a server with a full disk can be removed.
 func IsVital(logs []*raft.Log) bool {
 	for _, e := range logs {
 		if e.Type != raft.LogNoop && e.Type != raft.LogConfiguration {

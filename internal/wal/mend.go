@@ -12,8 +12,8 @@ import (
 // stored value sum. The callback may repair the body, and reports whether the record can be applied despite the damage.
 type Mend func(g *Segment, body []byte, sum uint32) bool
 
-// mendBit flips the bit of b that makes isValid true, and reports whether there is one. It is for a few bytes with a
-// checksum of their own.
+// mendBit flips the bit of b that makes isValid true, and reports whether there is one. It tries every bit, so it suits
+// only a few bytes that have their own checksum, such as a header.
 func mendBit(b []byte, isValid func() bool) bool {
 	for i := range 8 * len(b) {
 		if b[i/8] ^= 1 << (i % 8); isValid() {
