@@ -8,10 +8,10 @@ import (
 // This file detects lost data at the start, by comparing a node's snapshots with its other stores. The node refuses to
 // start if its cluster relies on that data.
 //
-// A snapshot is stored only after its term is durable in the StableStore, and its entries are compacted only
-// after that. So if a snapshot's term exceeds the stored term, the snapshot is damaged or from another cluster,
-// or the StableStore was replaced. And a log that ends before the newest snapshot has lost entries, unless that
-// snapshot came from a leader.
+// A snapshot is stored only after its term is durable in the StableStore, and log entries are compacted only after the snapshot
+// that covers them is stored. So if a snapshot's term exceeds the stored term, the snapshot is damaged or from another cluster,
+// or the StableStore was replaced. And a log that ends before the newest snapshot has lost entries, unless that snapshot came
+// from a leader.
 
 // provenHistory records how far this server's log once reached, as shown by its snapshots, including unusable
 // ones.

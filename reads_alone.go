@@ -28,7 +28,8 @@ type loneReads struct {
 }
 
 // enable lets reads bypass the read queue if the node has a NetworkTransport with a connection to spare. A
-// ServerAddressProvider rules that out, because the provider might need a lock that the reader holds.
+// ServerAddressProvider rules that out: it would be called on the goroutine of the read's caller, which might hold a lock that
+// the provider needs.
 func (a *loneReads) enable(n *node) {
 	if t, ok := n.trans.(*NetworkTransport); ok && t.provider == nil && t.core.HasSpareConnections() {
 		a.node, a.trans = n, &t.core

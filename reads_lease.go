@@ -40,8 +40,8 @@ const (
 	// voter's clock runs faster.
 	clockMargin = 10
 
-	// unlimited is the practically infinite duration of the lease promise that a leader makes to itself, and so of a
-	// sole voter's lease.
+	// unlimited is a practically infinite duration. A leader counts its own promise not to vote as lasting this long, so the
+	// read lease of a sole voter never expires.
 	unlimited = 100 * 365 * 24 * time.Hour
 )
 
@@ -52,9 +52,10 @@ type leasePromise struct {
 	released bool          // the current leader has released its voters, so none promises again in this term
 }
 
-// promise makes this follower promise its leader neither to vote nor to campaign for a time, if a heartbeat has
-// asked for that, and otherwise ends the current promise. It returns the promise's length, or 0. The caller
-// must not respond until that length is durable. No promise is made without LeaseReads, or after a release in this term.
+// promise handles the lease request in a leader's heartbeat. If asked is true, this follower promises neither to vote nor to
+// campaign for one HeartbeatTimeout, and returns that duration. The caller must not answer the heartbeat until the duration is
+// in the StableStore, so that a restart honors the promise. If asked is false, the current promise ends, and no more are made
+// in this term. The result is 0 if no promise is made, which is always so without Config.LeaseReads.
 func (n *node) promise(asked bool) time.Duration {
 	length := n.conf().HeartbeatTimeout
 	switch {

@@ -97,21 +97,21 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 //
 // Recovery forks the history. Every entry in this server's log is treated as committed, although it may not be. Entries
 // that only the lost servers had are lost, even if they were committed and acknowledged. The term jumps by several
-// million, beyond any that the lost servers can have reached. A server that was left out and is added again sees from
-// that jump that it must give up its old state.
+// million, beyond any that the lost servers can have reached. If a server that missed the recovery is added again, the jump
+// tells it to discard its old state.
 //
 // RecoverCluster applies the whole log to fsm, writes a snapshot with the new configuration, and deletes the
 // log once the snapshot is durable. An earlier error leaves the stores as they were. If only the deletion
 // fails, the recovery is still complete. An interrupted recovery can safely be repeated.
 //
 // fsm must be empty and, like conf, must not be used for NewRaft afterwards. With NoSnapshotRestoreOnStart,
-// however, fsm must be this server's own, with its state, because the next start assumes that it is up to date
-// and the log is gone. The same holds for a [DurableFSM], which gets only the entries that it lacks, and keeps
-// any state beyond the log.
+// however, fsm must be this server's real FSM, with its state: the next start restores no snapshot, and has no log left to
+// apply. The same holds for a [DurableFSM], which gets only the entries that it lacks, and keeps any state beyond the log.
 //
 // fsm may be nil if this server is the only one in configuration. The configuration is then appended to the log
 // and everything else is kept, so neither the state machine nor its state is needed. The cluster gets a new
-// [ClusterID], which shuts out the lost servers. With an fsm the ID stays, so that each survivor can be recovered by itself.
+// [ClusterID], which shuts out the lost servers. With an fsm the ID is kept, so that servers that are recovered separately
+// still accept each other.
 func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport,
 	configuration Configuration) error {
 	if err := ValidateConfig(conf); err != nil {
@@ -345,8 +345,9 @@ func raiseTerm(stable StableStore, term uint64) error {
 	return nil
 }
 
-// jumpTerm raises the stored term far beyond the term of the recovery's snapshot. A server that was left out then sees
-// that an operator has replaced its history (R39), and none of its entries has the index and term of a new one.
+// jumpTerm raises the stored term far beyond the term of the recovery's snapshot. The jump tells a server that missed the
+// recovery that an operator has replaced the history (R39). It also ensures that no new entry has the same index and term as an
+// old entry on such a server.
 func jumpTerm(stable StableStore, last uint64) error {
 	known, err := keysOf(stable).Term()
 	if err != nil {

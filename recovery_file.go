@@ -34,7 +34,7 @@ func ReadConfigJSON(path string) (Configuration, error) {
 	})
 }
 
-// readServers reads a file with an array of servers, each of the type T. form describes one for errors.
+// readServers reads a file with an array of servers, each of the type T. form describes a valid element, for error messages.
 func readServers[T any](path, form string, server func(T) Server) (Configuration, error) {
 	var c Configuration
 	err := serverlist.ReadFile(path, form, func(all []T) (int, error) {

@@ -53,8 +53,8 @@ func (s *shared) membership(of ServerID) *ForwardResponse {
 }
 
 // hasOtherAddress returns the ID and address of a request's sender, and whether the sender is a member whose
-// address differs from the configured one. The sender may not know: the configuration can hold an address that
-// it used only briefly. The leader cannot reach it then (R33).
+// address differs from the configured one. The leader cannot reach such a member (R33). The member itself may be unaware of the
+// mismatch, if the configuration holds an address that it used only briefly.
 func (s *shared) hasOtherAddress(req *ForwardRequest) (asker serverRef, ok bool) {
 	asker = serverRef{ServerID(req.ID), s.trans.DecodePeer(req.Addr)}
 	member, ok := s.status().latest.config.find(asker.id)

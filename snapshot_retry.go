@@ -25,8 +25,8 @@ const (
 	maxSnapshotPause = 15 * time.Second
 )
 
-// pauseSnapshots delays the next attempt after a failed one. From the second wasted transfer on, the pause is at least as
-// long as that transfer.
+// pauseSnapshots delays the next attempt after a failed one. From the second failed snapshot transfer on, the pause lasts at
+// least as long as the failed transfer took, up to maxTakePause.
 func (l *leadership) pauseSnapshots(p *peer, failed *outgoingSnapshot, err error) {
 	l.backOff(p, l.conf().HeartbeatTimeout)
 	if !errors.Is(err, errNoneToSend) {

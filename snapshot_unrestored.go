@@ -52,8 +52,8 @@ func (u *unrestored) has(listed *SnapshotMeta) bool {
 // leaves out because the FSM has refused them. isVoid says that the stored log is an unfinished copy, and must be
 // discarded.
 //
-// The log has continued without a refused snapshot, so an FSM that accepted that snapshot now would discard acknowledged
-// entries. A refused snapshot stays usable only if the store has removed the base to make room for it.
+// After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot now would discard those
+// acknowledged entries. So a refused snapshot is usable only if the store has deleted the log's base snapshot in its favor.
 func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused []string, isVoid bool) {
 	listed, isVoid = u.marks.atStart(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
@@ -187,7 +187,8 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 					// new one cannot be ignored: the next start would use it in place of the entries appended
 					// meanwhile.
 					if isBroken = vfs.IsBroken(err); !isBroken {
-						n.logger.Warn("the snapshot store reports an error and has the snapshot, which is used", "snapshot", sink.ID(), "error", err)
+						n.logger.Warn("the snapshot store reports an error and has the snapshot, which is used", "snapshot", sink.ID(), "error", err,
+							"hint", "closing the snapshot failed, but the store lists the snapshot, so this server uses it")
 						err = nil
 					}
 				}

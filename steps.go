@@ -140,7 +140,8 @@ func (n mainLoop) wait() {
 				return
 			}
 			n.requests = nil // a transport may close the channel while the node still runs
-			n.logger.Warn("the transport gives this server no more requests: its Consumer is closed")
+			n.logger.Warn("the transport gives this server no more requests: its Consumer is closed",
+				"hint", "the channel from Transport.Consumer was closed while this server was running; restart the server")
 		}
 	}
 }

@@ -70,8 +70,7 @@ const (
 	backoffMemory = 24 * time.Hour
 
 	// firstYieldPause is the minimum time between two transfers by a server with AvoidLeadership that is
-	// re-elected. It doubles each time, because the only evidence for the successor is the successor's own
-	// report.
+	// re-elected. It doubles each time, because a successor that reports itself fit to lead may keep losing the leadership.
 	firstYieldPause = time.Minute
 	maxYieldPause   = 1 << 10 * firstYieldPause
 )
@@ -93,8 +92,8 @@ func (o *autoTransfer) deadline() time.Time {
 func worthMoving(c *Config) time.Duration { return min(2*c.HeartbeatTimeout, minHung) }
 
 // checkDisk appends a no-op entry if the leader's own disk write has stalled, to test whether the followers
-// write faster. It skips the test unless the live followers form a majority by themselves, since the leader's
-// vote would wait behind the write.
+// write faster. It skips the test unless the live followers form a majority by themselves, since the leader could not store its
+// vote for a successor until the stalled write ends.
 func (o *autoTransfer) checkDisk() {
 	if due := o.deadline(); due.IsZero() || o.now.Before(due) {
 		return

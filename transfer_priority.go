@@ -7,8 +7,9 @@ import "slices"
 // Each server announces its own priority in its answers to heartbeats, so all servers see one order, and transfers cannot
 // cycle. A server that announces no priority, such as a server of an earlier release, is never a target.
 //
-// A leader that a caller has chosen stays the leader. TimeoutNow has no field that marks a transfer as automatic, so the
-// old leader announces that in a round of heartbeats first. An unannounced transfer counts as a caller's choice.
+// Priorities never replace a leader that a caller has chosen by an explicit transfer. TimeoutNow has no field that marks a
+// transfer as automatic, so the old leader announces that in a round of heartbeats first. An unannounced transfer counts as a
+// caller's choice.
 
 // priorityShift is the position of a priority within Capabilities.
 const priorityShift = 32

@@ -16,7 +16,7 @@ import (
 // This file keeps servers whose state machines are too old away from commands that they do not understand.
 //
 // R42: Entries and snapshots travel only with their sender's required version, and only to a server that has announced
-// that version since its last failure. The receiver stores the number before them (R19). RequireVersion takes four steps:
+// that version since its last failure. The receiver stores the required version first (R19). RequireVersion takes four steps:
 //
 //  1. Every member announces the version in a new round of heartbeats. A failure up to here has no effect.
 //  2. In another round every member stores the version as its floor. A server does not start below its floor.
@@ -124,8 +124,9 @@ func errTooOld(id ServerID, has, needs uint64) error {
 // after its first success.
 //
 // Every member must respond, unless the version is required already. If one does not, or is older, the error names it and
-// matches [ErrOldVersion]. It also matches [ErrNoEffect], unless a server may have stored the version, and so cannot go
-// back. hashicorp/raft and earlier releases of this library count as version 0, and start on any files.
+// matches [ErrOldVersion]. It also matches [ErrNoEffect], unless a server may already have stored the version, and so can no
+// longer be downgraded. hashicorp/raft and earlier releases of this library count as version 0, and ignore a stored version
+// when they start.
 func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
 	if version == 0 || r.shared != nil && version <= r.versions.satisfied.Load() {
 		return nil
