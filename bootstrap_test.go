@@ -434,8 +434,8 @@ func TestPlanRecovery(t *testing.T) {
 	}
 }
 
-// GetConfiguration changes neither the stores nor its Config, and needs no FSM. It also sends nothing, or addrTransport
-// would panic.
+// GetConfiguration changes neither the stores nor its Config, and needs no FSM. It also sends no message: the test's
+// transport, addrTransport, panics on any attempt to send.
 func TestGetConfiguration(t *testing.T) {
 	for _, tt := range histories {
 		d := newOffline()
@@ -768,8 +768,8 @@ func TestRecoverTwoServers(t *testing.T) {
 	}
 }
 
-// RecoverCluster with a nil FSM lets a server vote again that was barred from voting after it lost its disk. The call
-// fails if the new configuration has more than one member, or if the server's FSM has not restored the newest snapshot.
+// A server that has lost its disk is barred from voting, and RecoverCluster with a nil FSM lifts that bar. The call fails
+// if the new configuration has more than one member, or if the server's FSM has not restored the newest snapshot.
 func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1, "(a b c)", "x")

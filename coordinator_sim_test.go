@@ -126,7 +126,8 @@ func TestSimGroups(t *testing.T) {
 		const timeout = 60 * time.Millisecond // This is the shortest LeaderLeaseTimeout after the faults have ended.
 		for _, sv := range s.servers {
 			sv.conf.LeaderLeaseTimeout = max(sv.conf.LeaderLeaseTimeout, timeout)
-			sv.conf.LeaseReads = sv.conf.LeaseReads && seed%4 == 0 // A leader with lease reads is never idle, so most seeds turn them off.
+			// Lease reads keep a leader from ever becoming idle. Most seeds turn them off, so that idle groups are tested.
+			sv.conf.LeaseReads = sv.conf.LeaseReads && seed%4 == 0
 			sv.conf.SnapshotInterval *= 10
 		}
 		c := coordinate(s.world, timeout)

@@ -137,9 +137,9 @@ func TestLeaderThatRemovesItselfStillCampaigns(t *testing.T) {
 	t.Error("no leader was elected in a hundred elections")
 }
 
-// A server that is downgraded to a version without pre-vote closes the connection on a pre-vote request. Once that server
-// has been seen to campaign without a pre-vote, candidates count the closed connection as a granted pre-vote again.
-// Otherwise no candidate that needs that server's vote could win.
+// A server of a version without pre-vote closes the connection on a pre-vote request, and candidates count that as a
+// granted pre-vote. If a server that supported pre-vote is seen to campaign without one, it has been downgraded, and
+// candidates must count its closed connections in that way again. Otherwise no candidate that needs its vote could win.
 func TestServerForgetsPreVote(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -341,8 +341,8 @@ func (w *world) pass(d time.Duration) {
 	}
 }
 
-// A voter that refuses a pre-vote because it still follows the dead leader is asked only once (R21). A hashicorp/raft
-// voter does that until its own timer fires, and logs each refusal.
+// If a voter refuses a pre-vote because it still follows the dead leader, the candidate does not ask it again (R21). A
+// hashicorp/raft voter would keep refusing until its own timer fires, and would log each refusal.
 func TestLoyalVoterIsAskedOnce(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1"} {
@@ -413,8 +413,9 @@ func (o *staleConnection) preVote(to Server, req *RequestPreVoteRequest, c *camp
 	o.n.w.in(0, func() { o.n.step(preVoteAnsweredEvent{c, to.ID, req.Term, nil, syscall.ECONNRESET}) })
 }
 
-// n3 has refused n2's pre-vote because n3 still followed the dead leader. When n3 later campaigns itself, n2 must not
-// refuse it: n3 may run hashicorp/raft, and n2 does not ask n3 a second time.
+// n3 has refused n2's pre-vote because n3 still followed the dead leader. n2 does not ask such a voter again, since it may
+// run hashicorp/raft, so n2 cannot count on n3's support. When n3 later campaigns, n2 must therefore not refuse n3 in
+// favour of its own campaign.
 func TestLoyalVoterMayCampaign(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1", "lost n2 n1"} {
@@ -481,8 +482,8 @@ func TestDistantServers(t *testing.T) {
 	}
 }
 
-// When a server with a shorter log reports that it has lost its leader, only the former leader campaigns early. Any
-// other voter could depose the leader that it has just elected (R21).
+// If a pre-vote request shows that a server with a shorter log has lost its leader, only the former leader campaigns
+// early. Any other voter may just have voted for a candidate that is about to win, and would depose that winner (R21).
 func TestOnlyAFormerLeaderHurries(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 3", "lead n1"} {

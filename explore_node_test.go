@@ -255,8 +255,8 @@ type exploredNode struct {
 
 func nodeID(i int) ServerID { return ServerID(fmt.Sprintf("n%d", i+1)) }
 
-// unhurried makes a node's decisions independent of time, by letting every short wait expire. It is called before each
-// step.
+// unhurried lets all of a node's short waits expire, so that the node's decisions do not depend on time. It is called
+// before each step.
 func unhurried(n *simNode) {
 	n.w.now = n.w.now.Add(time.Millisecond)
 	if c := *n.raft.config.Load(); c.CommitTimeout > 0 {
@@ -296,7 +296,7 @@ func (x *explorer) boot(i int) *exploredNode {
 	w.conf = func(id ServerID) *Config {
 		c := conf(id)
 		c.PreVoteDisabled, c.ShutdownOnRemove = !x.preVote, false
-		c.ClusterIDDisabled = true // Package clusterid has an exhaustive search of its own.
+		c.ClusterIDDisabled = true // Cluster IDs are left out here, because package clusterid tests them with its own exhaustive search.
 		return c
 	}
 	n := &exploredNode{simNode: w.add(nodeID(i)), x: x, i: i, check: newChecker(), expected: map[int32]interface{}{}, replies: map[*batch][]move{}}

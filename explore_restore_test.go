@@ -11,11 +11,11 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// TestExploreRestore runs one restore on three servers, and injects a fault at each step of the restore in turn. Each
-// possible majority must then commit a write while the third server is down. For that, a server may have to replace the
-// uncommitted restore with the leader's older snapshot (a switchover, see fork_switchover.go); a crash is then injected
-// at each step of the switchover too. The simulator's checker runs throughout, and all three servers must agree in the
-// end.
+// TestExploreRestore runs one Raft.Restore on three servers, and injects a fault at each step of the restore in turn. Each
+// pair of servers must then commit a write while the third server is down. To do so, a server may have to undo the
+// uncommitted restore by installing the leader's older snapshot (see fork_switchover.go). The test then also injects a
+// crash at each step of that installation. The simulator's checker runs throughout, and all three servers must agree in
+// the end.
 func TestExploreRestore(t *testing.T) {
 	for _, kind := range []string{"memory", "own state", "durable", "vault"} {
 		for _, isRefused := range []bool{false, true} {

@@ -179,7 +179,7 @@ func (x *explorer) run() error {
 			x.graph = append(x.graph, -1-x.flags(s))
 			for _, m := range x.moves(s) {
 				if at == 0 && m.node > 0 && len(x.plan) == 0 {
-					continue // All servers are alike at the start, so only the first needs to move.
+					continue // In the initial state all servers are interchangeable, so only the first server's moves are explored.
 				}
 				st := x.step(m.node, s[m.node], m.move)
 				if st.breach != nil {

@@ -538,8 +538,8 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 	}
 }
 
-// If a DurableFSM has applied entries that the server's log lacks, and the leader has different entries at those indexes,
-// the server reports the conflict. The FSM keeps its entries, because they were committed.
+// Suppose that a DurableFSM has applied entries that its server's log lacks. If the leader has different entries at those
+// indexes, the server reports the conflict. The FSM keeps the entries that it has applied, because they were committed.
 func TestStateBeyondTheLogIsDisputed(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	s.write("a")

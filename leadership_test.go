@@ -38,8 +38,8 @@ func TestDeadPeerDoesNotPinTheLog(t *testing.T) {
 	}
 }
 
-// After every pause of its process, a leader checks its lease a second time before it steps down, because answers may
-// still be unread.
+// If a leader's lease has expired during a pause of its process, the leader checks the lease again before it steps down,
+// because the followers' answers may still be waiting in the socket. This holds for every pause.
 func TestLeaseLooksTwice(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -285,8 +285,8 @@ func TestAvoidingServerCampaignsLast(t *testing.T) {
 	}
 }
 
-// A server with AvoidLeadership transfers its leadership without backoff each time it is elected, provided that the
-// previous transfer produced a long-lived leader.
+// Each time a server with AvoidLeadership is elected, it transfers the leadership away without backoff, provided that the
+// successor of its previous transfer stayed the leader for a long time.
 func TestHandingOverStaysPrompt(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})

@@ -112,7 +112,7 @@ func (s *meteredStore) GetLog(index uint64, log *Log) error {
 	return s.InmemStore.GetLog(index, log)
 }
 
-// uncomparable is a store of a type that == cannot compare, so the result of its ReadsLogsOf cannot be verified.
+// uncomparable is a store whose type does not support ==, so Raft cannot check that ReadsLogsOf returns this same store.
 type uncomparable struct {
 	LogStore
 	_ []int

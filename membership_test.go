@@ -62,8 +62,9 @@ func TestAdmissionIsOverruled(t *testing.T) {
 	}
 }
 
-// A server proves which log it has by sending a sample of its entries, and that sample is bounded (R33). It has the last
-// entries, and earlier entries at growing distances. If entries are large, it has only the last few.
+// To show which log it has, a server sends a sample of its entries, and the size of that sample is bounded (R33). The
+// sample has the last entries, and earlier entries at growing distances. If entries are large, the sample has only the
+// last few.
 func TestHistory(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -122,8 +123,8 @@ func TestLandmarkOfFirstEntry(t *testing.T) {
 	}
 }
 
-// A sole voter admits a new server that it has already added as the second voter, even though the new server has refused
-// all requests while it waited to be admitted.
+// A new server refuses all requests while it waits to be admitted to a cluster. If a sole voter has already added that
+// server as the second voter, it still admits the server.
 func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 1", "lead n1", "add n2 stopped", "change n1 add n2", "run"} {

@@ -28,9 +28,9 @@ func (f *restored) Restore(rc io.ReadCloser) error {
 	return errors.Join(err, rc.Close())
 }
 
-// A starting node uses the newest snapshot that its FSM accepts. A received snapshot that had not reached the FSM
-// before a crash is restored despite NoSnapshotRestoreOnStart. If the FSM refuses that snapshot, the node still starts,
-// because the log does not depend on it.
+// A starting node uses the newest snapshot that its FSM accepts. If the node crashed after receiving a snapshot but before
+// restoring it, the node restores that snapshot even with NoSnapshotRestoreOnStart. If the FSM refuses that snapshot, the
+// node still starts, because the log is not based on the snapshot yet.
 func TestSnapshotAtStart(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
@@ -75,8 +75,8 @@ func TestSnapshotAtStart(t *testing.T) {
 	}
 }
 
-// A starting node does not use a snapshot that the FSM refused earlier, because that would discard the entries that the
-// log has received since.
+// A starting node does not use a snapshot that the FSM refused earlier. Starting from that snapshot would discard the log
+// entries that were received after the refusal.
 func TestRefusedSnapshotAtStart(t *testing.T) {
 	for snapshots, want := range map[string]string{"3 7": "from [3] to 9@2", "7": "lacks entry 9@2"} {
 		store, snaps, fsm := NewInmemStore(), &simSnapshots{}, &restored{}

@@ -525,8 +525,8 @@ func TestReplaceCopiesOnce(t *testing.T) {
 	}
 }
 
-// A follower passes ownership of durable entries to its FSM. The exception is entries from the time when the server was
-// the leader, because requests in flight may still refer to them.
+// A follower hands durable entries to its FSM without copying them. Entries from the time when the server was the leader
+// are an exception, because requests in flight may still refer to them.
 func TestRaftLogGivesAway(t *testing.T) {
 	var l raftLog
 	l.append(entriesOf([]uint64{1, 1, 1}))

@@ -28,8 +28,8 @@ func TestBacklogShrinks(t *testing.T) {
 	}
 }
 
-// The commit index in an AppendEntries request exceeds the request's last entry only if the follower is known to limit
-// the commit index to that entry by itself (R3).
+// An AppendEntries request normally carries a commit index no higher than its last entry. The leader sends a higher commit
+// index only if it knows that the follower caps the value at that entry (R3).
 func TestRequestVouchesForItsCommitIndex(t *testing.T) {
 	for checks, want := range map[bool]uint64{false: 5, true: 9} {
 		q := &replicatorRequest{req: &AppendEntriesRequest{PrevLogEntry: 3}, commit: 9, checksCommit: checks}
@@ -585,9 +585,9 @@ func (o silentReplicators) openReplicator(ln *replicator) {
 	}
 }
 
-// The leader resends entries on a new connection if heartbeats show that the follower is alive but has not received
-// them. A large request gets more time, and a slow disk causes no reconnect. If the new connections die too, the leader
-// backs off.
+// If heartbeats show that a follower is alive but has not received its entries, the leader resends them on a new
+// connection. The leader waits longer for a large request, and does not reconnect because of a slow disk. If the new
+// connections die too, the leader backs off.
 func TestEntriesLeaveADeadConnection(t *testing.T) {
 	for _, tt := range []struct {
 		name  string

@@ -556,7 +556,7 @@ func (p *legacyPeer) view() *view {
 	v := &view{
 		id: p.id, state: p.state, term: p.term, log: legacyTerms{p},
 		last: p.last().index, durable: p.last().index, snap: p.snap,
-		// A restart resets the commit index but restores the FSM, so the applied index may be the higher one.
+		// After a restart the commit index is 0 but the FSM is restored, so the applied index may exceed the commit index.
 		commit: max(p.commit, p.applied), applied: p.applied, sum: p.fsm.sum, holds: p.fsm.last, config: p.newest,
 		forgetful: true,
 	}

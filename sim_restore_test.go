@@ -15,8 +15,8 @@ import (
 
 // restore calls Restore on a server with a new, unique state. The FSM refuses one restore in six.
 func (s *sim) restore(sv *simServer) {
-	// The restore skips only a few indexes, as in hashicorp/raft, so that servers with and without the restore use the
-	// same indexes for different entries.
+	// As in hashicorp/raft, the restore skips only a few log indexes. Servers that miss the restore then soon reach the
+	// same indexes with different entries, which is the conflict to be tested.
 	s.restoreWith(sv, 2+s.rng.Uint64N(40), s.rng.IntN(6) == 0, s.rng.IntN(2) == 0)
 	if s.rng.IntN(2) == 0 {
 		s.cutShort(sv)

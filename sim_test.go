@@ -255,7 +255,8 @@ func (s *sim) drawPlan() {
 	p := &s.plan
 	p.size = []int{1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5}[r.IntN(11)]
 	p.restores = s.seed%3 == 0 || *simForks
-	p.mixed = r.IntN(4) == 0 && !p.restores // hashicorp/raft treats a restore as committed at once.
+	// Runs with restores exclude hashicorp/raft, which treats a restore as committed at once.
+	p.mixed = r.IntN(4) == 0 && !p.restores
 	p.odd = r.IntN(5) == 0
 	p.leases = r.IntN(2) == 0
 	p.avoid = []int{0, 0, 1, 2, 4}[r.IntN(5)]
@@ -682,8 +683,8 @@ func (s *sim) seeAnswer(from, to ServerID, cmd, resp interface{}) {
 	}
 }
 
-// forgotten reports whether to drop a request because it could make a server with a wiped disk contradict its earlier
-// votes or acknowledgements. No protocol is safe if a server forgets what it has voted for or acknowledged.
+// forgotten reports whether a request must be dropped because its receiver's disk was wiped. Answering could contradict
+// the votes or acknowledgements that the receiver gave before the wipe, and no protocol is safe against that.
 func (s *sim) forgotten(to ServerID, cmd interface{}) bool {
 	sv := s.server(to)
 	had := sv.forgets
@@ -804,9 +805,9 @@ func (s *sim) bestLog() *view {
 	return found
 }
 
-// returnMoved restarts each moved server at the address that the newest configuration lists for it. An operator would
-// do the same if the cluster could not recognize a moved server, which happens when no log has that server's entries
-// any more and the configuration has changed.
+// returnMoved restarts each moved server at the address that the newest configuration lists for it. An operator would do
+// the same if the cluster could not recognize a moved server. That happens if the configuration has changed and all other
+// servers have compacted the entries that the moved server has.
 func (s *sim) returnMoved() {
 	newest := map[ServerID]uint64{}
 	addresses := map[ServerID]ServerAddress{}
@@ -1750,7 +1751,8 @@ func (s *sim) accost(sv *simServer) {
 		from, sv.isAccosted = r.leader.id, true
 		h.ID, h.Addr = []byte(from), []byte(r.leader.addr)
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: own, Leader: h.Addr, PrevLogEntry: 1, PrevLogTerm: own, LeaderCommitIndex: 1}
-		if sv.node.disk.trials && s.rng.IntN(3) > 0 { // Other disks could drop the log's snapshot for a refused one.
+		// On a disk without the field trials set, a refused snapshot could displace the one that the log is based on.
+		if sv.node.disk.trials && s.rng.IntN(3) > 0 {
 			payload = []byte("this is no snapshot")
 			cmd = &InstallSnapshotRequest{RPCHeader: h, SnapshotVersion: 1, Term: own, Leader: h.Addr, LastLogIndex: r.log.last.index + s.rng.Uint64N(1<<40), LastLogTerm: own,
 				Configuration: EncodeConfiguration(r.configs.latest().config), Size: int64(len(payload))}

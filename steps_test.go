@@ -10,8 +10,9 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// Handling an event calls the service's logger, which may block. So a goroutine that serves several Raft groups only
-// queues an event for the node, whereas the read loop of a node's own connection handles the event itself.
+// Handling an event calls the service's logger, which may block. A goroutine that serves several Raft groups would then
+// stall all of them, so it only queues the event for the node. The read loop of a connection that serves a single node
+// handles the event itself.
 func TestSharedGoroutinesTakeNoStep(t *testing.T) {
 	receive := func(trans Transport) func(*shared) {
 		return func(s *shared) {

@@ -66,8 +66,8 @@ func TestNoElectionDuringStoreOutage(t *testing.T) {
 	if n2.raft.state != Leader {
 		return
 	}
-	// If n2 did become the leader, check that its trial write to the failed store does not delete the entries of a batch
-	// in flight.
+	// If n2 did become the leader, check that the trial write with which n2 tests its failed store does not delete the
+	// entries of a batch in flight.
 	n2.holdDisk = true
 	n2.apply("p") // This entry's batch stays in flight.
 	s.now = s.now.Add(90 * time.Millisecond)
@@ -194,8 +194,8 @@ func TestSnapshotOvertakesProbe(t *testing.T) {
 	}
 }
 
-// A server refuses to bootstrap while its log store is failing, because the trial write that tests the store would delete
-// the bootstrap entry.
+// A server refuses to bootstrap while its log store is failing. The server tests such a store by writing and deleting a
+// trial entry, and that test would also delete the bootstrap entry.
 func TestBootstrapWhileStoreFails(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"add", "n1"})

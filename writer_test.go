@@ -416,8 +416,9 @@ func TestWriterTruncatesWhatWasSplitOff(t *testing.T) {
 	}
 }
 
-// The duration of a voter's lease promises reaches the disk even if the write batch is split or the log store fails. The
-// duration is written only once, and a restarted voter relies on it (R20).
+// A voter stores how long it may promise not to vote during a leader's lease, and relies on that duration after a restart
+// (R20). The duration is queued for writing only once, so it must reach the disk even if the batch is split or the log
+// store fails.
 func TestWriterKeepsPromiseLength(t *testing.T) {
 	large := func(index uint64) *Log { return &Log{Index: index, Term: 1, Data: make([]byte, maxBatchBytes-1000)} }
 	b := &batch{stableWrites: stableWrites{longest: time.Second, hard: &hardState{term: 1}}, entries: []*Log{large(1), large(2)}}
@@ -805,8 +806,8 @@ func TestWriterCompactionFails(t *testing.T) {
 	}
 }
 
-// Resetting the log to a snapshot lowers the index up to which compaction deletes, if necessary. Otherwise a compaction
-// that was requested earlier could delete entries of the new log.
+// If a pending compaction has a target above a snapshot, resetting the log to that snapshot lowers the target. Otherwise
+// the compaction could delete entries of the new log.
 func TestWriterResetMovesTheCompaction(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1 3@1 4@1 5@1 6@1", false)
 	r.w.raiseCompact(5)

@@ -43,8 +43,8 @@ func (d *disk) failReads(err error) {
 	d.reading.Store(&err)
 }
 
-// GetLog handles all of the node's reads, because disk does not announce support for reading
-// ranges.
+// GetLog returns the injected read error, if there is one. The node makes all its reads through GetLog, because disk does
+// not announce support for ReadLogs.
 func (d *disk) GetLog(index uint64, e *raft.Log) error {
 	if err := d.reading.Load(); err != nil {
 		return *err
@@ -80,8 +80,8 @@ func (d *disk) DeleteRange(lo, hi uint64) error {
 	return d.InmemCommitTrackingStore.DeleteRange(lo, hi)
 }
 
-// SetAll writes values such as the term and the vote. It adds no delay, because its time counts as part of
-// the next write of entries.
+// SetAll writes values such as the term and the vote. It adds no delay of its own: the delay of the next write of entries
+// stands for both writes.
 func (d *disk) SetAll(values []raft.StableValue) error {
 	d.gate.Pass(nil)
 	if err := d.stable.Load(); err != nil {

@@ -237,9 +237,9 @@ func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
 	})
 }
 
-// failRestore makes the leader (tentative) restore a snapshot that is never committed, and disconnects that
-// leader. The FSM of one follower (stranded) refuses the snapshot, and has no earlier snapshot to go back
-// to. The other followers (intact) see nothing of the restore, and commit "b".
+// failRestore makes the leader restore a snapshot that is never committed, disconnects that leader, and returns it as
+// tentative. The result stranded is a follower whose FSM has refused the snapshot, and has no earlier snapshot to go back
+// to. The other followers, returned as intact, see nothing of the restore, and commit "b".
 func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 	tentative, followers := c.split()
 	stranded, intact = followers[0], followers[1:]
@@ -264,8 +264,9 @@ func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 	return tentative, stranded, intact
 }
 
-// A server whose FSM has no usable state after a refused snapshot is the only one that can win an election,
-// and its only follower needs a snapshot. The server stops, because only a restart resolves that.
+// A server whose FSM has no usable state after a refused snapshot is the only one that can win an election. As the leader
+// it cannot make the snapshot that its only follower needs. The server therefore stops, because only a restart can rebuild
+// its FSM.
 func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		_, stranded, intact := c.failRestore()
@@ -281,9 +282,9 @@ func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	})
 }
 
-// A leader whose FSM has no usable state cannot commit its first entry, because the majority includes a
-// follower that waits for a snapshot. The leader must transfer its leadership without waiting for that
-// commit.
+// A leader whose FSM has no usable state cannot send a snapshot. If its majority includes a follower that needs a
+// snapshot, the leader can never commit its first entry. It must therefore transfer its leadership without waiting for
+// that commit.
 func TestStrandedLeaderHandsOverBeforeItCommits(t *testing.T) {
 	bubble(t, options{size: 5, config: rarely}, func(t *testing.T, c *cluster) {
 		tentative, stranded, intact := c.failRestore()

@@ -199,7 +199,7 @@ func TestNodeAvoidLeadership(t *testing.T) {
 				if clients.pause > 200*time.Millisecond {
 					t.Errorf("no write for %v", clients.pause)
 				}
-				lead.stop() // two servers will be running, because a server that was down is started below
+				lead.stop() // if a server was down, it is started below, so that a majority is still running
 				if tt.down != "" {
 					c.nodes[2].start()
 				}

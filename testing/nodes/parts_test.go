@@ -372,8 +372,8 @@ func TestStableStoreOfThreeKeys(t *testing.T) {
 
 var errPebble = errors.New("pebble: not found")
 
-// ownWords is a StableStore whose Get returns its own error for a missing key. Only GetUint64
-// hides that error.
+// ownWords is a StableStore whose Get returns a store-specific error for a missing key, instead of "not found". Its
+// GetUint64 does not return that error.
 type ownWords struct{ raft.StableStore }
 
 func (s ownWords) Get(key []byte) ([]byte, error) {

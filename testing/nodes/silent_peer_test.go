@@ -28,9 +28,9 @@ func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 	})
 }
 
-// Despite the heartbeat backoff, a server that returns at any moment hears from its leader
-// before it starts an election. The server also counts for the leader's lease as soon as it is
-// needed.
+// The leader sends heartbeats to a silent server less and less often. Even so, whenever that server returns, it hears from
+// the leader before it starts an election. If the leader needs that server for a majority, the server also answers in time
+// to keep the leader's lease.
 func TestNodeSilentPeerIsBackInTime(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

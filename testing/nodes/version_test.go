@@ -151,8 +151,8 @@ func TestOldMemberGetsNothing(t *testing.T) {
 	}
 }
 
-// An earlier release of this library ignores the required version, and starts on any files. If a member
-// goes back to such a release, only the leader can report why the member gets no entries.
+// An earlier release of this library ignores the version that RequireVersion has stored, and starts anyway. A member that
+// is downgraded to such a release gets no entries and cannot tell why, so the leader must report the reason.
 func TestLeaderNamesMemberThatWentBack(t *testing.T) {
 	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

@@ -111,7 +111,8 @@ func TestCheckFSM(t *testing.T) {
 	})
 }
 
-// A Network has its own short timeouts, so its conformance checks run in virtual time.
+// A Network ignores the timeout that the suite asks for, and uses its own short timeouts. The checks run in virtual time,
+// so that a slow machine cannot make those timeouts expire.
 func TestCheckTransportOfNetwork(t *testing.T) {
 	s := transportSuite(func(n int, _ time.Duration) ([]raft.Transport, error) {
 		network := NewNetwork(1)

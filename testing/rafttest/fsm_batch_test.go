@@ -11,9 +11,8 @@ import (
 
 var _ raft.BatchingFSM = (*MockFSM)(nil)
 
-// ApplyBatch returns a count for each command and nil for a configuration. The package's other
-// tests cover batching inside a node, because with the build tag batchtest every cluster
-// batches.
+// ApplyBatch returns a count for each command and nil for a configuration. This test calls it directly. With the build tag
+// batchtest, all test clusters use ApplyBatch, so the package's other tests cover batching inside a node.
 func TestApplyBatch(t *testing.T) {
 	var fsm MockFSM
 	conf := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "b"}}}

@@ -258,8 +258,8 @@ type stackError struct{ frame int }
 
 func (*stackError) Error() string { return "no such key" }
 
-// refusingFSM returns a stackError for every command. The errors of two FSMs differ only in
-// their frame.
+// refusingFSM returns a stackError for every command. Two such FSMs return errors with the same text, but with different
+// values in the field frame.
 type refusingFSM struct {
 	textFSM
 	frame int

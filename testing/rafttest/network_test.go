@@ -134,8 +134,8 @@ func TestNetworkLoss(t *testing.T) {
 				}
 			}
 		}
-		// A call fails with probability 0.51, because its request or its answer may be lost.
-		// If only the answer is lost, the receiver has still seen the request.
+		// The request and the answer are each lost with probability 0.3, so a call fails with probability 1 - 0.7*0.7 =
+		// 0.51. If only the answer is lost, the receiver has still seen the request.
 		if seen := len(b.got()); failed < 30 || failed > 70 || seen <= 100-failed {
 			t.Errorf("%d of 100 have failed, %d were seen", failed, seen)
 		}

@@ -62,9 +62,9 @@ func (f *releasedFSM) Restore(r io.ReadCloser) error {
 	return f.sumFSM.Restore(io.NopCloser(bytes.NewReader(bytes.TrimPrefix(data, []byte("new")))))
 }
 
-// upgradeOptions returns the options for simulating an upgrade of a releasedFSM. The simulation's final write is
-// always a version 2 command, so the upgraded cluster must have a leader, and its Gate function must accept the
-// command.
+// upgradeOptions returns the options for simulating an upgrade of a releasedFSM. The simulation's final write is always a
+// version 2 command. For that write to succeed, the upgraded cluster must have a leader, and the Gate function in the
+// options must accept the command.
 func upgradeOptions(seed uint64) SimulateOptions {
 	opts := sumOptions(seed)
 	old := opts.Command
@@ -138,8 +138,8 @@ func quirkyTable(quirk func(f *tableFSM, key, value string) any) func() raft.FSM
 	}
 }
 
-// Simulate detects a command that lacks its RequireVersion, whether the old FSM panics, halts,
-// returns an error, ignores the command or fails to restore.
+// Simulate detects a service that sends a new command without calling RequireVersion first. It does so whether the old FSM
+// panics, halts, returns an error, ignores the command or fails to restore.
 func TestSimulateFindsAForgottenGate(t *testing.T) {
 	understands := func(f *tableFSM, key, value string) any { f.set(key, value); return nil }
 	restores := func(after func(f *tableFSM) error) func() raft.FSM {
