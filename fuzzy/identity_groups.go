@@ -71,8 +71,8 @@ func (n *namesakes) settleCurrent() bool {
 	return !n.hasFailed() && n.settle(running(hosts))
 }
 
-// found creates a new group on the first three hosts that have no replica. The new group therefore reuses
-// hosts of the deleted group.
+// found creates a new group on the first three hosts that have no replica. Choosing the first ones makes the new
+// group reuse hosts from which the previous group was deleted.
 func (n *namesakes) found() {
 	l := &lineage{name: fmt.Sprint("g", len(n.lineages)+1)}
 	n.lineages = append(n.lineages, l)

@@ -77,8 +77,8 @@ func (f *fleet) open(h *host, l *lineage, how func(string, raft.FSM, ...string) 
 	}
 }
 
-// noTime returns a context that is already done, so that a shutdown does not transfer
-// leadership.
+// noTime returns a context that is already done. A shutdown with this context has no time to transfer leadership,
+// and skips the transfer.
 func noTime() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

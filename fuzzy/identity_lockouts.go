@@ -9,9 +9,10 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// This file checks that the members of one cluster do not refuse each other because of the cluster ID. One
-// such lock-out is tolerated: while an older version ran, the servers that store the cluster ID became a
-// minority, and a leader then generated a new cluster ID while all of those servers were silent or removed.
+// This file checks that the members of one cluster do not refuse each other because of the cluster ID (a
+// lock-out). Only one case is tolerated. In it, the servers that store the cluster ID become a minority while a
+// version without cluster IDs runs. All of these servers are then silent or removed, so a leader cannot learn the
+// ID and generates a new one.
 
 const (
 	abandonedID event = "excepted: new ID while all holders of the old one are away"
@@ -46,8 +47,8 @@ func newLockOuts(h *history) *lockOuts {
 	}
 }
 
-// admits lets every request pass. When a request carries a new cluster ID, admits marks as abandoned each
-// older cluster ID that the sending leader could not have learned.
+// admits lets every request pass, but watches for new cluster IDs. When a leader sends a new ID, admits looks at
+// the cluster's earlier IDs. If the leader could not have learned one of them, admits marks that ID as abandoned.
 func (l *lockOuts) admits(c *call) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -127,10 +127,10 @@ func (m *members) wait() {
 	}
 }
 
-// dwindle runs the sequence of steps that is most likely to lose a cluster ID, and that random steps rarely
-// produce. While an older version runs, all members but one are replaced. The new members are then upgraded
-// first. The one remaining server that stores the cluster ID is down, or also runs the older version, or
-// returns at a random moment.
+// dwindle runs the sequence of steps that is most likely to lose a cluster ID. Random steps rarely produce it.
+// First, all members but one are replaced while they run a version without cluster IDs, so that only the remaining
+// member (keeper) still stores the ID. Then the new members are upgraded. Meanwhile keeper is down or also runs
+// the old version, and may return at a random moment.
 func (m *members) dwindle() {
 	keeper := pick(m.history, m.servers)
 	others := filter(m.servers, func(srv *server) bool { return srv != keeper })
@@ -244,9 +244,9 @@ func (m *members) areCurrent(leader *replica, voters []raft.ServerID) bool {
 	})
 }
 
-// gather takes one step towards a cluster in which all servers are voters and agree, and
-// returns an error until that is reached. After a tolerated lock-out it applies the documented
-// remedy: one start with ClusterIDDisabled.
+// gather takes one step towards a cluster in which all servers are voters and agree. It returns an error until
+// that state is reached. If members refuse each other in the one tolerated way (see identity_lockouts.go), gather
+// applies the documented remedy: one start with ClusterIDDisabled.
 func (m *members) gather() error {
 	if m.lockOuts.take() {
 		for _, v := range []version{{isIDDisabled: true}, {}} {

@@ -107,8 +107,8 @@ func (s *strangers) settleAll() bool {
 	return true
 }
 
-// cross routes a server's address to the server with the same server ID in another cluster, until the
-// address's real owner restarts. Half of the time the other server's address is misrouted in the same way.
+// cross misroutes the address of a random server a: requests reach the server b, which has the same server ID in
+// another cluster. This lasts until a restarts. Half of the time, requests for b are also misrouted to a.
 func (s *strangers) cross() {
 	a := s.victim()
 	namesakes := filter(s.servers, func(b *server) bool { return b.id == a.id && b != a })
@@ -155,10 +155,10 @@ func (s *strangers) changePlaces(a, b *server) {
 	s.start(b)
 }
 
-// recover uses RecoverCluster to make one server the only member of its cluster, and starts empty servers
-// with the server IDs of the two other members. After a recovery without an FSM, the two old servers may
-// come back and continue as a separate cluster. A recovery with an FSM keeps the cluster ID, so the old
-// servers must then not come back.
+// recover uses RecoverCluster to make one server the only member of its cluster, and starts empty servers with the
+// server IDs of the two other members. A recovery without an FSM makes a new cluster ID, so the two old servers
+// may come back and continue as a separate cluster. A recovery with an FSM keeps the cluster ID. The old servers
+// could then not be told from members, so they must not come back.
 func (s *strangers) recover() {
 	survivor := s.victim()
 	old := survivor.lineage

@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// This file has the transport of a history's servers. The transport can route an address to any server, and
-// can drop the field Cluster from messages. It passes each call to a judge, which checks the call and may
-// block it.
+// This file has the transport that the servers use in the random scenarios (histories). The transport can route an
+// address to any server, and can drop the field Cluster from messages. It shows each request to the scenario's
+// checker (a judge), which may block the request.
 
 // judge watches the calls between servers. Its methods run on the servers' goroutines.
 type judge interface {
@@ -168,7 +168,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, r
 	})
 }
 
-// TimeoutNow bypasses the judge, because its request has no field Cluster.
+// TimeoutNow is not shown to the cluster ID checks (the judge), because its request has no field Cluster.
 func (t *transport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	to := nowhere
 	if peer := t.resolve(addr); peer != nil {
@@ -177,7 +177,7 @@ func (t *transport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *r
 	return t.endpoint.TimeoutNow(id, to, req, resp)
 }
 
-// AppendEntriesPipeline opens no pipeline, so that the judge sees every request.
+// AppendEntriesPipeline opens no pipeline, because pipelined requests would bypass the test's checks (the judge).
 func (t *transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }

@@ -129,9 +129,9 @@ const (
 	keyLifetime = 10 * time.Second
 )
 
-// drawKey returns a random key from the set of keys for the current period of time, or rarely for the
-// previous period. Each key is in use only briefly, so it has few enough operations for the linearizability
-// check.
+// drawKey returns a random key. Each period of time has its own set of keys, and drawKey uses the current period's
+// set, or rarely the previous one. A key is thus in use only briefly, and gets few operations, which keeps the
+// linearizability check fast.
 func drawKey(rng *rand.Rand) string {
 	slot := time.Now().Unix() / int64(keyLifetime.Seconds())
 	if rng.IntN(10) == 0 {

@@ -144,9 +144,9 @@ func (r *restores) restoreAt(at *replica, state string, isArchive, isTruncated b
 // checkOperations fails the history unless its writes, restores and reads are linearizable.
 //
 // Operations of unknown outcome would multiply the orderings that the check must try, so their outcome is
-// determined first, from the unique word that each one writes. If a client has seen the word, the operation
-// took effect before that client's call returned, and the operation's response is the state up to the word.
-// If no client has seen the word, the operation is left out.
+// determined first. That is possible because each operation writes a unique word. If some read or write has
+// returned the word, the operation took effect before that call returned. Its response is then the state up to the
+// word. If no call has returned the word, the operation is left out.
 func (r *restores) checkOperations() {
 	ops := r.operations.Operations()
 	decided := filter(ops, func(op rafttest.Operation) bool { return op.Outcome == rafttest.Done })

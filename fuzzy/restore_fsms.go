@@ -20,9 +20,9 @@ const (
 	// foreignState is a prefix of a snapshot's data. Every FSM refuses to restore a snapshot that starts with it.
 	foreignState = "!"
 
-	// restoreTime is the delay before and after an FSM replaces its state. It ensures that a
-	// read made at the instant ReadIndex or WaitApplied returns cannot see a restore that
-	// began later.
+	// restoreTime is how long an FSM sleeps before and after it replaces its state. Virtual time must then advance
+	// during a restore. A client that reads at the very instant when ReadIndex or WaitApplied returns therefore cannot
+	// see a restore that began later.
 	restoreTime = time.Millisecond
 )
 
@@ -117,8 +117,8 @@ func (l *ledger) Apply(e *raft.Log) any {
 
 func (l *ledger) Snapshot() (raft.FSMSnapshot, error) { return writing(l.state()), nil }
 
-// Digest uses the state itself as the digest. It is slow on purpose, so that a restore can
-// arrive meanwhile.
+// Digest uses the state itself as the digest. The returned function is slow on purpose, so that a restore can
+// arrive while the digest is being computed.
 func (l *ledger) Digest() (string, func(context.Context) ([]byte, error)) {
 	state := l.state()
 	return "ledger/1", func(ctx context.Context) ([]byte, error) {

@@ -35,8 +35,8 @@ const (
 	likeVault    event = "service: the state is the only snapshot"
 	incremental  event = "service: incremental snapshots"
 
-	// These events name the steps of a restore after which its leader may be crashed or cut
-	// off.
+	// These events name the steps of a restore. After any of them, the test may crash or disconnect the leader that
+	// runs the restore.
 	lostReading   event = "leader lost: the snapshot is being read"
 	lostRestoring event = "leader lost: an FSM begins to restore"
 	lostRestored  event = "leader lost: an FSM has restored"
@@ -82,8 +82,7 @@ type restores struct {
 	ambush     atomic.Pointer[ambush] // nil unless the history waits for a step of a restore
 }
 
-// ambush signals when a restore reaches a chosen step, so that the history can depose the
-// leader there.
+// ambush signals when a restore reaches a chosen step, so that the test can depose the leader at that step.
 type ambush struct {
 	step      event
 	isReached chan struct{}
@@ -263,9 +262,9 @@ func (r *restores) mend(up []*server) {
 	}
 }
 
-// needMajority leaves only a random majority of the servers running, and requires them to acknowledge a
-// write. With a snapshot store like Vault's, all servers keep running: a server with such a store cannot
-// discard the state of an uncommitted restore while the leader needs that server for a majority.
+// needMajority leaves only a random majority of the servers running, and requires them to acknowledge a write. If
+// the snapshot store is like Vault's, it keeps all servers running instead. The reason is that a server with such
+// a store cannot discard the state of an uncommitted restore while the leader needs that server for a majority.
 func (r *restores) needMajority() {
 	up := slices.Clone(r.servers)
 	r.rng.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] })

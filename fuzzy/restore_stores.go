@@ -113,8 +113,8 @@ func (v *vault) ApplyBatch(entries []*raft.Log) (responses []any) {
 	return responses
 }
 
-// Snapshot copies no state. It only advances the stored index and term, which may lag because
-// the FSM is not given every type of entry.
+// Snapshot copies no state, because the state file already is the snapshot. It only advances the index and term in
+// that file. They may lag behind the log, because the FSM is not given every type of entry.
 func (v *vault) Snapshot() (raft.FSMSnapshot, error) {
 	return persister(func(sink raft.SnapshotSink) error {
 		own := sink.(*shelfSink)
@@ -163,9 +163,10 @@ func (v *vault) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return &now.Meta, io.NopCloser(strings.NewReader(now.State)), nil
 }
 
-// journal is an FSM and a SnapshotStore with incremental snapshots, like rqlite's. Snapshot returns only
-// the words added since the last Snapshot or Restore, and never returns them again. They can be appended to
-// the previous snapshot only through a sink that the journal's own Create has returned.
+// journal is an FSM and a SnapshotStore with incremental snapshots, like rqlite's. Each command adds a word to the
+// state. Snapshot returns only the words added since the last Snapshot or Restore, and never returns them again.
+// Persisting these words requires a sink from the journal's own Create, which appends them to the previous
+// snapshot.
 type journal struct {
 	*ledger
 	raft.SnapshotStore // shelf, wrapped by the server's simulated disk

@@ -5,8 +5,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file has the stores of the simulated clusters. They are in memory and wrapped by a rafttest.Disk, so
-// they receive exactly the writes that have become durable.
+// This file has the stores of the simulated clusters. They are in memory. A rafttest.Disk wraps each store and
+// passes a write on only when it becomes durable, so the stores see exactly the durable writes.
 
 // makeStores returns empty stores for a server. If batches is set, the stable store writes
 // several values atomically. Otherwise a crash may come between two values.
@@ -64,9 +64,9 @@ func (w *watch) stored(d *disk, e *raft.Log) {
 	d.log[e.Index], d.last = f, e.Index
 }
 
-// dropped records that an entry was deleted from a disk. A committed entry may be deleted only if a
-// majority still has it on other disks. That is possible because this server may have stored the entry
-// without acknowledging it.
+// dropped records that an entry was deleted from a server's disk. Even a committed entry may be deleted, because
+// the server may have stored it without acknowledging it, and so not have counted towards the commit. A majority
+// must then still have the entry on other disks.
 func (w *watch) dropped(d *disk, f *fact) {
 	if f.index <= d.snapshot.index {
 		return

@@ -250,10 +250,10 @@ func (w *watch) applied(e *raft.Log) {
 	w.isKept(f)
 }
 
-// isKept checks that a majority of the voters has the committed entry f on disk (R4). The voters come from
-// the configuration in force at f, or from a later configuration under which f was committed. Exactly half
-// of the voters is also accepted, because the leader's latest configuration may have one voter less and not
-// be on any disk yet.
+// isKept checks that a majority of the voters has the committed entry f on disk (rule R4 in docs/architecture.md).
+// The voters may be those of the configuration in force at f, or those of any later configuration. Exactly half of
+// the voters is also accepted: the leader may have counted with a new configuration that has one voter less, and
+// that this checker has not yet seen on any disk.
 func (w *watch) isKept(f *fact) {
 	enough := func(c *fact) bool {
 		return 2*w.count(c.voters, func(s raft.Server) bool { return w.has(s.ID, f) }) >= len(c.voters)

@@ -22,9 +22,9 @@ func (w *watch) request(m rafttest.Message) error {
 	return w.found()
 }
 
-// sent checks a leader's AppendEntries request. The request's commit index may exceed its last entry only
-// after the leader has asked for the follower's capabilities, because the follower may then have announced
-// the capability ChecksCommit.
+// sent checks a leader's AppendEntries request. Normally the request's commit index must not exceed the index of
+// its last entry. A follower with the capability ChecksCommit is exempt. sent therefore allows a higher commit
+// index once the leader has asked the follower for that capability.
 func (w *watch) sent(m rafttest.Message, req *raft.AppendEntriesRequest) {
 	prev := w.facts[id{req.PrevLogEntry, req.PrevLogTerm}]
 	for _, e := range req.Entries {

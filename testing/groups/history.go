@@ -13,10 +13,10 @@ var (
 	errRefused         = errors.New("the increment was refused")
 )
 
-// history checks the operations on one counter for linearizability while they happen. Each result is the counter's value
-// and so gives the operation's place in the order, which makes a search unnecessary. Three rules must hold: a result is
-// not below any result that was returned before the operation began, no two increments return the same value, and the
-// counter never exceeds the number of increments that may have happened.
+// history checks the operations on one counter for linearizability while they happen. Each operation returns the
+// counter's value, which gives the operation's place in the order, so no search for an order is needed. Three
+// rules must hold. An operation never returns less than a value that was returned before it began. No two
+// increments return the same value. The counter never exceeds the number of increments that may have happened.
 type history struct {
 	mu       sync.Mutex
 	highest  int64 // the highest result so far

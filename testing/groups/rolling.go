@@ -26,9 +26,9 @@ const (
 	// Silence. By default that is a minute.
 	balanceSilences = 20
 
-	// With at least evenGroups groups, each host must lead between minShare and maxShare of them, and raftctl status
-	// must finish within statusLimit. Smaller runs are not checked, because the hash that places leaders spreads them
-	// less evenly.
+	// In a run with at least evenGroups groups, each host must lead a share of the groups between minShare and
+	// maxShare, and raftctl status must finish within statusLimit. Smaller runs are not checked, because the hash that
+	// assigns leaders to hosts spreads a few groups less evenly.
 	evenGroups         = 1000
 	minShare, maxShare = 0.28, 0.39
 	statusLimit        = 3 * time.Second

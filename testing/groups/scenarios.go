@@ -79,8 +79,9 @@ func (c *cluster) failover(name string, fault func(*process) error) error {
 	return errors.Join(c.heal(), c.awaitGroups())
 }
 
-// starve pauses processes while clients keep some of the groups busy: first one process for 6/7 of the time, then all
-// processes for 6/7 of the time, and then all processes without a break. It fails if 1 % of the groups change their term.
+// starve pauses host processes while clients keep some of the groups busy. It has three phases: one process is
+// paused for 6/7 of the time, then all processes are paused for 6/7 of the time, and then all are paused
+// continuously. It fails if 1 % of the groups change their term.
 func (c *cluster) starve() error {
 	_, err := c.underLoad(func(context.Context) error {
 		return errors.Join(c.starveSome(1, c.Silence/5), c.starveSome(3, c.Silence/5), c.starveSome(3, c.Time))

@@ -11,11 +11,11 @@ import (
 // releasedPackages are the folders of all packages that programs import.
 var releasedPackages = []string{".", "raftadmin", "raftboltdb", "raftgroups", "raftgrpc", "raftnode", "raftonce", "raftwal", "testing/rafttest", "testing/rafttest/hosttest"}
 
-// Everything that a release has exported still exists with the same type. No interface has gained a method,
-// because that would break the programs that implement it. The names of metrics and the texts of log lines still
-// exist too; a log text may have grown at its end. Each release has a file that lists what the release added,
-// starting with the files for hashicorp/raft and raft-boltdb. testdata/gone.txt lists the accepted removals, with
-// their reasons.
+// This test checks that everything that a release has exported still exists with the same type. No interface may
+// gain a method, because that would break the programs that implement it. The names of metrics and the texts of
+// log lines must still exist too, but a log text may have grown at its end. For each release, a file lists what
+// that release added. The first files are those for hashicorp/raft and raft-boltdb. testdata/gone.txt lists the
+// accepted removals, with their reasons.
 func TestReleasedAPI(t *testing.T) {
 	have := loggedTexts(t, "../../..")
 	for _, dir := range releasedPackages {

@@ -191,8 +191,8 @@ func addData(t *testing.T, name, layout string) {
 	pack(t, dir, filepath.Join("testdata/releases", name+".zip"))
 }
 
-// pack writes a directory to a zip file. It first overwrites the files that reserve disk space with zeros, because their
-// megabytes of random bytes mean nothing and do not compress.
+// pack writes a directory to a zip file. Some files only reserve disk space, and hold megabytes of random bytes
+// that do not compress. pack first overwrites these files with zeros.
 func pack(t *testing.T, dir, file string) {
 	t.Helper()
 	must(t, filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {

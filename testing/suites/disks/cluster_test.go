@@ -50,9 +50,9 @@ func (c *cluster) failBesideMajority(victim, other *server) {
 	c.restart(victim)
 }
 
-// failWithinMajority breaks the victim's disk while the server absent is down, so that every commit depends on the
-// victim. Then the victim forms a majority with absent, so that the partner's copy of the log cannot hide a lost
-// entry.
+// failWithinMajority breaks the disk of victim while only victim and partner run, so that every commit depends on
+// that disk. It then stops partner and runs only victim and the third server, absent. If victim has lost an
+// acknowledged entry, the check notices, because no running server has another copy.
 func (c *cluster) failWithinMajority(victim, partner, absent *server) {
 	c.cutPower(absent)
 	c.await("a write to two servers", func() error { return c.write(partner) })

@@ -11,10 +11,9 @@ import (
 
 const loopControl = "/dev/loop-control"
 
-// FUSE splits a request that touches more memory pages than fit into maxFUSERequest. If only a
-// later part fails, the loop device mistakes the short write for a success, which no real disk
-// does. Requests of up to maxRequest bytes are never split, even if each sector is in a
-// different page.
+// maxRequest limits the size of disk requests so that FUSE never splits one, even if each sector is in a different
+// memory page. FUSE splits a request that touches more pages than fit into maxFUSERequest. If only a later part of
+// a split write failed, the loop device would report the short write as a success, which no real disk does.
 const maxFUSERequest = 1 << 20
 
 var maxRequest = maxFUSERequest / os.Getpagesize() * sector

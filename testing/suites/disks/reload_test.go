@@ -13,10 +13,9 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// If a failed fsync covered only zeros, the page cache and the disk read the same, and only
-// the file's extents show the failure. After Reload, later writes to that range survive a
-// reboot, even on kernels that would otherwise lose them. The random histories almost never
-// produce this case.
+// This test makes an fsync fail for a range that holds only zeros. The page cache and the disk then read the same,
+// and only the file's extents show the failure. Some kernels lose later writes to such a range. After Reload,
+// these writes must survive a reboot. The random tests almost never produce this case.
 func TestZerosAfterFailedSync(t *testing.T) {
 	m := newMachine(t, "ext4", 1)
 	name, want := filepath.Join(m.dir, "log"), bytes.Repeat([]byte("entry..."), 8<<10)

@@ -85,8 +85,8 @@ func (p program) command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// list returns the tests and examples that match pattern. The pattern must not be empty,
-// because the program would then run the tests.
+// list returns the tests and examples that match pattern. The pattern must not be empty, because a test binary
+// ignores an empty -test.list flag and runs the tests instead of listing them.
 func (p program) list(ctx context.Context, pattern string) (tests []string, err error) {
 	out, err := p.command(ctx, "-test.list", pattern).Output()
 	if err != nil {

@@ -19,8 +19,8 @@ func (n *nemesis) follow(ctx context.Context, p *process) error {
 	})
 }
 
-// lag keeps the follower p down until the leader has compacted the entries that p needs, and
-// reports whether p was then sent a snapshot. A different leader may still have the entries.
+// lag keeps the follower p down until the leader has compacted the entries that p needs. It reports whether p was
+// then sent a snapshot. p may get none if the leader changes, because the new leader may still have the entries.
 func (n *nemesis) lag(ctx context.Context, p *process) (bool, error) {
 	n.shoot(p)
 	has, err := n.lastIndex(ctx, time.Now())

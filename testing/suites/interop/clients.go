@@ -159,10 +159,10 @@ func sum(cmd []byte) uint64 {
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
-// verify repeatedly calls VerifyLeader on every server that was last seen as the leader. A
-// server that confirms must not be in an older term than a command that was acknowledged
-// before the call, because a reader would miss that command. The calls overlap, because the
-// interesting call is the one that a paused leader gets after it has been replaced.
+// verify repeatedly calls VerifyLeader on every server that was last seen as the leader. If a command of a newer
+// term was acknowledged before the call, the call must fail, because a read from that server would miss the
+// command. verify does not wait for one call before it makes the next. That way a paused leader also gets calls
+// after it has been replaced, which is the interesting case.
 func (w *writers) verify(ctx context.Context) {
 	var asked sync.WaitGroup
 	defer asked.Wait()

@@ -35,9 +35,9 @@ func (n *nemesis) restart(ctx context.Context, p *process, end func(*process) er
 	return n.start(ctx, p)
 }
 
-// electAcross forces two elections in which p needs q's vote. In the first, q runs p's library, so that p learns
-// which features q supports. In the second, q runs its usual library again. electAcross reports whether p won both
-// elections.
+// electAcross checks that p can be elected after q has changed its library. It forces two elections in which p
+// needs q's vote. In the first, q runs p's library, so p learns that q supports that library's features. In the
+// second, q runs its usual library again. electAcross reports whether p won both elections.
 func (n *nemesis) electAcross(ctx context.Context, p, q *process) (bool, error) {
 	usual := q.library()
 	if err := n.replace(ctx, q, p.library(), n.kill); err != nil {

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// The matrix runs every scenario between this library and every release of hashicorp/raft, with each of the two in
-// each role, on a handful of clusters. It records the passed scenarios in a table, in which no cell may stay
-// empty.
+// The matrix runs every scenario between this library and every release of hashicorp/raft, on a handful of
+// clusters. Each scenario runs twice, with the roles of the two libraries swapped. The passed scenarios are
+// recorded in a coverage table, in which no cell may stay empty.
 
 // releases are the versions of hashicorp/raft that the matrix mixes with this library.
 var releases = []string{peerPrefix + "1.8.0", peerPrefix + "1.7.3", peerPrefix + "1.6.0"}
@@ -70,9 +70,10 @@ func jobs(releases []string, short bool) []job {
 	return append(all, job{"tour of all", slices.Concat([]string{ours, ours}, releases), whole})
 }
 
-// cautious returns the hashicorp/raft releases in a mix that must run with pre-vote disabled. Otherwise they could
-// not be elected when they need the vote of a release without pre-vote. The documentation gives operators the same
-// advice. This library does not need the setting.
+// cautious returns the hashicorp/raft releases in a cluster that must run with pre-vote disabled, because the
+// cluster also has a release without pre-vote. That old release never grants a pre-vote, so they could not be
+// elected when they need its vote. The documentation gives operators the same advice. This library does not need
+// the setting.
 func cautious(mix []string) []string {
 	if !slices.Contains(mix, noPreVotes) {
 		return nil

@@ -110,8 +110,9 @@ func releaseFlags(ctx context.Context, peers, commit, dir string) ([]string, err
 	return []string{"-modfile=" + modFile, "-mod=mod", overlay}, err
 }
 
-// releaseMain returns the file peers/ours/main.go of the release whose files are in the directory source. Some releases
-// have this suite in testing/interop; their imports are changed to its present path.
+// releaseMain returns the file peers/ours/main.go of the release whose files are in the directory source. In some
+// releases this suite was in testing/interop, so releaseMain rewrites the file's imports to the suite's present
+// path.
 func releaseMain(source string) ([]byte, error) {
 	const present, earlier = "testing/suites/interop", "testing/interop"
 	text, err := os.ReadFile(filepath.Join(source, present, "peers", ours, "main.go"))

@@ -15,9 +15,9 @@ import (
 // in a cluster of five that mixes this library with another one. Each scenario must end with equal states on all
 // servers of this library.
 //
-// A restored state is the leader's own state plus one command, the mark. The checks therefore
-// treat a restore as a write: an acknowledged restore is on every server, and any other is on
-// all servers or on none.
+// A restored state is the leader's own state plus one new command, called the mark. Restoring it has the same
+// effect as writing the mark, so the checks treat a restore as a write. After an acknowledged restore, every
+// server must have the mark. After any other restore, either all servers have it or none.
 
 // mishap describes how the leader is lost during a Restore.
 type mishap struct {
@@ -139,8 +139,8 @@ func (m mishap) followedBy(next library) play {
 	}
 }
 
-// restoreAmong cuts the servers in few off from the rest, and calls Restore on few[0]. It reports whether all
-// servers in few got the restored state.
+// restoreAmong disconnects the servers in the slice few from the rest of the cluster, and calls Restore on few[0].
+// It reports whether all of the disconnected servers got the restored state.
 func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*process) (isMeant bool, err error) {
 	n.writers.pause()
 	defer n.writers.resume()
@@ -208,8 +208,9 @@ func (n *nemesis) goOnWithout(ctx context.Context, m mishap, few []*process, nex
 // settleRestore waits until all servers of this library have the leader's state. It reports whether that state
 // contains the command mark, which means that the restore took effect.
 //
-// The other libraries treat a restore as committed at once. If the restore is lost,
-// settleRestore therefore replaces the servers in few that run those libraries.
+// The other libraries treat a restore as committed at once, so their servers keep the restored state even if the
+// cluster loses the restore. In that case settleRestore replaces each server in few that runs such a library with
+// an empty server.
 func (n *nemesis) settleRestore(ctx context.Context, mark mark, few []*process) (isKept bool, err error) {
 	doubtful := slices.DeleteFunc(slices.Clone(few), func(p *process) bool { return p.library().name == ours })
 	sound := except(n.c.members(), doubtful...)

@@ -119,9 +119,9 @@ var directed = []scenario{
 	{"election by the other's vote", elected},
 }
 
-// alone lists the scenarios for a server that is the only one with its library, so that the next
-// leader must run the other library. Some slow scenarios are also listed here, so that they run
-// only once in each direction.
+// alone lists the scenarios that need p to be the only server with its library: when p loses the leadership, the
+// next leader is then certain to run the other library. Some slow scenarios are also listed here, so that they run
+// only once with each library as the leader.
 var alone = []scenario{
 	{"transfer to anyone", succeeded(func(n *nemesis, ctx context.Context, p *process) (*process, error) {
 		return n.handOver(ctx, p, nil)

@@ -11,12 +11,12 @@ import (
 )
 
 // A hashicorp/raft leader can stop replicating to a server for good (hazard L4 in ../safety/README.md). After one
-// failed answer, later answers are not taken from the pipeline, so the sending goroutine blocks for ever.
-// Heartbeats continue, so no election happens. The run tolerates a leader whose goroutine stacks show this bug.
-// Any other leader that stops replicating fails the run, whatever its library.
+// failed response, the leader no longer reads responses from the pipeline. The pipeline fills up, and the sending
+// goroutine blocks for ever. Heartbeats continue, so no election happens. If a leader's goroutine stacks show this
+// bug, the run tolerates it. Any other leader that stops replicating fails the run, whatever its library.
 
-// stallPatience is how long a follower that hears its leader may go without entries. It
-// exceeds hashicorp/raft's longest backoff.
+// stallPatience is how long a follower may receive heartbeats but no entries before its leader is suspected of
+// being stuck. It exceeds hashicorp/raft's longest backoff between retries.
 const stallPatience = 15 * time.Second
 
 // stall detects a hashicorp/raft leader that has stopped replicating to a follower. The zero

@@ -212,8 +212,9 @@ func (now scene) snapshotHeader(size int64, more ...fields) []byte {
 		"LastLogIndex": now.Last + 1<<20, "Configuration": pack(fields{"Servers": servers}), "ConfigurationIndex": 1, "Size": size}}, more...)...)
 }
 
-// sendGarbageSnapshots sends several invalid snapshots to each follower that has a valid snapshot. A refused
-// snapshot must not displace the valid one, because the node restores the valid one after each refusal.
+// sendGarbageSnapshots sends several invalid snapshots to each follower that has a valid snapshot. After its FSM
+// has refused a snapshot, a node needs the valid one to rebuild its state. The node must therefore not delete the
+// valid snapshot to make room for invalid ones.
 func (s *stranger) sendGarbageSnapshots(ctx context.Context) error {
 	err := s.c.await(ctx, "all have a snapshot", func() bool {
 		return !slices.ContainsFunc(s.c.nodes, func(n *node) bool {

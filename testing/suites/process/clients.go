@@ -37,8 +37,8 @@ type clients struct {
 }
 
 const (
-	// attemptTimeout is how long a client waits for an answer. It is longer than a node stays
-	// suspended, so that a resumed node finds pending requests.
+	// attemptTimeout is how long a client waits for an answer. It is longer than a node stays suspended, so that
+	// clients are still waiting for their answers when the node resumes.
 	attemptTimeout = 6 * time.Second
 	// pace is a client's average pause between two operations, and pauseAfterFailure is the
 	// pause after a failed one.

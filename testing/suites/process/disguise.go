@@ -19,9 +19,9 @@ type disguise struct {
 // noDisguise lists the only way to connect to a port without TLS: a plain connection.
 var noDisguise = []disguise{{}}
 
-// newDisguises returns the ways to connect to nodes that use TLS and trust the authority:
-// without TLS, without a certificate, with a certificate for the nodes' names from another
-// authority, and with a valid certificate for another name.
+// newDisguises returns the attacker's four ways to connect to nodes that use TLS: without TLS, without a
+// certificate, with a certificate for the nodes' names from an untrusted authority, and with a certificate for
+// another name from the authority that the nodes trust.
 func newDisguises(nodes []string, authority *certs.Authority) ([]disguise, error) {
 	other, err := certs.NewAuthority(authorityName) // same name, because a client sends only certificates from an authority that the server names
 	if err != nil {

@@ -38,8 +38,9 @@ func (c *clients) insist(ctx context.Context, n *node, k kind) error {
 	return fmt.Errorf("%s does not serve: %v", n.id, last)
 }
 
-// settle waits until all nodes have applied the whole log and are at the same index, and returns that index. The
-// status polling has then also compared their state hashes. The clients must be paused.
+// settle waits until all nodes have applied the whole log and are at the same index, and returns that index. It
+// need not compare the nodes' states, because the goroutines that poll the statuses compare the state hashes at
+// each index. The clients must be paused.
 func (c *cluster) settle(ctx context.Context) (index uint64, err error) {
 	if err := c.awaitWhole(ctx); err != nil {
 		return 0, err

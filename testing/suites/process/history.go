@@ -85,9 +85,9 @@ var register = porcupine.Model{
 	},
 }
 
-// operations converts the history of one key into porcupine's input. Failed reads and refused
-// writes are left out, so a read of a refused value is a violation. A put of unknown outcome
-// that no read has seen is left out too: values are unique, so it would only slow the search.
+// operations converts the history of one key into porcupine's input. Failed reads are left out. Refused writes are
+// left out too, so porcupine reports a violation if a read returns the value of such a write. A put of unknown
+// outcome is left out if no read has returned its unique value, because keeping it would only slow the search.
 func operations(history []op) []porcupine.Operation {
 	seen := map[string]bool{}
 	for _, o := range history {
@@ -156,8 +156,8 @@ func checkFinal(history []op) error {
 	return wrong.Err()
 }
 
-// overwritten reports whether the acknowledged put w may have been overwritten by the operation that produced the
-// key's final state. If known is true, that operation is the parameter source. Otherwise it is a deletion.
+// overwritten reports whether the acknowledged put w may have been overwritten by the last change to its key. If
+// known is true, the last change is the operation source. Otherwise it may be any deletion in history.
 func overwritten(w, source op, known bool, history []op) bool {
 	if known {
 		return source.Outcome == unknown || source.End >= w.Start

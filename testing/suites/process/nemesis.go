@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// nemesis injects faults into the cluster, one after the other. Each fault returns once it has
-// had an effect and is over, or returns an error if it had no effect. The cluster must then
-// recover by itself.
+// nemesis injects faults into the cluster, one after the other. The function of each fault waits until the fault
+// has had an effect, ends the fault, and returns. If the fault had no effect, the function returns an error. After
+// each fault the cluster must recover by itself.
 type nemesis struct {
 	c   *cluster
 	rng *rand.Rand
@@ -176,8 +176,8 @@ func (n *nemesis) stopped(ctx context.Context, p *node, wait func() error) error
 	return errors.Join(err, p.Signal(syscall.SIGCONT))
 }
 
-// limits are the file sizes beyond which a node's writes fail. With them a node can write nothing, only the first
-// of bbolt's two meta pages, or only both meta pages.
+// limits are the file size limits to test: a node's writes beyond the limit fail. The first limit allows no write
+// at all, the second only the first of bbolt's two meta pages, and the third only the two meta pages.
 var limits = []uint64{0, 4 << 10, 8 << 10}
 
 // limitLeader limits the size of the leader's files, so that its writes fail and it must step

@@ -64,8 +64,8 @@ func (s *stranger) sendRecorded(ctx context.Context, change func([]byte, *rand.R
 	return nil
 }
 
-// sendRandomRequests sends well-formed requests with random values. The requests cannot make nodes store forged
-// entries, because their entries are at indexes that all nodes know to be committed.
+// sendRandomRequests sends well-formed requests with random values. Any entries in them are at indexes that all
+// nodes know to be committed. A node never replaces a committed entry, so it cannot be made to store a forged one.
 func (s *stranger) sendRandomRequests(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {

@@ -64,8 +64,9 @@ const (
 	maxMemory = 512 << 20
 )
 
-// standSieges runs every list of attacks (front) in which the options select at least one attack. The run's
-// duration is divided among the lists whose attacks must fail.
+// standSieges runs the attacks that the options select, one list of attacks (a front) at a time. The run's
+// duration is divided among the lists that the cluster must withstand. Lists whose attacks are allowed to succeed
+// get no share.
 func standSieges(ctx context.Context, o options, dir string) error {
 	var sieges []*siege
 	trials := 0
@@ -101,9 +102,9 @@ func standSieges(ctx context.Context, o options, dir string) error {
 	return wrong.Err()
 }
 
-// run tries every attack once, and repeats the attacks until the time is up. A successful attack is an error,
-// unless the field believed allows the attacks to succeed. In that case the only errors are a crash, and a panic
-// or data race in a node's log.
+// run tries every attack once, and repeats the attacks until the time is up. Normally a successful attack is an
+// error. If the attacks are allowed to succeed (front.believed), the only errors are a crash, and a panic or data
+// race in a node's log.
 func (g *siege) run(ctx context.Context) error {
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return err

@@ -158,9 +158,9 @@ func (n *node) transfer(r *http.Request) control.Result {
 // restoreTimeout bounds how long a restore waits to be accepted by the leader and to be committed.
 const restoreTimeout = 8 * time.Second
 
-// restore takes a snapshot and passes it to Restore, as a user would with a backup. A command in the request's
-// body is added to the state. If the request asks the node to cut itself off from other servers, the node does so
-// just before Restore, because a leader without a majority soon steps down.
+// restore takes a snapshot and passes it to Restore, as a user would with a backup. If the request's body has a
+// command, restore adds it to the snapshot's state. If the request names servers to disconnect from, the node
+// disconnects only just before Restore. Any earlier, it could notice that it has no majority and step down first.
 func (n *node) restore(r *http.Request) control.Result {
 	cmd, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -190,8 +190,8 @@ func (n *node) restore(r *http.Request) control.Result {
 	return res
 }
 
-// failedRestore classifies the error of a Restore. ErrNotLeader does not count as a refusal,
-// because hashicorp/raft also returns it after the restore has taken effect.
+// failedRestore classifies the error of a Restore. ErrNotLeader does not prove that the call had no effect,
+// because hashicorp/raft also returns that error after the restore has taken effect.
 func (n *node) failedRestore(err error) control.Result {
 	if n.lib.NoEffect != nil && errors.Is(err, n.lib.NoEffect) {
 		return control.Result{Outcome: control.Refused, Error: err.Error()}
@@ -240,9 +240,9 @@ func (n *node) status() control.Status {
 	return st
 }
 
-// log returns the entries in the log store, except those that are compacted meanwhile. It
-// reads inward from both ends up to a missing entry, because a restore may leave a gap that is
-// too wide to iterate over.
+// log returns the entries in the log store, except those that are compacted during the call. It reads forwards
+// from the first index and backwards from the last, each time until an entry is missing. It cannot try every
+// index, because a restore may leave a huge gap in the log.
 func (n *node) log() []control.Entry {
 	first, _ := n.store.FirstIndex()
 	last, _ := n.store.LastIndex()

@@ -77,8 +77,8 @@ func (s *stage) writes(cluster []*server, not *server, limit time.Duration) bool
 	})
 }
 
-// Hazard L2: The server with the full disk has the shortest timeouts, and must not keep winning
-// elections against the two healthy ones.
+// Hazard L2: The server with the full disk has the shortest timeouts, so it campaigns first. It must not keep
+// winning elections against the two healthy servers.
 func failingLeader(s *stage) {
 	ids := []raft.ServerID{"a", "b", "c"}
 	var cluster []*server

@@ -115,8 +115,8 @@ func (p *peer) asksAsTarget(to *server, term, last, lastTerm uint64) error {
 	return p.RequestVote(to.id, to.addr, req, new(raft.RequestVoteResponse))
 }
 
-// Hazard H16: The log ends before the index of the installed snapshot. The server must not mistake the difference between
-// the two indexes for new entries, and then take snapshots in a loop.
+// Hazard H16: The log ends before the index of the installed snapshot. The server must not conclude from the
+// difference between the two indexes that it has many new entries, or it would take snapshots in a loop.
 func snapshotLoop(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n")

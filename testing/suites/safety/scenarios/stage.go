@@ -16,8 +16,8 @@ const (
 	// patience is the timeout for a step that must happen with any library.
 	patience = 20 * time.Second
 
-	// prompt is the timeout for a step that only a correct library takes, so reaching it reveals a bug. It is far
-	// longer than a correct library needs.
+	// prompt is the timeout for a step that only a correct library takes. It is far longer than a correct library
+	// needs, so a step that times out reveals a bug.
 	prompt = 10 * time.Second
 
 	// settle is how long a scenario waits for internal events that it cannot observe. A

@@ -68,8 +68,8 @@ func repeatedVote(s *stage) {
 	}
 }
 
-// Hazard S9: c has moved to b's old address, which the configuration does not show yet. A server that
-// has voted for b must not also vote for c in that term.
+// Hazard S9: The server c has moved to the old address of the server b, and the configuration does not show the
+// move yet. A server that has voted for b must not also vote for c in the same term.
 func recycledAddress(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b := s.peer("b")
@@ -131,7 +131,8 @@ func nonvoterStands(s *stage) {
 	}
 }
 
-// Hazard S14: TimeoutNow carries no term, so a delayed TimeoutNow from another server must not depose a leader.
+// Hazard S14: A delayed TimeoutNow from another server must not depose a leader. The request carries no term that
+// would show it to be outdated.
 func leaderIsDisturbed(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -164,8 +165,8 @@ func transferToNonvoter(s *stage) {
 	}
 }
 
-// Hazard L7: d was added by entries that this voter lacks. The voter must still vote for d, which may
-// be the only server that can win.
+// Hazard L7: The candidate d was added to the cluster by log entries that this voter lacks. The voter must still
+// vote for d, because d may be the only server that can win.
 func unknownCandidate(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	d := s.peer("d")

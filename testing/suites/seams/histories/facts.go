@@ -122,8 +122,9 @@ func oneAtATime(kind string, names ...string) func(*record, see) {
 	}
 }
 
-// nothingAfter returns a check that no call of the named methods is running or begins once a component has got its
-// final call of the method in the parameter last.
+// nothingAfter returns a check that a component is no longer used after its final call, such as Close. The
+// parameter last names the final method. From that call on, no call of the other named methods may be running or
+// begin.
 func nothingAfter(kind, last string, names ...string) func(*record, see) {
 	return func(r *record, see see) {
 		ends := r.calls(kind, last)

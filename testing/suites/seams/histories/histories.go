@@ -17,7 +17,8 @@ type history struct {
 }
 
 // Many histories are named after an unusual behaviour of their services (see the type habits). Most of these
-// behaviours are tested by adding a new server that must get every command, because that exposes damaged data.
+// histories add a new server that must get every command. If the behaviour has damaged the log or a snapshot, the
+// new server's state shows it.
 var histories = []history{
 	{"three servers write", habits{}, threeWrite},
 	{"a server is alone and restarts", habits{}, aloneAgain},

@@ -35,8 +35,8 @@ func threeKeys(r *record, see see) {
 	}
 }
 
-// nothingStaged checks that StageCommitIndex is never called. No history sets
-// RestoreCommittedLogs.
+// nothingStaged checks that StageCommitIndex is never called. The library may call it only if RestoreCommittedLogs
+// is set, and no history sets that option.
 func nothingStaged(r *record, see see) {
 	for _, e := range r.calls("LogStore", "StoreLogs", "StageCommitIndex") {
 		see(e.call == "StoreLogs", e)

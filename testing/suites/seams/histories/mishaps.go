@@ -49,8 +49,8 @@ func (s *story) snapshotAll(all []*service) {
 	s.agree(all...)
 }
 
-// overtake cuts a follower off until only a snapshot can bring it up to date. It calls the
-// function meanwhile before it reconnects the follower.
+// overtake disconnects a follower until only a snapshot can bring it up to date. It then runs the callback named
+// meanwhile, and reconnects the follower.
 func (s *story) overtake(all []*service, follower *service, meanwhile func(leader *service)) {
 	s.net.cut(follower.addr, true)
 	s.write(20, all...)
@@ -119,8 +119,8 @@ func archiveRestored(s *story) {
 	s.written = s.written[:then]
 }
 
-// refusedByLeader calls Restore on the leader with invalid data. A server with a custom snapshot store cannot
-// return to its earlier state, so it shuts down. The history then restarts it.
+// refusedByLeader calls Restore on the leader with invalid data, so that the FSM's restore fails. If the leader
+// has a custom snapshot store, it cannot return to its earlier state and shuts down. The history then restarts it.
 func refusedByLeader(s *story) {
 	all := s.warmCluster()
 	s.snapshotAll(all)
@@ -148,9 +148,9 @@ func restoreLost(s *story) {
 	s.agree(all...)
 }
 
-// stranded returns two servers: restorer, which called Restore while it was cut off, and other, the only other
-// running server. other has since been elected but has committed nothing, so it needs restorer for a majority. All
-// snapshots of other sort as older than the restored snapshot.
+// stranded sets up a cluster with only two running servers, and returns them. The first, restorer, called Restore
+// while it was disconnected. The second has since been elected leader, but has committed nothing and needs
+// restorer for a majority. All of this leader's snapshots sort as older than the restored snapshot.
 func (s *story) stranded() (restorer, other *service) {
 	all := s.warmCluster()
 	s.snapshotAll(all)

@@ -240,8 +240,8 @@ func (v *service) snapshot() {
 	v.story.must("ReloadConfig", v.ReloadConfig(reloadable))
 }
 
-// member calls the named method, such as AddVoter, on the server v, to change the membership of the server in the
-// parameter of.
+// member makes the server v call a membership method, such as AddVoter. The parameter "of" is the server whose
+// membership changes.
 func (v *service) member(call string, of *service) {
 	v.story.must(call, v.ask(call, string(of.id), func() raft.Future {
 		switch call {
