@@ -132,8 +132,8 @@ func TestJudgeHost(t *testing.T) {
 	}
 }
 
-// A host gets a warning if it can't reach a peer that is running, because the status of the groups does not show a
-// partition between two followers. A host gets no warning for a peer that is down.
+// raftctl warns about a host that can't reach a running peer. This needs its own warning, because the status of the groups
+// does not show a partition between two followers. A host gets no warning for a peer that is down.
 func TestHostThatGetsNoAnswer(t *testing.T) {
 	for silent, want := range map[raft.ServerID]Level{"runs": Warning, "down": Good} {
 		status, err := json.Marshal(raftgroups.Status{Silent: []raft.ServerID{silent}})

@@ -104,8 +104,9 @@ func (s *hostSite) host(id string) *raftgroups.Host {
 	return h
 }
 
-// start starts a host as a service would. For each group, the host opens its stored replica if it has one. Otherwise the
-// host joins the group if it is listed as a member, or else founds the group if it is one of the founders.
+// start starts a host as a service would. For each group, the host does the first of these that applies. If it has a
+// stored replica, it opens the replica. If it is listed as a member, it joins the group. If it is one of the founders, it
+// founds the group.
 func (s *hostSite) start(id string) error {
 	config := raftgroups.Config{ID: id, Dir: s.dirOf(id), Advertise: s.address(id), Silence: time.Second, Logger: slog.New(slog.DiscardHandler)}
 	config.Tune = s.tune

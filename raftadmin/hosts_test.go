@@ -164,8 +164,8 @@ func TestRecoverHosts(t *testing.T) {
 	s.propose("n1", "x", "whole")
 }
 
-// Commands for whole hosts say that a host of an earlier release is too old. Such a host has a Coordinator and serves a
-// status, but accepts no requests for the whole host.
+// If a raftctl command addresses a whole host that runs an earlier release, raftctl reports that the host is too old. Such
+// a host has a Coordinator and serves a status, but accepts no requests for the whole host.
 func TestHostsOfEarlierReleases(t *testing.T) {
 	t.Parallel()
 	network, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, time.Second, io.Discard)

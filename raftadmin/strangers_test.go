@@ -151,8 +151,8 @@ func raftctl(args ...string) (exit int, text string) {
 	return exit, out.String()
 }
 
-// raftctl detects that two URLs belong to different clusters by comparing their reports, since neither handler can know
-// of the other.
+// raftctl detects that two URLs belong to different clusters by comparing the reports from both. Neither URL's handler can
+// detect this, because each sees only its own cluster.
 func TestURLsOfTwoClusters(t *testing.T) {
 	reports := map[string]Report{
 		"a": judge(healthy(3).withID(ours).named(1), now), "a2": judge(healthy(3).withID(ours).named(2), now),

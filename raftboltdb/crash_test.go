@@ -223,7 +223,8 @@ func TestCrashInCreation(t *testing.T) {
 	t.Log("crash states:", tally)
 }
 
-// A crash during the creation of a store would leave a damaged file, if the file were created under its final name.
+// This test shows why a store is created under a temporary name: under the final name, a crash during the creation could
+// leave a damaged file.
 func TestCrashFindsCreationInPlace(t *testing.T) {
 	x := newExplorer(t)
 	wrong := x.Try(crashtest.UnflushedCrashes(crashtest.Image{}, newBoltImage(t), crashtest.Limit(8*few), 1), "log 0..0 commit 0:")

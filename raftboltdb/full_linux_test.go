@@ -57,7 +57,7 @@ func TestRoomForDeleting(t *testing.T) {
 		if !s.reserve.IsKept() {
 			t.Fatal("the reopened store does not know its reserve")
 		}
-		s.reusesPages = true // the test must also work on a copy-on-write file system
+		s.reusesPages = true // behave the same even if the test runs on a copy-on-write file system
 		s.reserve = reserve.New(fullDisk{vfs.OS{}, func() { limit(12 << 20) }}, path+reserved, reserveSize)
 		for i := uint64(0); s.reserve.IsKept(); i++ { // write stable values until they need the reserve
 			must(t, s.Set(uint64Bytes(i+1), make([]byte, 64<<10)))

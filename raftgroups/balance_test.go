@@ -69,8 +69,8 @@ func TestLeaderThatWasHandedBackLeavesAHungDisk(t *testing.T) {
 	})
 }
 
-// A host transfers its leadership when its disk hangs, even if it once handed that leadership to the host with the
-// highest priority and only regained it because that host died.
+// A host transfers its leadership when its disk hangs. This also holds if the host had earlier handed the leadership to
+// the host with the highest priority, and regained the leadership only because that other host died.
 func TestLeaderThatHasGivenWayLeavesAHungDisk(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		all := []string{"a", "b", "c", "d", "e"}

@@ -44,7 +44,7 @@ func TestBlockedGroupsHoldABoundedShare(t *testing.T) {
 		for i := range groups {
 			node := c.foundHooked("a", fmt.Sprint("blocked", i), func() { <-unblock })
 			for begin := time.Now(); time.Since(begin) < time.Second && taken < 2*budget; taken += entry {
-				node.Apply(make([]byte, entry), time.Second) // returns at once, until the group has used up its share
+				node.Apply(make([]byte, entry), time.Second) // returns at once until the group has used up its share of the memory budget
 			}
 		}
 		if taken > budget {
@@ -108,8 +108,8 @@ func TestFSMProposesToAnotherGroupUnderLoad(t *testing.T) {
 	})
 }
 
-// Hosts that have all used up their memory budgets still make progress. Each leads some groups and follows others, so
-// none may wait for another's budget.
+// Hosts that have all used up their memory budgets still make progress. Each host leads some groups and follows others, so
+// the hosts would deadlock if one had to wait for space in another host's budget.
 func TestSaturatedHostsGoOn(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.config.MemoryBudget = 1 << 20

@@ -192,7 +192,7 @@ func TestSilentHostLeavesTheQueueOfSnapshots(t *testing.T) {
 	})
 }
 
-// A host that restarts before its group is founded still waits for the others.
+// A host that restarts before its group is founded still waits for the other founding hosts.
 func TestJoinListIsKept(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.start(abc...)
@@ -313,7 +313,8 @@ func TestBadConfig(t *testing.T) {
 	}
 }
 
-// Hosts work on real disks, over TCP with TLS, also with commands that take the connection for large requests.
+// Hosts work on real disks and over TCP with TLS. That includes commands so large that they use the separate connection
+// for large requests.
 func TestTLS(t *testing.T) {
 	authority, err := certs.NewAuthority("test")
 	must(t, err)

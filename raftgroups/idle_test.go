@@ -124,7 +124,7 @@ func TestMemberAtADeadAddressDoesNotCount(t *testing.T) {
 func TestIdleReplicaHasOneGoroutine(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.found(6, abc...)
-		time.Sleep(5 * silence) // lets the connections close that were used to create the groups
+		time.Sleep(5 * silence) // wait until the connections that were used to create the groups have closed
 		before := goroutinesInBubble()
 		for _, id := range abc {
 			for _, group := range c.hosts[id].Groups()[:2] {

@@ -110,8 +110,8 @@ func TestReplicaIsNotStartedAfterAFailedRemove(t *testing.T) {
 	})
 }
 
-// Entries that an earlier release stored after an interrupted Remove are kept. That release ignores the removal mark,
-// so new entries invalidate the mark.
+// An interrupted Remove leaves the replica marked for removal. An earlier release ignores that mark and may store more
+// entries. Such entries cancel the mark, so the replica is kept.
 func TestMarkOfARemovalIsVoidAfterMoreEntries(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.foundWithSnapshots()
@@ -196,8 +196,8 @@ func TestHalfRemovedReplica(t *testing.T) {
 	}
 }
 
-// A replica that has lost a snapshot received from the leader is refused as half removed. Such a snapshot empties the
-// log, whatever TrailingLogs says.
+// If a replica has lost a snapshot that it received from the leader, Open refuses the replica as partly deleted.
+// Installing such a snapshot empties the log regardless of TrailingLogs, so the log can't replace the snapshot.
 func TestHalfRemovedReplicaThatHadReceivedASnapshot(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.keepTrailing(1)

@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft/internal/given"
 )
 
-// The transport passes ownership of received requests to the node, which then need not copy them. A transport that
-// wraps it makes no such promise.
+// The transport declares that the node may keep received requests without copying them. A transport that wraps this
+// transport does not inherit the declaration.
 func TestRequestsAreGivenAway(t *testing.T) {
 	trans := new(Transport)
 	if !given.PassesOwnership(trans) || given.PassesOwnership(struct{ *Transport }{trans}) {

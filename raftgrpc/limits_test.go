@@ -8,7 +8,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Only gRPC's error for an oversized message lowers the known limit of a server, and never below minMessage.
+// The transport lowers its estimate of a server's message size limit only after gRPC's error for an oversized message, and
+// never below minMessage.
 func TestLearnLimits(t *testing.T) {
 	for _, tt := range []struct {
 		err  error

@@ -219,8 +219,8 @@ func TestPlainServer(t *testing.T) {
 	}
 }
 
-// A server of another implementation gets large entries in one message, so it needs grpc.MaxRecvMsgSize. If the server
-// lacks that option, the sender's error recommends it.
+// A server of another implementation receives large entries in one message, so that server needs the option
+// grpc.MaxRecvMsgSize. If the server lacks the option, the sender's error recommends setting it.
 func TestPlainServerAndLargeEntries(t *testing.T) {
 	from := open(t)
 	entries := &raft.AppendEntriesRequest{RPCHeader: header, Term: 5, PrevLogEntry: 7, Entries: []*raft.Log{{Index: 8, Data: make([]byte, 5<<20)}}}
@@ -315,7 +315,8 @@ func TestSmallMessages(t *testing.T) {
 	}
 }
 
-// A forwarded command is sent once, whatever the service configuration says: the leader may have appended it already.
+// A forwarded command is sent only once, even if the gRPC service configuration asks for retries. The leader may have
+// appended the command already, so a retry could apply it twice.
 func TestForwardIsNotRetried(t *testing.T) {
 	calls := 0
 	listener := listen(t)

@@ -146,7 +146,7 @@ func TestSlowSnapshot(t *testing.T) {
 	const part, size = 64 << 10, 4 * 64 << 10
 	data, feed := io.Pipe()
 	answer(t, to, func(rpc raft.RPC) {
-		for range size / part { // the next part is sent when the last has arrived
+		for range size / part { // each part is sent only after the previous part has arrived
 			go feed.Write(make([]byte, part))
 			if _, err := io.CopyN(io.Discard, rpc.Reader, part); err != nil {
 				t.Error(err)

@@ -46,8 +46,8 @@ func TestDamage(t *testing.T) {
 	})
 }
 
-// Close stores a checksum over term and vote, the seal, by which the next opening detects damage. The seal is ignored if
-// another program has written to the file since.
+// Close stores the seal, a checksum over term and vote. The next opening uses the seal to detect damage, unless another
+// program has written to the file since.
 func TestSeal(t *testing.T) {
 	s := openNew(t)
 	must(t, s.Set([]byte("LastVoteCand"), []byte("127.0.0.1:7001")), s.Close())

@@ -52,8 +52,8 @@ func TestFailedFlush(t *testing.T) {
 	}
 }
 
-// After a failed flush the page cache may hold data that the disk lacks. Opening a store therefore reloads the file under
-// its lock before the first read, so that later writes build on the content of the disk.
+// After a failed flush the page cache may hold data that the disk lacks. Opening a store therefore locks the file and
+// reloads it before the first read, so that later writes build on the content of the disk.
 func TestOpenReadsTheDisk(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 3, 1)))

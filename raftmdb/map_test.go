@@ -84,7 +84,8 @@ func TestManyReaders(t *testing.T) {
 	ended.Wait()
 }
 
-// A fatal error of LMDB matches EIO, so that the node stops and the store gets reopened. A full map does not match EIO.
+// A fatal error of LMDB matches EIO in errors.Is. A node takes EIO for a broken disk and stops, so the store gets
+// reopened. The error for a full memory map does not match EIO.
 func TestPanicOfLMDB(t *testing.T) {
 	if !errors.Is(errPanic, syscall.EIO) || errors.Is(errMapFull, syscall.EIO) {
 		t.Errorf("%v does not stop a node, or %v does", errPanic, errMapFull)

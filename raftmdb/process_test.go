@@ -135,8 +135,8 @@ func expectLocked(t *testing.T, s *MDBStore) {
 	}
 }
 
-// A second opening of a directory in the same process fails with ErrLocked, because LMDB would otherwise lose its file
-// locks.
+// A second opening of a directory in the same process fails with ErrLocked. Otherwise closing the second store would
+// release the file locks that LMDB holds for the first store.
 func TestOpenTwice(t *testing.T) {
 	s := openNew(t)
 	link := filepath.Join(t.TempDir(), "link")

@@ -223,8 +223,8 @@ func TestLogOutput(t *testing.T) {
 	}
 }
 
-// A server that was still waiting for the others on its Join list can be restarted without the list, as a single-server
-// cluster.
+// If a server was still waiting for the other servers on its Join list, it can be restarted without the list. It then
+// forms a single-server cluster.
 func TestAloneAfterAll(t *testing.T) {
 	dir, addrs := t.TempDir(), freeAddrs(t, 2)
 	stop(t, open(t, raftnode.Config{Dir: dir, Advertise: addrs[0], Join: addrs}))

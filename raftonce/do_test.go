@@ -156,8 +156,8 @@ func TestFailedCommandRecordsNoTicket(t *testing.T) {
 	same(t, do(t, s, ticketAt(2, 0), 3, "b"), applied("b"))
 }
 
-// strictStore is a Store whose call with the number fail returns an error. Like a database, it keeps the slices of Put,
-// and reuses the memory of Get's result.
+// strictStore is a Store in which one call fails; the field fail gives that call's number. Like a database, strictStore
+// keeps the slices that are passed to Put, and reuses the memory of Get's result.
 type strictStore struct {
 	values      map[string][]byte
 	lent        []byte

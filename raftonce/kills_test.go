@@ -30,7 +30,7 @@ func TestLeaderKills(t *testing.T) {
 		onBolt bool
 		limit  uint64
 	}{
-		"memory":             {false, 300}, // enough tickets to outlast a call, few enough for small snapshots
+		"memory":             {false, 300}, // keep enough tickets to cover a call's retries, but few enough for small snapshots
 		"bbolt":              {true, 300},
 		"memory, 10 tickets": {false, 10},
 		"bbolt, 10 tickets":  {true, 10},
@@ -167,8 +167,8 @@ func (w *world) isExercised() bool {
 	return w.unknown.Load() > 0 && w.snapshots.Load() > 0 && w.repeats > 0 && (w.forgotten > 0 || !w.mayForget)
 }
 
-// killLeader cuts a follower off from the leader's last answers, kills the leader, and restarts it once the others have
-// moved on.
+// killLeader may first drop the leader's messages to one follower, so that the follower misses the last answers. It then
+// kills the leader, and restarts that server once the other servers have moved on.
 func (w *world) killLeader() {
 	leader := w.LeaderNode()
 	if deaf := w.Nodes()[rand.IntN(3)]; deaf != leader {
@@ -179,7 +179,7 @@ func (w *world) killLeader() {
 	w.killed.Store(r, true)
 	leader.Crash()
 	w.Network().Heal()
-	_ = r.Shutdown().Error() // the disk has crashed
+	_ = r.Shutdown().Error() // an error is expected, because the disk has crashed
 	if db, ok := leader.FSM().(io.Closer); ok {
 		must(w.t, db.Close())
 	}

@@ -103,8 +103,8 @@ func TestFailedFlush(t *testing.T) {
 	}
 }
 
-// An earlier version that ignored a failed fsync may have acknowledged entries that exist only in the page cache. Open
-// writes those entries to the disk, even if the kernel still reports the old fsync error.
+// An earlier version of this library that ignored a failed fsync may have acknowledged entries that exist only in the page
+// cache. Open writes those entries to the disk, even if the kernel still reports the old fsync error.
 func TestCacheAlone(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(middle, d)
@@ -130,7 +130,7 @@ func TestCacheAlone(t *testing.T) {
 }
 
 // When a single segment has filled the disk, compacting the log frees space again, also after a restart. A crash at any
-// moment of that loses nothing.
+// moment of the compaction loses nothing.
 func TestFullDiskOfOneSegment(t *testing.T) {
 	for limit := 0; ; limit++ {
 		d := newDisk()
@@ -184,8 +184,8 @@ func TestFullDiskOfOneSegment(t *testing.T) {
 	}
 }
 
-// Entries that were copied into a new segment were durable before the segment got its name. Damage to them is therefore
-// reported as corruption, not as a torn write, although no record follows.
+// When entries are copied into a new segment, they are synced before the segment gets its final name, so a crash can't
+// tear them. Damage to these entries is therefore reported as corruption, even if no record follows them.
 func TestDamagedEntriesCarriedOver(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -221,8 +221,8 @@ func TestManyStarts(t *testing.T) {
 	}
 }
 
-// Open compares a long log with the disk only once. Later starts reload just the last segment, because the older ones
-// are known to be durable.
+// Only the first Open of a long log reloads all segments, which makes sure that the cached data is on the disk. Later
+// starts reload just the last segment, because the older segments are known to be durable.
 func TestSettledSegmentsAreNotReloaded(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -272,9 +272,9 @@ func (r *reloads) Reload(name string) error {
 	return r.FS.Reload(name)
 }
 
-// This version opens the files of every released version without loss, and can append to them. The files come from
-// stores whose process was killed. In a directory named "V-after-downgrade", version V has truncated and continued the
-// log of a killed store of this version, without updating the file that records where the log ends.
+// This version opens the files of every released version without loss, and can append to them. The files come from stores
+// whose process was killed. A directory named "V-after-downgrade" was first written by this version. The older version V
+// then truncated and continued the log, without updating the file that records where the log ends.
 func TestReleasedVersions(t *testing.T) {
 	versions, err := os.ReadDir("testdata")
 	if err != nil || len(versions) == 0 {

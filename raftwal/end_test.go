@@ -35,8 +35,8 @@ func rewrite(t *testing.T, d *crashtest.Disk, name string, change func([]byte) [
 	return old
 }
 
-// checkEndIsKnown checks that a copy of the files of s is refused if the last record is damaged in any way. The error
-// may suggest deleting the mark, the file that records where the log ends, only if the store then opens.
+// checkEndIsKnown damages the last record in copies of the files of s, and checks that Open refuses each copy. The error
+// may suggest deleting the file that records where the log ends, but only if the store opens after that deletion.
 func checkEndIsKnown(t *testing.T, s *Store, d *crashtest.Disk) {
 	t.Helper()
 	g := s.active()
@@ -87,9 +87,9 @@ func TestEndIsKnownAfterKill(t *testing.T) {
 	}
 }
 
-// A power cut may leave the mark, the file that records where the log ends, stale, torn, unreadable or missing. The log
-// still opens with all its entries. Open also rewrites the mark at once, because a follower acknowledges the entries
-// that it finds.
+// A power cut may leave the file that records where the log ends (the mark) stale, torn, unreadable or missing. The log
+// still opens with all its entries. Open also rewrites the mark at once: a follower may acknowledge the entries that Open
+// has found, so a later loss of those entries must be detected.
 func TestMarkAfterPowerCut(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)

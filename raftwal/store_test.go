@@ -578,8 +578,8 @@ func TestFailedRoll(t *testing.T) {
 	}
 }
 
-// A crash never leaves a mixture of a failed record and the record written in its place. Checksums would not reveal
-// such a mixture, because each entry has its own.
+// A crash never leaves a mixture of a failed record and the record written in its place. Checksums would not reveal such a
+// mixture, because they cover single entries, and each entry of the mixture would be intact.
 func TestNoMixture(t *testing.T) {
 	write := func(s *Store, term uint64) error {
 		at := s.segments[0].End + wal.HeadSize
@@ -595,7 +595,7 @@ func TestNoMixture(t *testing.T) {
 		s, err := openStore(small, d)
 		must(t, err)
 		must(t, s.Set([]byte("k"), nil))
-		must(t, s.keepReserve())           // so that the next call writes the record
+		must(t, s.keepReserve())           // reserve space now, so that the next disk call is the record's write
 		d.fail, d.err = d.calls+2, errDisk // fail the fsync, after the whole record is written
 		if err := write(s, 1); !errors.Is(err, errDisk) {
 			t.Fatal(err)
@@ -661,7 +661,8 @@ func TestLargeBufferIsNotKept(t *testing.T) {
 	}
 }
 
-// Each start continues the last segment, so a service that restarts many times does not fill its disk with files.
+// After a restart the store appends to its last segment instead of creating a new one, so a service that restarts many
+// times does not fill its disk with files.
 func TestStartsTakeLittleRoom(t *testing.T) {
 	dir := t.TempDir()
 	for i := range uint64(20) {

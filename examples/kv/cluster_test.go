@@ -13,7 +13,7 @@ import (
 )
 
 // freeAddr returns a loopback address whose port is free. The port is below the ephemeral range, so that no outgoing
-// connection takes it before its node does.
+// connection takes the port before the test's node listens on it.
 func freeAddr(t *testing.T) string {
 	t.Helper()
 	for {

@@ -32,8 +32,8 @@ func randomLog(seed uint64, n int) []*raft.Log {
 	return logs
 }
 
-// The same log leads to the same state, however it is split into batches, and even if the state passes through
-// snapshots.
+// The same log leads to the same state, however the log is split into batches, and even if the state is saved to snapshots
+// and restored on the way.
 func TestFSMIsDeterministic(t *testing.T) {
 	logs := randomLog(1, 2000)
 	want := newFSM()

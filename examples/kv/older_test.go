@@ -17,9 +17,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// unpack extracts the data directory of a released version from testdata, where the archives are named after the
-// commits. In each, a node n1 has written 20 keys three times, taken a snapshot, and then deleted two keys and written
-// two more. In the first version's archive, the cluster had a second node for a while.
+// unpack extracts the data directory of a released version from an archive in testdata. The archives are named after the
+// commits. In each archive, a node n1 has written 20 keys three times, taken a snapshot, and then deleted two keys and
+// written two more. In the first version's archive, the cluster had a second node for a while.
 func unpack(t *testing.T, version string) (dir string) {
 	t.Helper()
 	file, err := os.Open(filepath.Join("testdata", version+".tar.gz"))
@@ -83,8 +83,8 @@ func (n *testNode) checkReleasedData(version string) {
 	}
 }
 
-// The flags of the first version still form a cluster: the first node has -bootstrap, and the second has the first
-// node's HTTP address in -join. A node that has data starts even if no other node runs.
+// The flags of this example's first release still form a cluster: the first node has -bootstrap, and the second node has
+// the first node's HTTP address in -join. A node that has data starts even if no other node runs.
 func TestOlderJoin(t *testing.T) {
 	first := testConfig(t, "n1")
 	first.older = olderConfig{bootstrap: true, httpAdvertise: "kv.example:80"}
@@ -109,8 +109,8 @@ func TestOlderJoin(t *testing.T) {
 	startTestNode(t, second).must(404, "GET", "/kv/b?consistency=stale", "")
 }
 
-// A follower forwards requests by HTTP to a leader of the first version, which accepts no forwarded calls on its Raft
-// port. The follower finds the leader's HTTP address in the log.
+// A leader that runs this example's first release accepts no forwarded calls on its Raft port, so a follower forwards
+// requests to that leader by HTTP. The follower finds the leader's HTTP address in the log.
 func TestOlderLeader(t *testing.T) {
 	leads := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// openStore refuses a directory that has another kind of store, so that the node does not start with an empty log.
+// openStore refuses a directory that holds another kind of log store. Otherwise the node would overlook the existing log
+// and start with an empty one.
 func TestOtherStoreIsRefused(t *testing.T) {
 	for _, first := range storeNames() {
 		dir := t.TempDir()

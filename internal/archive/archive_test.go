@@ -37,7 +37,7 @@ func written(t *testing.T, state string) []byte {
 	return b.Bytes()
 }
 
-// read returns the state of an archive.
+// read returns the FSM state that a backup archive contains.
 func read(archive io.Reader) (string, error) {
 	r, err := NewReader(archive)
 	if err != nil {
@@ -158,8 +158,8 @@ func entriesOf(meta, state, format string) (_, _, sums entry) {
 
 const usualSums = "%x  meta.json\n%x  state.bin\n"
 
-// The Reader verifies the archive's files by SHA256SUMS, not by gzip's checksum, so it also judges correctly an archive
-// that was unpacked and packed again.
+// The Reader verifies the archive's files by SHA256SUMS. It can't rely on gzip's checksum, which is computed anew when
+// somebody unpacks an archive and packs it again.
 func TestFiles(t *testing.T) {
 	meta, state, sums := entriesOf(metaOf("st"), "st", usualSums)
 	withSums := func(format string) []byte { return packed(entriesOf(meta.content, "st", format)) }
@@ -204,8 +204,8 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// tempDisk points the temporary directory at a new one, whose free space the function free reports. The test fails if a
-// file is left there.
+// tempDisk makes a new directory the process's temporary directory. The function free supplies the directory's free space.
+// The test fails if a file is left there.
 func tempDisk(t *testing.T, free func() int64) (dir string) {
 	dir = t.TempDir()
 	for _, name := range []string{"TMPDIR", "TMP"} {

@@ -23,7 +23,7 @@ type server struct {
 	*Watch
 	t         *testing.T
 	authority *certs.Authority
-	config    atomic.Pointer[tls.Config] // nil if it does not load
+	config    atomic.Pointer[tls.Config] // nil simulates a TLS configuration that fails to load
 	log       bytes.Buffer
 }
 

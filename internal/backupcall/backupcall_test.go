@@ -63,7 +63,7 @@ func TestTransfers(t *testing.T) {
 			if err := Upload(t.Context(), call, iotest.ErrReader(io.ErrNoProgress)); err != io.ErrNoProgress {
 				t.Errorf("the client can't read: %v", err)
 			}
-			synctest.Wait() // the canceled call still reads n.err
+			synctest.Wait() // wait for the canceled call, which reads n.err, before changing that field
 			n.err = io.ErrUnexpectedEOF
 			if err := Download(t.Context(), call, io.Discard); !errors.Is(err, n.err) {
 				t.Errorf("the backup fails at its end: %v", err)

@@ -44,7 +44,7 @@ func TestLaneAdmitsInOrder(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		lane, left := NewLane(10), make(chan struct{})
 		first := lane.Open()
-		first.Add(100) // larger than the lane
+		first.Add(100) // more than the lane's capacity of 10
 		var admitted []int
 		accounts := []*Account{lane.Open(), lane.Open(), lane.Open()}
 		for i, over := range []chan struct{}{nil, left, nil} {
@@ -62,7 +62,7 @@ func TestLaneAdmitsInOrder(t *testing.T) {
 		}{
 			{func() { first.Add(-90) }, nil},
 			{first.Close, []int{0}},
-			{func() { first.Add(-10) }, []int{0}}, // a late answer to a closed session
+			{func() { first.Add(-10) }, []int{0}}, // releasing bytes after Close, as a late answer does, admits nobody
 			{accounts[0].Close, []int{0, 2}},
 		} {
 			synctest.Wait()

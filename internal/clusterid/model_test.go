@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// This file takes the rules of this package through every history of three voters. A log is reduced to the term of its
-// last entry. Requests are lost, repeated and delayed without limit, and a server may crash between storing its tag and
-// its entries. Servers change their version and get new disks. The model has no membership changes; the fuzzy tests
-// cover those.
+// This file model-checks the rules for cluster IDs over every history of three voters. A log is reduced to the term of its
+// last entry. Requests are lost, repeated and delayed without limit, and a server may crash between storing its cluster
+// tag and its entries. Servers are upgraded or downgraded, and get new disks. The model has no membership changes; the
+// fuzzy tests cover membership changes.
 
 var elections = flag.Int("model.elections", 2, "the number of elections in each history of TestModel, at most 3")
 
@@ -22,7 +22,7 @@ const (
 type server struct {
 	term, lastTerm uint8 // lastTerm is 0 for the bootstrap entry
 	tag            Tag
-	isOld          bool // the server runs a version without IDs
+	isOld          bool // the server runs a version without cluster IDs
 	missedTerm     bool // a version without cluster IDs has begun a term since the tag was stored
 }
 
@@ -94,7 +94,8 @@ const (
 	answers
 )
 
-// deliver gives server i a request of the leader of term. The leader's own writes are requests to itself.
+// deliver hands server i a request from the leader of the given term. The model treats a leader's writes to its own disk
+// as requests that the leader sends to itself.
 func (c cluster) deliver(term uint8, sent Tag, i, reach int) (next cluster, ok bool) {
 	s, l := &c.servers[i], &c.leaders[term]
 	isOwn := l.server == i
@@ -226,8 +227,9 @@ func (c *cluster) key() string {
 	return string(b)
 }
 
-// fault returns an error if a member rejects the newest leader's cluster ID, or would do so after an upgrade. Otherwise
-// fault upgrades and connects all servers, and returns an error unless they all end up bound to one cluster ID.
+// fault returns an error if a member rejects the newest leader's cluster ID, or would do so after an upgrade. If no member
+// does, fault upgrades and connects all servers. It then returns an error unless they all adopt the same cluster ID for
+// good.
 func (c cluster) fault() error {
 	best := 0
 	for i := range voters {

@@ -22,7 +22,7 @@ import (
 //	o  was started with another list of servers
 //	p  was started without a list
 //
-// The server numbered 12 is the second server with another disk.
+// The number 12 stands for server 2 after its disk was replaced.
 func TestFoundingStep(t *testing.T) {
 	list := []string{"a1", "a2", "a3", "a4"}
 	introduce := func(letters string) (all []Introduction) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// withdrawn is the owner of a frame that is not to be written.
+// withdrawn stands for a caller that has withdrawn its queued frame, so the frame must not be written.
 type withdrawn struct{}
 
 func (withdrawn) Begin() bool { return false }

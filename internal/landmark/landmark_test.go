@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// A log is recognized if it shares an entry with the local log, and rejected if an entry with the same index and term
-// has other data (R33).
+// Another server's log is recognized as this cluster's if it shares an entry with the local log. It is rejected if one of
+// its entries has the index and term of a local entry, but other data (R33).
 func TestRecognize(t *testing.T) {
 	marks := func(text string) (all []Mark) { // each word is INDEX@TERM:DATA for an entry, or INDEX:DATA for a configuration
 		for word := range strings.FieldsSeq(text) {

@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// Only the first sender to an idle box is told to process its events. No other sender is, until the box is empty again.
+// The first sender to an idle mailbox is told to process the mailbox's events. Later senders are not told to, until the
+// mailbox is empty again.
 func TestFirstSenderServes(t *testing.T) {
 	summons := 0
 	b := Box{Summon: func() { summons++ }}

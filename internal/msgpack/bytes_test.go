@@ -126,7 +126,7 @@ func TestRead(t *testing.T) {
 		{"d6ff00000001", "time", "1970-01-01T00:00:01Z"},
 		{"d7ff0000000400000001", "time", "1970-01-01T00:00:01.000000001Z"},
 		{"c70cff00000001ffffffffffffffff", "time", "1969-12-31T23:59:59.000000001Z"},
-		{"d90f010000000eddd945f02f075f79ffff", "time", "error"}, // only a fixed string may have the older format
+		{"d90f010000000eddd945f02f075f79ffff", "time", "error"}, // the older time format is accepted only as a msgpack fixstr
 		{"d60100000001", "time", "error"},
 		{"d6ff000000", "time", "error"},
 		{"a0", "time", "error"},

@@ -56,8 +56,8 @@ func TestPaceAfterStall(t *testing.T) {
 	}
 }
 
-// When fsync is a small part of the latency, the leader starts a batch once as many proposals are queued as are
-// uncommitted.
+// When fsync is a small part of the latency, the leader starts a batch as soon as the number of queued proposals reaches
+// the number of uncommitted proposals.
 func TestPaceNotDiskBound(t *testing.T) {
 	now := time.Now()
 	var p Pace
@@ -72,8 +72,8 @@ func TestPaceNotDiskBound(t *testing.T) {
 	}
 }
 
-// The leader waits for clients less and less often if they do not propose again in time. After one successful wait it
-// waits before every batch again.
+// The leader may delay a batch so that clients can propose again. If the clients don't do so in time, the leader delays
+// batches less and less often. After one delay that pays off, it delays every batch again.
 func TestPaceFutileWaits(t *testing.T) {
 	now := time.Now()
 	p := Pace{flush: ms}

@@ -12,7 +12,8 @@ func (s *sink) Cancel() error {
 	return nil
 }
 
-// interrupted returns transfer 7 after it has been interrupted at byte 100, and the sink that it has retained.
+// interrupted returns a snapshot transfer with the ID 7 that was interrupted at byte 100, and the sink that holds those
+// bytes.
 func interrupted(t *testing.T) (*Snapshot, *sink) {
 	s, stream, kept := new(Snapshot), new(Stream), new(sink)
 	t.Cleanup(s.Drop)

@@ -44,8 +44,9 @@ func (p *Progress) do(t *testing.T, event string) {
 	}
 }
 
-// Progress moves through the expected states for sequences of events. The leader's log ends at index 20, and its floor
-// is 2. Each step gives an event, the state afterwards, and whether a request should be sent.
+// Progress moves through the expected states for sequences of events. The leader's log ends at index 20, and the leader
+// can probe no lower than index 2 (the floor). Each step gives an event, the state afterwards, and whether a request
+// should be sent.
 func TestProgress(t *testing.T) {
 	type step struct {
 		event string
@@ -313,8 +314,8 @@ func TestProgressInvariant(t *testing.T) {
 	}
 }
 
-// search plays a leader that looks for the last entry which a follower shares with
-// it, and returns the round trips it takes and the last probe.
+// search simulates a leader that looks for the last entry that its log and a follower's log have in common. It returns the
+// number of round trips, and the last probe.
 func search(t *testing.T, last, floor, common uint64, hint func() uint64) (trips int, prev uint64) {
 	t.Helper()
 	p := New(last, 4)

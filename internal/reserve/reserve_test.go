@@ -97,7 +97,8 @@ func TestNoRoom(t *testing.T) {
 	}
 }
 
-// A plain file gets content that cannot be compressed, so it reserves space on a compressing file system too.
+// Where the filler file is written as plain data, it gets content that cannot be compressed, so it takes up its full size
+// on a compressing file system too.
 func TestIsNotCompressible(t *testing.T) {
 	fsys := crashtest.NewDisk()
 	if err := New(fsys, "/reserve", size).Keep(); err != nil {

@@ -140,8 +140,8 @@ func (h *history) checkCrashes() {
 
 func (h *history) some() crashtest.Choose { return crashtest.Some(h.rng.Uint64(), h.rng.Uint64()) }
 
-// live simulates one process that uses the log on d while one disk operation in failEvery fails. It returns the disk
-// that the next process finds.
+// live simulates one process that uses the log on d while one disk operation in failEvery fails. It returns the state of
+// the disk after that process has ended.
 func (h *history) live(d *crashtest.Disk, failEvery int) *crashtest.Disk {
 	l, err := Open("d", small(d))
 	must(h.t, err)

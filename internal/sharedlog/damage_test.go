@@ -152,8 +152,8 @@ func TestDamageOfMovedOriginal(t *testing.T) {
 	checkLog(t, storeOf(t, open(t, "d", small(d)), "quiet"), 1)
 }
 
-// A last record that a crash may have torn was never acknowledged, so it is dropped and its group is not marked as
-// damaged.
+// If a crash may have torn the last record, that record was never acknowledged. Open therefore drops the record, and does
+// not mark the record's group as damaged.
 func TestTornEntryIsNoDamage(t *testing.T) {
 	d, last := written(t), wal.SegmentName("d", 3)
 	must(t, d.Remove(filepath.Join("d", wal.MarkName)))

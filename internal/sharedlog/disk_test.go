@@ -108,8 +108,8 @@ func TestDamagedEntryIsMoved(t *testing.T) {
 	checkLog(t, storeOf(t, l, "busy"), 40)
 }
 
-// On a full disk the log still stores votes and no-ops. After compaction it stores commands again, although every
-// segment has live data and votes have used up their reserve.
+// On a full disk the log still stores votes and no-ops. After compaction it stores commands again, even though every
+// segment has live data and the votes have used up the disk space reserved for them.
 func TestFullDisk(t *testing.T) {
 	for room := 20 << 10; room < 100<<10; room += 19001 {
 		t.Run(fmt.Sprint(room), func(t *testing.T) {

@@ -91,7 +91,8 @@ func isChange(op string) bool {
 	return !slices.Contains([]string{"open", "readdir", "read", "stat", "close"}, op)
 }
 
-// quickFS is a file system without fsync. While gate is set, each Sync of a segment waits to receive from it.
+// quickFS is a file system without fsync. While the channel gate is set, each Sync of a segment blocks until it receives
+// from gate.
 type quickFS struct {
 	vfs.FS
 	gate atomic.Pointer[chan struct{}]

@@ -190,7 +190,8 @@ func TestFairness(t *testing.T) {
 	})
 }
 
-// A record that was built before a prefix was deleted does not bring the prefix back.
+// If a group deletes a prefix of its log while an earlier record is being flushed, that record does not bring the prefix
+// back.
 func TestDeletionDuringFlush(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		fsys := &quickFS{FS: crashtest.NewDisk()}

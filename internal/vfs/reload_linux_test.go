@@ -158,7 +158,8 @@ func TestReloadLeavesZeros(t *testing.T) {
 	}
 }
 
-// Cached zeros in extents that are marked as unwritten are written, however many extents there are.
+// If the file system marks an extent as unwritten, the cached zeros of that extent are written to the disk. This holds for
+// any number of extents.
 func TestReloadRepairsExtents(t *testing.T) {
 	const extents = 50
 	f := create(t, nil)

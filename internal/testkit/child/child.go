@@ -22,10 +22,10 @@ type Child struct {
 	exited chan struct{} // closed when the process is gone and cmd.ProcessState is set
 }
 
-// Start starts cmd in a process group of its own, so that a signal from the terminal reaches only the driver. The
-// standard input of cmd is a pipe that closes when the driver ends, and cmd must exit at the end of its input. A process
-// that a signal has stopped also ends with the driver, because the system sends SIGHUP and SIGCONT to stopped process
-// groups that have lost their parent.
+// Start starts cmd in a process group of its own, so that a signal from the terminal reaches only the calling process. The
+// child ends when the calling process ends: the child's standard input is a pipe that closes then, and cmd must exit at
+// the end of its input. A child that a signal has stopped ends too, because the system sends SIGHUP and SIGCONT to stopped
+// process groups that have lost their parent.
 func Start(cmd *exec.Cmd) (*Child, error) {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = new(syscall.SysProcAttr)

@@ -50,7 +50,7 @@ type Poll struct {
 // IsCurrent reports whether the polled process is still the running process of s.
 func (p Poll) IsCurrent(s *Server) bool { return p.Run != nil && p.Run == s.Current() }
 
-// Watch calls poll repeatedly, whenever s is running, until ctx ends. A crash of s is a failure.
+// Watch calls poll repeatedly, whenever s is running, until ctx ends. If s crashes, the Monitor records a failure.
 func (m *Monitor) Watch(ctx context.Context, s *Server, poll func(Poll)) {
 	for ; ctx.Err() == nil; Sleep(ctx, PollInterval) {
 		if err := s.CheckAlive(); err != nil {

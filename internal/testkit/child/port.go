@@ -16,10 +16,10 @@ var reserved struct {
 	ports []net.PacketConn
 }
 
-// FreeAddr returns an unused address of the loopback interface for a server that has yet to start. While this process
-// lives, no other call on the machine returns the same address: FreeAddr keeps the UDP port of the same number open, and
-// leaves the TCP port to the server. The port is below the range of outgoing connections, so that a server gets its port
-// back after it has been down.
+// FreeAddr returns an unused loopback address for a server that has yet to start. While this process lives, no other call
+// of FreeAddr on the machine returns the same address. To ensure that, FreeAddr holds the UDP port of the same number as a
+// lock, and leaves the TCP port to the server. The port is below the ephemeral range, so that no outgoing connection takes
+// it while the server is down.
 func FreeAddr() (string, error) {
 	const first, last = 20000, 32000
 	var err error

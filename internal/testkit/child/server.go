@@ -32,8 +32,8 @@ type Server struct {
 // ErrDown is the error of a call that needs a running process.
 var ErrDown = errors.New("process is down")
 
-// Start runs cmd as the server's next process, and returns without waiting for it to answer. A data race ends the
-// process. The log and errors refer to the process by name.
+// Start runs cmd as the server's next process, and returns without waiting for the process to answer. Start sets GORACE so
+// that the process exits at its first data race. The argument name identifies the process in the log and in errors.
 func (s *Server) Start(name string, cmd *exec.Cmd) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -47,7 +47,8 @@ func (s *Server) Start(name string, cmd *exec.Cmd) error {
 	s.name = name
 	s.runs++
 	fmt.Fprintf(log, "=== run %d of %s\n", s.runs, name)
-	// The wrapper makes exec use a pipe, so that a limit on the size of the process's files does not affect the log.
+	// Wrapping the file makes exec pass a pipe to the child, so this process writes the log. A limit on the size of the
+	// child's files then does not affect the log.
 	cmd.Stderr = struct{ *os.File }{log}
 	cmd.Env = append(cmd.Environ(), "GORACE=halt_on_error=1")
 	if s.live, err = Start(cmd); err != nil {

@@ -30,7 +30,7 @@ func (n *diskNode) flush() error {
 		}
 	}
 	n.writes = nil
-	n.durable.resize(len(n.data.bytes)) // store a change of size that an earlier, failed sync has lost
+	n.durable.resize(len(n.data.bytes)) // an earlier, failed sync may have lost a change of the file's size
 	err := n.failure
 	n.failure = nil
 	return err

@@ -17,8 +17,8 @@ const childDir = "RAFT_CRASHTEST_CHILD_DIR"
 // skipped is the exit code by which a child process tells the parent test that it has called t.Skip.
 const skipped = 77
 
-// InChild runs part of a test in a child process with an empty directory, and returns the directory once the
-// child has exited. If the part fails or is skipped, so is the test. The child reruns this test from its start,
+// InChild runs the function part in a child process with an empty directory, and returns the directory once the child has
+// exited. If part fails or skips, the calling test fails or skips too. The child reruns this test from its start,
 // including the code before InChild, and exits as if killed, without cleanups.
 func InChild(t *testing.T, part func(dir string)) (dir string) {
 	t.Helper()

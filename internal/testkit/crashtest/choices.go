@@ -14,9 +14,9 @@ import (
 // Sector is the number of bytes that a disk writes atomically.
 const Sector = 512
 
-// Limit returns how many of the possible disk states a test should try for each crash: the value of the environment
-// variable CRASH_STATES if it is set, and otherwise few. The setting is not a flag, because a flag would appear in
-// every test that imports package hosttest.
+// Limit returns how many of the possible disk states a test should try for each crash. That is the value of the
+// environment variable CRASH_STATES if it is set, and otherwise the argument few. The setting is not a flag, because
+// package hosttest imports this package, and a flag would appear in every test that uses hosttest.
 func Limit(few int) int {
 	if limit, _ := strconv.Atoi(os.Getenv("CRASH_STATES")); limit > 0 {
 		return limit
@@ -53,9 +53,9 @@ func Nothing(int) int { return 0 }
 // Everything picks the outcome of a simulated crash in which every unsynced write survives.
 func Everything(n int) int { return n - 1 }
 
-// Some returns a pseudo-random Choose, determined by seed and i, that decides which unsynced writes survive a
-// simulated crash. Depending on seed and i it may keep nearly no writes or nearly all, because a missing sync shows
-// when just one write is lost, or just one survives.
+// Some returns a pseudo-random Choose that decides which unsynced writes survive a simulated crash. Depending on seed and
+// i, it may keep nearly no writes or nearly all. These extremes matter because a missing sync often causes harm when just
+// one write is lost, or just one survives.
 func Some(seed, i uint64) Choose {
 	r := rand.New(rand.NewPCG(seed, i))
 	keep := []float64{0.1, 0.5, 0.9}[i%3]

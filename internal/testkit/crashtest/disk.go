@@ -21,10 +21,10 @@ import (
 // a file may be longer than its written data, and changes of names may be lost or reordered, independently in
 // each directory.
 //
-// A failed sync behaves as on Linux. Reads return the written data until its pages are evicted (see
-// [Disk.Evict]), and the content of the disk afterwards. No later sync stores those bytes; only [Disk.Reload]
-// does. In newly allocated blocks even later writes are lost although their sync succeeds, as on ext4, where the
-// extent stays "unwritten" until the pages are evicted.
+// A failed sync behaves as on Linux. Reads return the written data until its pages are evicted from the cache (see
+// [Disk.Evict]). After the eviction, reads return the content of the disk. No later sync stores the written data; only
+// [Disk.Reload] does. If the failed write was to newly allocated blocks, later writes to those blocks are lost too,
+// although their sync succeeds. This imitates ext4, where the extent stays "unwritten" until the pages are evicted.
 //
 // As on Windows, nothing is renamed or removed while it is open.
 type Disk struct {
@@ -34,8 +34,8 @@ type Disk struct {
 	// Sync see [ErrCrashed].
 	Before func(op, path string) error
 
-	// Room is the free space in bytes; 0 means unlimited. So that a full disk does not look unlimited, writes leave
-	// one byte free.
+	// Room is the free space in bytes; 0 means unlimited. Writes never use the last byte, so a full disk has a Room of 1
+	// and does not look unlimited.
 	Room int
 
 	// Reached chooses which sectors a failed sync stores nevertheless. The default is Nothing.
@@ -94,7 +94,7 @@ func newDiskDir(names map[string]*diskNode) *diskNode {
 	return &diskNode{names: names, onDisk: maps.Clone(names)}
 }
 
-// Restart returns the file system that the next process finds if this one was killed.
+// Restart returns the file system as a restarted process sees it after a kill: unsynced changes are still in the cache.
 func (d *Disk) Restart() *Disk { return newDisk(d.root) }
 
 // Crash returns a copy of the file system as it would be after a power cut now. choose decides which unsynced
@@ -294,8 +294,8 @@ func (d *Disk) isBusy(n *diskNode) bool {
 	return false
 }
 
-// grow takes space for a file that grows by the given number of bytes, and returns how many bytes it got, which is
-// fewer if the simulated disk fills up. A negative number frees space.
+// grow takes free space for a file that grows by the given number of bytes. It returns the number of bytes granted, which
+// is smaller if the simulated disk fills up. A negative argument frees space.
 func (d *Disk) grow(by int) int {
 	if d.Room > 0 {
 		by = min(by, d.Room-1)

@@ -39,8 +39,9 @@ func run(m interface{ Run() int }, gracePeriod time.Duration, out io.Writer) (co
 	return 1
 }
 
-// Check fails the test if goroutines started after this call are still running at its end. Call it before
-// starting anything, because cleanups run in reverse order. The test must not run in parallel with others.
+// Check fails the test if goroutines started after this call are still running when the test ends. Call Check before
+// starting anything: cleanups run in reverse order, so the check then runs after all other cleanups. The test must not run
+// in parallel with others.
 func Check(t testing.TB) {
 	t.Helper()
 	check(t, gracePeriod)

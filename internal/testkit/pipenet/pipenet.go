@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Network connects listeners by a [net.Pipe] each time one is dialed, without delay. A is
-// the type of its addresses: raft.ServerAddress makes each [Layer] a raft.StreamLayer.
+// Network is an in-memory network. Each dial creates a [net.Pipe] to the listener, without delay. A is the type of the
+// addresses. If A is raft.ServerAddress, each [Layer] is a raft.StreamLayer.
 type Network[A ~string] struct {
 	// Buffered lets writes return before the peer reads them. TLS needs this: closing a TLS connection holds
 	// a mutex while it writes, and a goroutine that waits for a mutex stops virtual time.

@@ -83,7 +83,7 @@ type Port struct {
 // backlog is the number of connections that may wait for Accept.
 const backlog = 128
 
-// Listen opens the port at an address, in place of an earlier one.
+// Listen opens a port at an address, and replaces any earlier port at that address.
 func (n *Network) Listen(addr string) *Port {
 	n.mu.Lock()
 	defer n.mu.Unlock()

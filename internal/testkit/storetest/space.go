@@ -10,8 +10,8 @@ import (
 // This file checks the disk space that a store reserves for term and vote.
 
 // CheckFreePagesServeAsReserve tests the file that reserves disk space for term and vote. A store that lacks this file
-// must rely on the free pages of its database, and create the file only when log entries could use up those pages.
-// Each call of open opens the same store. size is the amount of space that the store reserves.
+// must rely on the free pages of its database, and create the file only when log entries could use up those pages. The
+// function open must open the same store each time. size is the amount of space that the store reserves.
 func CheckFreePagesServeAsReserve(t *testing.T, size int, open func() (Store, *reserve.File)) {
 	s, reserved := open()
 	store := func(index uint64, size int) error {
