@@ -798,7 +798,7 @@ func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	}
 	before := d.whole(t)
 	err = RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, members("a"))
-	if err == nil || !strings.Contains(err.Error(), "start the server once") || d.whole(t) != before {
+	if err == nil || !strings.Contains(err.Error(), "wait until the snapshot is restored") || d.whole(t) != before {
 		t.Errorf("with an unrestored snapshot, recovery returned %v; want a refusal that changes nothing", err)
 	}
 }

@@ -201,7 +201,7 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 		return err
 	}
 	if !isCurrent && lacking.has(&SnapshotMeta{ID: plan.SnapshotID, Index: plan.LastIndex, Term: plan.LastTerm}) {
-		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might refuse it: start the server once, and stop it when the snapshot is restored", plan.SnapshotID)
+		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might reject it: start the server, wait until the snapshot is restored, and stop the server", plan.SnapshotID)
 	}
 	entry, err := configurationLog(alone, conf.ProtocolVersion, trans)
 	if err != nil {

@@ -417,7 +417,7 @@ func TestCheckAppend(t *testing.T) {
 		{"entries of older terms", 9, "4@2", "5@2 6@3 7@9", nil, ""},
 		{"every known type", 9, "4@2", "5@2", withType(LogConfiguration), ""},
 
-		{"previous entry of the future", 2, "4@3", "", nil, "previous entry of term 3 in a request of term 2"},
+		{"previous entry of the future", 2, "4@3", "", nil, "PrevLogTerm 3 is higher than the request's term 2"},
 		{"entry of the future", 2, "4@2", "5@3", nil, "entry 5 of term 3 follows term 2 in a request of term 2"},
 		{"term going back", 5, "4@2", "5@3 6@2", nil, "entry 6 of term 2 follows term 3"},
 		{"term going back from the previous entry", 5, "4@3", "5@2", nil, "entry 5 of term 2 follows term 3"},

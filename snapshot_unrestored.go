@@ -126,7 +126,7 @@ func (u *unrestored) save(s StableStore) error {
 func loadUnrestored(s StableStore) (unrestored, error) {
 	rec, err := keysOf(s).Bytes(stablekeys.Unrestored)
 	if err != nil {
-		return unrestored{}, fmt.Errorf("failed to load which snapshots are not restored: %w", err)
+		return unrestored{}, fmt.Errorf("failed to load the list of unrestored snapshots: %w", err)
 	}
 	lines := strings.Split(string(rec), "\n")
 	u := unrestored{base: lines[0]}

@@ -157,7 +157,7 @@ func (o *autoTransfer) checkStranded() {
 		return p.isLive(o.now, c.HeartbeatTimeout) && !p.needsSnapshot && p.state&StateDiverged == 0
 	}
 	if len(o.others(isUsable)) == 0 {
-		o.stopWith(fmt.Errorf("no voter that answers has a usable state; start this server again to rebuild it from the log: %w", o.work.firstErr))
+		o.stopWith(fmt.Errorf("no reachable voter has a usable FSM state; start this server again to rebuild its state from the log: %w", o.work.firstErr))
 	}
 }
 

@@ -283,7 +283,7 @@ func (c *versionCall) poll(l *leadership) (isComplete bool, err error) {
 		}
 	}
 	if isComplete && len(objections) > 0 {
-		text := fmt.Sprintf("version %d cannot be required yet: %s; upgrade, start or remove such servers", c.version, strings.Join(objections, ", "))
+		text := fmt.Sprintf("version %d cannot be required yet: %s; upgrade, start or remove these servers", c.version, strings.Join(objections, ", "))
 		err = &matchingError{text, []error{ErrOldVersion}}
 	}
 	return isComplete, err
@@ -327,5 +327,5 @@ func (v *versions) checkStillJoins(id ServerID, shown uint64, latest Configurati
 	if _, isMember := latest.find(id); isMember || shown >= v.floor.Load() {
 		return nil
 	}
-	return notAdded(id, fmt.Errorf("%w (%d), or was checked before that version was required: repeat the call", ErrOldVersion, v.floor.Load()))
+	return notAdded(id, fmt.Errorf("%w (%d), or the required version was raised while this call was waiting: repeat the call", ErrOldVersion, v.floor.Load()))
 }

@@ -59,7 +59,7 @@ func membershipsOf(self raft.ServerID, answers []hostcall.Answer) (map[string][]
 		}
 	}
 	if len(stopped) > 0 {
-		gaps = append(gaps, fmt.Errorf("%d groups run on no host that has answered, such as %q", len(stopped), stopped[0]))
+		gaps = append(gaps, fmt.Errorf("%d groups (for example %q) are not running on any of the hosts that answered", len(stopped), stopped[0]))
 	}
 	return found, errors.Join(gaps...)
 }

@@ -33,7 +33,7 @@ var (
 	keyJoinMode = []byte("JoinMode")
 )
 
-var errNoJoin = errors.New("this host does not have the group: pass the addresses of its hosts, this one included")
+var errNoJoin = errors.New("this host does not have the group: pass the addresses of all the group's hosts, including this host")
 
 // keep stores the arguments of Open or Join, and returns the arguments to use. If Open was called without a list of hosts,
 // keep returns the arguments stored earlier.

@@ -93,7 +93,8 @@ func (h *Host) reportDisk(stats sharedlog.Stats) {
 	isStalled := h.disk.isStalled.Load()
 	h.coordinator.SetDiskStalled(isStalled)
 	if isStalled {
-		h.config.Logger.Warn("the disk stalls: this host transfers the leadership of all its groups", "fsync-age", stats.FlushAge.String())
+		h.config.Logger.Warn("the disk stalls: this host transfers the leadership of all its groups", "fsync-age", stats.FlushAge.String(),
+			"hint", "an fsync is taking too long; check the disk")
 	} else {
 		h.config.Logger.Info("the disk works again: this host may lead groups")
 	}

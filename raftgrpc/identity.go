@@ -108,7 +108,7 @@ func (d *destination) GetRequestMetadata(ctx context.Context, _ ...string) (map[
 	info, _ := credentials.RequestInfoFromContext(ctx)
 	peer, err := d.t.identify(info.AuthInfo)
 	if err == nil && d.id != "" && !peer.Includes([]byte(d.id)) {
-		err = fmt.Errorf("the certificate there is for %q, not for %q", peer.Servers, d.id)
+		err = fmt.Errorf("the peer's certificate is for %q, not for %q", peer.Servers, d.id)
 	}
 	if err != nil {
 		return nil, status.Error(codes.Unauthenticated, err.Error())

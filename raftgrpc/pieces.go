@@ -223,7 +223,7 @@ func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 // far of the request to which the bytes belong. countPiece fails if that size or the total exceeds its limit.
 func (t *Transport) countPiece(n, request int) error {
 	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // the largest request continues, or it could never complete
-		return status.Error(codes.ResourceExhausted, "other large requests are arriving, and use up this server's memory limit; try again")
+		return status.Error(codes.ResourceExhausted, "this server has reached its memory limit while receiving other large requests; try again")
 	}
 	if request > maxRequest {
 		return status.Error(codes.ResourceExhausted, "the request is larger than raft.MaxEntrySize allows")

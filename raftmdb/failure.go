@@ -63,7 +63,7 @@ func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 		return err
 	}
 	if err := s.reserve.Keep(); isFull(err) {
-		return fmt.Errorf("raftmdb: no entries are stored while the disk has no space to reserve for term and vote: %w", err)
+		return fmt.Errorf("raftmdb: refusing to store entries: the disk is too full to reserve space for the term and vote: %w", err)
 	}
 	return nil // any other problem of the disk fails the transaction as well
 }

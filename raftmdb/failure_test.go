@@ -147,7 +147,7 @@ func TestRoomForDeleting(t *testing.T) {
 	for i := uint64(0); s.reserve.IsKept() && i < 100; i++ { // write stable values until they need the reserve
 		must(t, s.DeleteRange(i, i), s.Set(uint64Bytes(i+1), make([]byte, 64<<10)))
 	}
-	if err := store(); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "no entries are stored while") {
+	if err := store(); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "refusing to store entries") {
 		t.Error(err)
 	}
 	must(t, s.DeleteRange(1, last-10), store())

@@ -277,7 +277,7 @@ func (p *pages) checkFree(key []byte, _ uint16, read func() ([]byte, error)) err
 // may be referenced only once, by a tree or by the free list.
 func (p *pages) use(id, count uint64) error {
 	if id > p.last || count > p.last-id+1 {
-		return fmt.Errorf("page %d is beyond the last one, %d", id, p.last)
+		return fmt.Errorf("page %d is out of range: the last page is %d", id, p.last)
 	}
 	for i := id; i < id+count; i++ {
 		if p.seen[i] {
@@ -447,7 +447,7 @@ func (p *pages) checkValue(t *tree, n node) error {
 func (p *pages) checkOverflow(id uint64, size int64) error {
 	head := make([]byte, pageHead)
 	if id > p.last {
-		return fmt.Errorf("page %d is beyond the last one, %d", id, p.last)
+		return fmt.Errorf("page %d is out of range: the last page is %d", id, p.last)
 	}
 	if _, err := p.f.ReadAt(head, int64(id)*p.size); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)

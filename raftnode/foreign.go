@@ -37,7 +37,7 @@ func findForeignLog(dir string) (foreignLog, error) {
 			case isSameFile(log.Path, f.own) && log.Kind == layout.WAL, log.Path == layout.SharedLog(dir):
 			case log.Path == home && log.Kind == layout.LMDB: // this is a service's own LMDB database; a Raft log would be in the subdirectory mdb
 			case log.Path == f.own:
-				return f, fmt.Errorf("%s has a log of %s: rename that directory, and start again; the next error says how to convert the log", f.own, openers[log.Kind])
+				return f, fmt.Errorf("%s has a log of %s: rename that directory and start the server again; the server will then fail with instructions for converting the log", f.own, openers[log.Kind])
 			case f.Kind == layout.None:
 				f.Log = log
 			}
@@ -86,7 +86,7 @@ func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
 		return err
 	}
 	if last == 0 {
-		return fmt.Errorf("%w; %s has no entries: move that directory away before calling raftwal.Move, unless raftwal.Move has created it", f.refusal(), f.own)
+		return fmt.Errorf("%w; %s has no entries: unless an earlier raftwal.Move created that directory, move the directory away before you call raftwal.Move", f.refusal(), f.own)
 	}
 	logger.Warn("the directory has another log, which is ignored: unless that log was converted with raftwal.Move, this server lacks its entries",
 		"path", f.Path, "log-in-use", f.own)

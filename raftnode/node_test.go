@@ -304,7 +304,7 @@ func TestOpenRefuses(t *testing.T) {
 		{"a changing port", raftnode.Config{Dir: kept, Advertise: "db1:0", Join: []string{"db1:0"}}, "needs a port that does not change"},
 		{"an address in use", raftnode.Config{Dir: kept, Listen: string(running.Status().Address)}, "address already in use"},
 		{"a list without the server", raftnode.Config{Dir: kept, Advertise: addrs[0], Join: addrs[1:]}, "without the address of this server"},
-		{"a list and no address", raftnode.Config{Dir: kept, Join: addrs}, "set it to the address of this server, which is one of Join"},
+		{"a list and no address", raftnode.Config{Dir: kept, Join: addrs}, "set it to this server's own address, which must be one of those in Config.Join"},
 		{"two IDs", raftnode.Config{Dir: kept, ID: "b", Raft: &raft.Config{LocalID: "a"}}, "set one of them"},
 		{"a store of an older service", raftnode.Config{Dir: old, Store: raftnode.Store{Log: store}}, "set ID to its LocalID"},
 		{"another kind of store", raftnode.Config{Dir: old}, "open it with package raftboltdb"},

@@ -98,7 +98,7 @@ func effectsApart(log []*raft.Log, one, other func([]*raft.Log) effect) string {
 		return !reflect.DeepEqual(one(log[:i+1]).state, other(log[:i+1]).state)
 	})
 	x, y := sim.Apart(a.state, b.state)
-	return fmt.Sprintf("the state differs since command %d, %s: %s and %s", at+1, shorten(log[at].Data), x, y)
+	return fmt.Sprintf("the states first differ after command %d, %s: one is %s, the other is %s", at+1, shorten(log[at].Data), x, y)
 }
 
 // resultsApart describes the first command whose results differ between a and b, or returns "".

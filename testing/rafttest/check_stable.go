@@ -308,7 +308,7 @@ func missing(zero bool, err error) error {
 		return err
 	}
 	if !zero {
-		return errors.New("there is a value")
+		return errors.New("the store returned a value for a key that should be missing")
 	}
 	return nil
 }

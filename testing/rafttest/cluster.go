@@ -171,9 +171,9 @@ func newCluster(t *testing.T, opts *MakeClusterOpts) (*Cluster, error) {
 func (o *MakeClusterOpts) validate() error {
 	switch {
 	case o.MonotonicLogs && o.CommitTrackingLogs:
-		return errors.New("MonotonicLogs and CommitTrackingLogs exclude each other")
+		return errors.New("MonotonicLogs and CommitTrackingLogs are mutually exclusive")
 	case o.MakeDisk != nil && (o.MonotonicLogs || o.CommitTrackingLogs):
-		return errors.New("MakeDisk excludes MonotonicLogs and CommitTrackingLogs")
+		return errors.New("MakeDisk cannot be combined with MonotonicLogs or CommitTrackingLogs")
 	default:
 		return nil
 	}

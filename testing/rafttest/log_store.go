@@ -52,7 +52,7 @@ func (m *MockMonotonicLogStore) StoreLogs(logs []*raft.Log) error {
 	}
 	for _, log := range logs {
 		if last != 0 && log.Index != last+1 {
-			return fmt.Errorf("log store is monotonic: entry %d after %d", log.Index, last)
+			return fmt.Errorf("log store is monotonic: entry %d cannot follow entry %d", log.Index, last)
 		}
 		last = log.Index
 	}
@@ -72,7 +72,7 @@ func (m *MockMonotonicLogStore) DeleteRange(min, max uint64) error {
 		return err
 	}
 	if min <= max && min > first && max < last {
-		return fmt.Errorf("log store is monotonic: deleting %d to %d of %d to %d leaves a gap", min, max, first, last)
+		return fmt.Errorf("log store is monotonic: deleting entries %d to %d leaves a gap in the log, which holds entries %d to %d", min, max, first, last)
 	}
 	return m.inmem().DeleteRange(min, max)
 }

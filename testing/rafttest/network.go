@@ -256,7 +256,7 @@ func (n *Network) merge(other *Network) error {
 	defer g.mu.Unlock()
 	for a := range g.endpoints {
 		if f.endpoints[a] != nil {
-			return fmt.Errorf("both networks have a server of the address %s", a)
+			return fmt.Errorf("both networks have a server with the address %s", a)
 		}
 	}
 	for a := range g.endpoints {

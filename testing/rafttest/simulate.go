@@ -134,7 +134,7 @@ func Simulate(t *testing.T, opts SimulateOptions) *Report {
 func SimulateWithErr(t *testing.T, opts SimulateOptions) (*Report, error) {
 	t.Helper()
 	if opts.NewFSM == nil || opts.Command == nil || (opts.Query == nil) != (opts.Read == nil) {
-		return &Report{Seed: opts.Seed}, errors.New("rafttest: NewFSM and Command are required, and Query and Read go together")
+		return &Report{Seed: opts.Seed}, errors.New("rafttest: NewFSM and Command are required, and Query and Read must both be set or both be nil")
 	}
 	if err := opts.Upgrade.validate(); err != nil {
 		return &Report{Seed: opts.Seed}, err

@@ -401,9 +401,9 @@ func (s *simulation) converged() error {
 		life := sv.life.Load()
 		switch {
 		case life == nil:
-			return fmt.Errorf("%s is a member and down", sv.ID())
+			return fmt.Errorf("member %s is down", sv.ID())
 		case life.raft.AppliedIndex() != last:
-			return fmt.Errorf("%s has applied %d of %d", sv.ID(), life.raft.AppliedIndex(), last)
+			return fmt.Errorf("%s has applied entries up to index %d, want %d", sv.ID(), life.raft.AppliedIndex(), last)
 		}
 	}
 	return nil
@@ -510,5 +510,5 @@ func (s *simulation) origin(log []raft.Log) string {
 		return "two replays of the log give the same: look at Snapshot and Restore, and at what is shared between FSMs"
 	}
 	at := sort.Search(len(log)-1, func(i int) bool { return differs(i + 1) })
-	return fmt.Sprintf("two replays of the log differ, too, since %s\n%s", entryString(&log[at]), usualCauses)
+	return fmt.Sprintf("two replays of the log also differ, starting at %s\n%s", entryString(&log[at]), usualCauses)
 }

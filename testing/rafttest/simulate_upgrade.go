@@ -168,7 +168,7 @@ func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 		model.Equal = sim.SameResult
 	}
 	if err := caught(func() error { return s.exchangeStates(older, newer) }); err != nil {
-		return fmt.Errorf("before any command %w\nKeep the old format of snapshots until a gated command has been applied", err)
+		return fmt.Errorf("before any command was applied, %w\nKeep the old snapshot format until the FSM has applied a command that needs the new version", err)
 	}
 	for i, e := range log {
 		err := caught(func() error {

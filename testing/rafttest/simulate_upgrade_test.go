@@ -159,7 +159,7 @@ func TestSimulateFindsAForgottenGate(t *testing.T) {
 		{"error", quirkyTable(func(*tableFSM, string, string) any { return errFault }), `"new=1" the old FSM responds`},
 		{"silence", quirkyTable(func(*tableFSM, string, string) any { return nil }), `"new=1" the states differ`},
 		{"loss in Restore", restores(func(f *tableFSM) error { delete(f.table, "new"); return nil }), `"new=1" the old FSM loses a part`},
-		{"another format", restores(func(*tableFSM) error { return errFault }), "before any command the old FSM cannot restore"},
+		{"another format", restores(func(*tableFSM) error { return errFault }), "before any command was applied, the old FSM cannot restore"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			old := func(rng *rand.Rand, _ int) []byte { return tableCommand(rng) }

@@ -166,7 +166,7 @@ func (c *Cluster) WaitForReplication(fsmLength int) {
 	c.waitFor(c.t, fmt.Sprintf("%d commands everywhere", fsmLength), func() error {
 		for _, n := range c.started() {
 			if got := len(c.mock(n).applied().logs); got != fsmLength {
-				return fmt.Errorf("%s has applied %d", n.id, got)
+				return fmt.Errorf("%s has applied %d commands", n.id, got)
 			}
 		}
 		return nil

@@ -52,7 +52,7 @@ func (c *Cluster) WaitForApplied(index uint64, nodes ...*Node) {
 	c.WaitFor(fmt.Sprintf("application of entry %d", index), func() error {
 		return c.every(nodes, func(n *Node, r *raft.Raft) error {
 			if applied := r.AppliedIndex(); applied < index {
-				return fmt.Errorf("%s has applied %d", n.id, applied)
+				return fmt.Errorf("%s has applied entries only up to index %d", n.id, applied)
 			}
 			return nil
 		})

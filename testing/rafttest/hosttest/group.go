@@ -165,7 +165,7 @@ func (g *simGroup) checkWhole() error {
 			return fmt.Errorf("%s does not run on %s", g, m)
 		}
 		if err := within(time.Second, func(ctx context.Context) error { _, err := r.ReadIndex(ctx); return err }); err != nil {
-			return fmt.Errorf("%s serves no read on %s: %w%s", g, m, err, g.describe())
+			return fmt.Errorf("a read of %s failed on %s: %w%s", g, m, err, g.describe())
 		}
 		members := r.Status().Members
 		if len(members) != len(g.members) || slices.ContainsFunc(members, func(m raft.Member) bool { return !m.Voter }) {

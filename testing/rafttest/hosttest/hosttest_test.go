@@ -131,7 +131,7 @@ func TestLedgerOrdersRestores(t *testing.T) {
 		{"a restore of unknown outcome without effect", rafttest.Unknown, 1, ""},
 		{"a refused restore that takes effect", rafttest.Refused, 2, "refused write took effect"},
 		{"a restore that is lost", rafttest.Done, 1, "reordered writes"},
-		{"a write that is lost", rafttest.Unknown, 0, "the state before that index"},
+		{"a write that is lost", rafttest.Unknown, 0, "the last operation before that index"},
 	} {
 		ops := []rafttest.Operation{
 			{ID: 1, Call: 1, Return: 2, Outcome: rafttest.Done, Index: 5},

@@ -81,7 +81,7 @@ func (l *ledger) log(ops []rafttest.Operation) (log []raft.Log, err error) {
 			restoreThrough(line.after)
 		}
 		if line.after != state || i <= index {
-			return nil, fmt.Errorf("%v, but the state before that index is the one after #%d", line, state)
+			return nil, fmt.Errorf("%v, but the last operation before that index is #%d", line, state)
 		}
 		state, index, log = sim.OperationID(line.entry.Extensions), i, append(log, line.entry)
 	}
