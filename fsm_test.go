@@ -337,8 +337,8 @@ func TestDurableFSMAtStart(t *testing.T) {
 		{"the FSM has entries that a later leader has replaced", "9@1", "5@1", "5: 1 2", "restores", "restored, at 5"},
 		{"the same, and there is no snapshot", "3@1", "", "1: 1 1 2", "is foreign", ofAnother},
 
-		{"the log does not reach down to the snapshot", "8@1", "5@1", "8: 1 1", "gap", "does not join the snapshot"},
-		{"the snapshots are gone", "8@1", "", "8: 1 1", "gap", "does not join the snapshot"},
+		{"the log does not reach down to the snapshot", "8@1", "5@1", "8: 1 1", "gap", "does not continue from the snapshot"},
+		{"the snapshots are gone", "8@1", "", "8: 1 1", "gap", "does not continue from the snapshot"},
 	} {
 		disk := diskOf(t, tt.snap, tt.log, "a", "b", "c")
 		fsm := &diskFSM{}

@@ -39,7 +39,7 @@ func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, number uint64) 
 			continue
 		}
 		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
-			err = fmt.Errorf("%w; the last try: %w", ctx.Err(), err)
+			err = fmt.Errorf("%w; the last attempt failed with: %w", ctx.Err(), err)
 		}
 		if hadEffect {
 			err = withEffect(err)

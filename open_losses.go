@@ -41,8 +41,8 @@ func (n *node) checkTerm(meta *SnapshotMeta) error {
 	if n.hard.term == 0 || meta.Term <= n.hard.term {
 		return nil
 	}
-	return fmt.Errorf("the snapshot is of term %d, and this server has seen terms up to %d only: its metadata is damaged, or it belongs to another server",
-		meta.Term, n.hard.term)
+	return fmt.Errorf("the snapshot has term %d, but this server's current term is only %d: "+
+		"the snapshot has damaged metadata, or belongs to another server", meta.Term, n.hard.term)
 }
 
 // remedy ends the messages about lost data, and tells the operator how to repair the server.

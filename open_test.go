@@ -196,7 +196,7 @@ func TestLosses(t *testing.T) {
 		{"the log is gone", 1, 0, "good", 5, 1, false, forgotLog, 5},
 		{"an older log", 1, 3, "good", 5, 1, false, forgotLog, 5},
 		{"a log that a received snapshot has replaced", 1, 0, "good", 5, 1, true, "", 5},
-		{"a term that this server has never seen", 1, 9, "good", 5, 2, false, "the snapshot is of term 2", 0},
+		{"a term that this server has never seen", 1, 9, "good", 5, 2, false, "the snapshot has term 2", 0},
 		{"the same, and the log does not have it", 1, 4, "good", 5, 2, false, nowhere, 0},
 		{"a damaged snapshot, and the log does not have it", 1, 4, "damaged", 5, 1, false, nowhere, 0},
 		{"a damaged snapshot, and the log has it", 1, 9, "damaged", 5, 1, false, "", 0},

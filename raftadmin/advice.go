@@ -52,7 +52,7 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		case s.Level == Bad && s.Status == nil && v.leader != nil: // the leader can't reach the server either
 			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, operands(s.ID), quote(v.leader.Address)))
 		case s.Level == Bad && s.Status != nil && s.Restart:
-			advice = append(advice, fmt.Sprintf("Check %s: %s. Writes continue while it is stopped.", s.ID, s.State))
+			advice = append(advice, fmt.Sprintf("Check %s: %s. You can stop this server without interrupting writes.", s.ID, s.State))
 		case s.Level == Warning && (!s.active || s.Staging):
 			advice = append(advice, fmt.Sprintf("Wait for %s to catch up.", s.ID))
 		case s.Level == Bad, s.Level == Warning && !s.lacksSpace():
@@ -147,7 +147,7 @@ func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 		if q.need-q.active-q.unknown == 1 {
 			which = or(down)
 		}
-		advice = append(advice, fmt.Sprintf("Start %s: with %d of %d voters writes resume, and nothing is lost.", which, q.need, q.voters))
+		advice = append(advice, fmt.Sprintf("Start %s. Once %d of the %d voters run, the cluster accepts writes again and nothing is lost.", which, q.need, q.voters))
 	}
 	if q.voters-len(down)-len(emptiedIn(servers)) < q.need {
 		condition := "Only if their disks are lost for good"

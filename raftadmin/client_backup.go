@@ -159,7 +159,7 @@ func backupCaller(trans raft.Transport, target raft.ServerAddress) backupcall.Ca
 		case err == nil:
 			return nil, noEffect{fmt.Errorf("%s: %s", target, resp.Reason)}
 		case strings.Contains(err.Error(), "which this version does not know"):
-			return nil, noEffect{fmt.Errorf("%s is too old to carry backups on its Raft port: name the URL of its raftadmin handler", target)}
+			return nil, noEffect{fmt.Errorf("%s runs a release that is too old to transfer backups over the Raft port: name the URL of its raftadmin handler", target)}
 		case step.Step == backupcall.BeginRestore:
 			return nil, noEffect{fmt.Errorf("%s: %w", target, err)}
 		default: // err is not wrapped: it may match ErrNoEffect for this chunk, although earlier chunks have had an effect

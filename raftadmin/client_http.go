@@ -182,7 +182,7 @@ func (c *httpClient) fetchReport(ctx context.Context, handler *url.URL) (r Repor
 	case json.Unmarshal(body, &host) != nil || host.Running == nil:
 		return r, fmt.Errorf("the answer is not the status of a cluster: does the service have its raftadmin.Handler at %s?", handler.Redacted())
 	case c.opts.group != "":
-		return r, fmt.Errorf("the host is too old to serve this group's name at %s: upgrade it, or name its Raft address", handler.Redacted())
+		return r, fmt.Errorf("the host's release is too old to serve a group with this name at %s: upgrade the host, or name its Raft address", handler.Redacted())
 	default:
 		return r, errHosts
 	}

@@ -92,7 +92,7 @@ func (h *Handler) lead(r *http.Request) error {
 		_, err = h.Raft.ReadIndex(ctx) // waits for the end of the election
 	}
 	if err != nil {
-		return noEffect{fmt.Errorf("only the leader can restore a backup, and %s could not become the leader, so name the URL of %s: %w", quote(own.ID), quote(own.Leader.ID), err)}
+		return noEffect{fmt.Errorf("only the leader can restore a backup, and %s could not become the leader; use the URL of the current leader, %s, instead: %w", quote(own.ID), quote(own.Leader.ID), err)}
 	}
 	return nil
 }

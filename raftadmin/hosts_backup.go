@@ -38,7 +38,7 @@ func (j *archiveJob) backUpHosts(ctx context.Context) error {
 		return err
 	}
 	if entries, err := os.ReadDir(j.path); err != nil {
-		return fmt.Errorf("name a new directory for all groups, or one group with -group NAME: %w", err)
+		return fmt.Errorf("name a new directory to back up all groups, or select one group with -group NAME: %w", err)
 	} else if len(entries) > 0 {
 		return fmt.Errorf("%s is not empty: name a new directory, so that the files of two backups are not mixed", j.path)
 	}
@@ -112,7 +112,7 @@ func (j *archiveJob) checkGroup(group, path string) (meta backupMeta, err error)
 func archivesIn(dir string) (map[string]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("name a directory that raftctl backup has written, or one group with -group NAME: %w", err)
+		return nil, fmt.Errorf("name a directory that raftctl backup has written, or select one group with -group NAME: %w", err)
 	}
 	archives := map[string]string{}
 	for _, e := range entries {

@@ -176,7 +176,7 @@ func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 		}
 		log, err := sharedlog.Open(layout.SharedLog(r.path), sharedlog.Options{})
 		if err != nil {
-			return fmt.Errorf("nothing was changed: stop the host of %s if it runs: %w", r.path, err)
+			return fmt.Errorf("nothing was changed: if a host is still running on %s, stop that host: %w", r.path, err)
 		}
 		logs[r.path] = log
 	}

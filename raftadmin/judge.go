@@ -189,7 +189,7 @@ func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 		case a.status == nil:
 			found = a
 		default:
-			found.err = fmt.Errorf("%s has taken its address", a.status.ID)
+			found.err = fmt.Errorf("another server, %s, answers at this member's address", a.status.ID)
 		}
 	}
 	return found
@@ -327,7 +327,7 @@ func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
 
 func installing(r *raft.Replication) string {
 	if r.SnapshotSent < r.SnapshotSize {
-		return fmt.Sprintf("is catching up: %s of a snapshot of %s have arrived", megabytes(r.SnapshotSent), megabytes(r.SnapshotSize))
+		return fmt.Sprintf("is catching up: has received %s of a %s snapshot", megabytes(r.SnapshotSent), megabytes(r.SnapshotSize))
 	}
 	return "is catching up: restoring a snapshot of " + megabytes(r.SnapshotSize)
 }

@@ -102,7 +102,7 @@ func (c *command) printUsage() {
 		fmt.Fprintf(c.errors, "  raftctl %s %s\n        %s\n", s.name, s.usage, s.about)
 	}
 	fmt.Fprintln(c.errors, "ADDR is the Raft address of any member, or the URL of its raftadmin.Handler.")
-	fmt.Fprintln(c.errors, "On hosts a command covers all groups, or one with -group NAME. raftctl COMMAND -h lists all flags.")
+	fmt.Fprintln(c.errors, "On hosts of many groups, a command applies to all groups unless -group NAME selects one. raftctl COMMAND -h lists all flags.")
 }
 
 // helpRequest is the error of parse for the flag -h.

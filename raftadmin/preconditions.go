@@ -39,7 +39,7 @@ func (r *Report) checkMember(id raft.ServerID) error {
 // mayRestart returns nil if the server may be restarted now, or else the reason why not.
 func (r *Report) mayRestart(id raft.ServerID) error {
 	if r.Conflict != "" {
-		return fmt.Errorf("restart no server now: %s", r.Conflict)
+		return fmt.Errorf("do not restart any server now: %s", r.Conflict)
 	}
 	if err := r.checkMember(id); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (r *Report) mayRestart(id raft.ServerID) error {
 	case !s.Restart && r.Health == Well:
 		return fmt.Errorf("writes would stop without %s", id)
 	case !s.Restart:
-		return fmt.Errorf("writes would stop without %s. The cluster now: %s", id, r.Summary)
+		return fmt.Errorf("writes would stop without %s. Current state of the cluster: %s", id, r.Summary)
 	default:
 		return nil
 	}

@@ -90,7 +90,7 @@ func (l *inspection) describeSalvage() string {
 	case l.kind == layout.Bolt && !l.isOpen:
 		return fmt.Sprintf("has only its snapshot, up to entry %d: raftctl can't read entries from a BoltDB file that does not open", kept)
 	case l.last > kept:
-		return fmt.Sprintf("is intact up to entry %d, without %s", kept, entryRange(kept+1, l.last))
+		return fmt.Sprintf("is intact up to entry %d; raftctl can't salvage %s", kept, entryRange(kept+1, l.last))
 	default:
 		return fmt.Sprintf("is intact up to entry %d, and shows no sign of later entries", kept)
 	}

@@ -40,11 +40,11 @@ func (v *view) findStrangers() (found []finding) {
 				v.latest.Leader.ID, v.latest.Leader.Address, v.latest.Leader.Term, s.ID, a.address, s.Term)
 		case v.hasDuplicateID(a):
 			f.state = "has the ID of another server"
-			f.advice = fmt.Sprintf("Two servers have the same ID, %s: the member at %s, and another at %s. Both would vote: %s, and keep its files.",
+			f.advice = fmt.Sprintf("Two servers have the same ID, %s: the member at %s, and another at %s. Both would vote under that ID, so %s, and keep its files.",
 				s.ID, v.member(s.ID).Address, a.address, stopAt(s, "at "+string(a.address)))
 		case s.LastIndex > 0 && v.member(s.ID) == nil && !v.wasRemoved(s):
 			f.state = "is not a member"
-			f.advice = fmt.Sprintf("%s at %s is not a member of this cluster: %s, and keep its files. It may be from before a recovery, and have the only copy of some writes.",
+			f.advice = fmt.Sprintf("%s at %s is not a member of this cluster: %s, and keep its files. The server may have been a member before a recovery, so its files may hold the only copy of some writes.",
 				s.ID, a.address, stopAt(s, "there"))
 		default:
 			continue

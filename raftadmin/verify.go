@@ -294,7 +294,7 @@ func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
 		return false
 	}
 	l.skipped = gaps{first: from, last: to, count: to - from + 1}
-	l.notes = append(l.notes, fmt.Sprintf("the log continues without %s, which is normal after hashicorp/raft has received a snapshot", entryRange(from, to)))
+	l.notes = append(l.notes, fmt.Sprintf("the log skips %s, which is normal after hashicorp/raft has received a snapshot", entryRange(from, to)))
 	return true
 }
 
@@ -339,7 +339,7 @@ func (l *inspection) checkSnapshotAgainstLog(store raft.LogStore) {
 		begins := max(l.first, l.skipped.last+1)
 		switch {
 		case begins > 1 && l.isPart:
-			l.notes = append(l.notes, fmt.Sprintf("the snapshots were not checked: the state before entry %d is in a snapshot that is not beside this log", begins))
+			l.notes = append(l.notes, fmt.Sprintf("the snapshots were not checked: the state before entry %d is in a snapshot that is not stored next to this log", begins))
 		case begins > 1 && l.mayHaveOtherSnapshots():
 			l.notChecked("the snapshots: the log begins with entry %d, and %s has no snapshot of FileSnapshotStore. "+
 				"Unless the service keeps its state in another way, the earlier entries are lost", begins, l.home)

@@ -142,7 +142,7 @@ func (s *BoltStore) prepare() error {
 	case s.db.IsReadOnly():
 		return fmt.Errorf("raftboltdb: %s has no bucket %s: %w", s.path, strings.Join(missing, " and "), bolterrors.ErrBucketNotFound)
 	case len(missing) == 1 || transactions > emptyFile: // the file's first transaction creates both buckets
-		return damaged(s.path, errors.New("the file has lost its log, or its term and vote, or was copied while it was in use"))
+		return damaged(s.path, errors.New("the file has lost either its log or its term and vote, or it was copied while in use"))
 	default:
 		err = s.update(func(tx *bbolt.Tx) error {
 			_, err1 := tx.CreateBucket(bucketLogs)

@@ -62,7 +62,7 @@ func TestRoomForDeleting(t *testing.T) {
 		for i := uint64(0); s.reserve.IsKept(); i++ { // write stable values until they need the reserve
 			must(t, s.Set(uint64Bytes(i+1), make([]byte, 64<<10)))
 		}
-		if err := store(); !isFull(err) || !strings.Contains(err.Error(), "no entries are stored while") {
+		if err := store(); !isFull(err) || !strings.Contains(err.Error(), "refusing to store entries") {
 			t.Errorf("storing an entry without a reserve returned %v, want a refusal because the disk is full", err)
 		}
 		must(t, s.DeleteRange(1, last-10), store())

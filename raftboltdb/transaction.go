@@ -68,7 +68,7 @@ func (s *BoltStore) ensureReserve(logs []*raft.Log) error {
 		return nil
 	}
 	if err := s.reserve.Keep(); isFull(err) {
-		return fmt.Errorf("raftboltdb: no entries are stored while the disk has no space to reserve for term and vote: %w", err)
+		return fmt.Errorf("raftboltdb: refusing to store entries: the disk is too full to reserve space for the term and vote: %w", err)
 	}
 	return nil // any other problem of the disk fails the transaction as well
 }

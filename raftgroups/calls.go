@@ -68,7 +68,7 @@ func (d *hostCalls) setDraining(isDraining bool) {
 	d.isDraining = isDraining
 	d.host.coordinator.SetDraining(isDraining)
 	if isDraining {
-		d.host.config.Logger.Info("an operator drains this host: it transfers the leadership of all its groups")
+		d.host.config.Logger.Info("an operator is draining this host: transferring the leadership of all its groups to other hosts")
 	} else {
 		d.host.config.Logger.Info("the drain has ended: this host may lead groups")
 	}

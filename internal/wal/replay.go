@@ -86,7 +86,7 @@ func (r *scanner) replay(end int64, apply Apply) error {
 		n++
 		g.End += h.Size()
 		if end >= 0 && g.End > end {
-			return fmt.Errorf("%w: %s: a record reaches to %d, but the segment ends at %d", d.ErrCorrupt, g.Name, g.End, end)
+			return fmt.Errorf("%w: %s: a record extends to offset %d, but the segment ends at offset %d", d.ErrCorrupt, g.Name, g.End, end)
 		}
 	}
 	return nil
