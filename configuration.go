@@ -426,7 +426,7 @@ func entryConfiguration(e *Log, trans Transport) (c Configuration, ok bool, err 
 // checkConfiguration, because existing logs must stay readable.
 func checkReceived(c Configuration) error {
 	if len(c.voters()) == 0 {
-		return errors.New("configuration without a voter")
+		return errors.New("the received configuration has no voter")
 	}
 	return nil
 }

@@ -153,7 +153,7 @@ func (f *forks) markConfirmed() {
 func (f *forks) agree() {
 	f.yieldsIn = 0
 	if m := f.marks; f.dispute != nil {
-		f.logger.Info("the leader has the disputed entry, this server follows it again", "entry", f.dispute.entry.String())
+		f.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", f.dispute.entry.String())
 		f.dispute, m.disputed = nil, entryID{}
 		f.mark(m)
 	}

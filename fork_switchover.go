@@ -153,7 +153,7 @@ func (s *switchover) fail(err error) {
 	if s.state == Shutdown {
 		return // the stored forkMarks make the next start return to the former base snapshot
 	}
-	s.logger.Warn("returning to the unconfirmed snapshot", "snapshot", s.marks.from.String(), "error", err)
+	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.marks.from.String(), "error", err)
 	m := s.marks
 	m.voidIn = s.hard.term
 	s.mark(m)

@@ -47,7 +47,7 @@ func checkHalt(response any, index uint64) error {
 // of a Halt, because that cause could match any sentinel, even ErrNoEffect.
 func errorForCallers(err error) error {
 	if h, ok := err.(*haltError); ok {
-		return fmt.Errorf("%w: the command may take effect on other servers, but here %s", ErrRaftShutdown, h.Error())
+		return fmt.Errorf("%w: the command may take effect on other servers, but on this server %s", ErrRaftShutdown, h.Error())
 	}
 	return err
 }

@@ -125,19 +125,19 @@ func TestPeersJSONMistakes(t *testing.T) {
 		{good + "{\"id\": \"b\", \"address\": \"b:1\"},\n]", "line 4: invalid character ']'"},
 		{good + "{\"id\": \"b\" \"address\": \"b:1\"}\n]", "line 3: invalid character '\"'"},
 		{good + "{\"id\": \"a\", \"address\": \"b:1\"}\n]", "line 3: found duplicate ID in configuration: a"},
-		{good + "{\"id\": \"b\", \"adress\": \"b:1\"}\n]", "line 3: empty address in configuration: {Voter b }; the names are id, address and non_voter, and it has \"adress\""},
+		{good + "{\"id\": \"b\", \"adress\": \"b:1\"}\n]", "line 3: empty address in configuration: {Voter b }; the valid keys are id, address and non_voter, but this server has \"adress\""},
 		{good + "{\"id\": 2, \"address\": \"b:1\"}\n]", "line 3: json: cannot unmarshal number"},
-		{good + "{\"id\": \"b\", \"address\": \"b:1\", \"nonvoter\": true}\n]", "line 3: \"nonvoter\" means nothing"},
-		{good + `{"id": "b", "address": "b:1", "Suffrage": "Nonvoter"}]`, `line 3: "Suffrage" means nothing`},
-		{good + `{"id": "b", "address": "b:1", "Suffrage": 1}]`, `line 3: "Suffrage" means nothing`},
-		{good + `{"id": "b", "address": "b:1", "voter": false}]`, `line 3: "voter" means nothing`},
-		{good + `{"id": "b", "address": "b:1"}],` + "\n" + `{"id": "c", "address": "c:1"}]`, "line 4: this follows the closing ]"},
+		{good + "{\"id\": \"b\", \"address\": \"b:1\", \"nonvoter\": true}\n]", "line 3: \"nonvoter\" is not a known key"},
+		{good + `{"id": "b", "address": "b:1", "Suffrage": "Nonvoter"}]`, `line 3: "Suffrage" is not a known key`},
+		{good + `{"id": "b", "address": "b:1", "Suffrage": 1}]`, `line 3: "Suffrage" is not a known key`},
+		{good + `{"id": "b", "address": "b:1", "voter": false}]`, `line 3: "voter" is not a known key`},
+		{good + `{"id": "b", "address": "b:1"}],` + "\n" + `{"id": "c", "address": "c:1"}]`, "line 4: the text after the closing ]"},
 		{good + `{"id": "b", "address": "b:1", "id": "c", "address": "c:1"}]`, `line 3: one server has "id" twice`},
-		{good + `{“id”: “b”}]`, "it has U+201C '“'"},
-		{good + "{\"id\":\u00a0\"b\"}]", "it has U+00A0"},
+		{good + `{“id”: “b”}]`, "the file contains the non-ASCII character U+201C '“'"},
+		{good + "{\"id\":\u00a0\"b\"}]", "the file contains the non-ASCII character U+00A0"},
 		{`{"servers": []}`, "the file must be an array"},
 		{"", "the file must be an array"},
-		{"[\"a:1\"]", "each server is an object"},
+		{"[\"a:1\"]", "each server must be an object"},
 		{good, "line 3: the file must be an array"},
 		{"[{\"id\": \"a\", \"address\": \"a:1\", \"non_voter\": true}]", "peers.json: need at least one voter"},
 	} {
@@ -190,7 +190,7 @@ func TestLargestConfiguration(t *testing.T) {
 	if _, err := read(append(addresses[:most-1], "h0")); !strings.Contains(fmt.Sprint(err), "line 65537: found duplicate ID") {
 		t.Errorf("the last server repeats the first: %.200v", err)
 	}
-	for size, want := range map[int]string{1 << 20: "one server takes", 16 << 20: "more than 16 MiB"} {
+	for size, want := range map[int]string{1 << 20: "a server's JSON object has", 16 << 20: "more than 16 MiB"} {
 		if _, err := read([]string{strings.Repeat("h", size)}); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("an address of %d bytes: %.200v", size, err)
 		}

@@ -35,7 +35,7 @@ func main() {
 	case *take > 0:
 		err = takeTickets(ctx, servers, *take)
 	default:
-		err = fmt.Errorf("-serve or -take is needed, see -help")
+		err = fmt.Errorf("either -serve or -take is required; see -help")
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "tickets:", err)

@@ -27,7 +27,7 @@ func readToken(path string) (string, error) {
 	}
 	token := strings.TrimSpace(withoutEncoding.Replace(string(b)))
 	if len(token) < shortestToken {
-		return "", fmt.Errorf("the token must have %d characters at least", shortestToken)
+		return "", fmt.Errorf("the token must have at least %d characters", shortestToken)
 	}
 	if strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return "", errors.New("the token must be one word of ASCII characters")

@@ -88,7 +88,8 @@ func joinList(ctx context.Context, conf *config, store store, self raft.ServerAd
 		}
 		if i < len(conf.join) { // warn only once for each address
 			log.Warn("no cluster found yet: -join needs the Raft addresses of all nodes, with this one's, or HTTP addresses of members",
-				"raft-address", self, "asked", seed, "error", err)
+				"raft-address", self, "asked", seed, "error", err,
+				"hint", "-join does not list this node's own Raft address, so its addresses are treated as HTTP addresses of members")
 		}
 		select {
 		case <-time.After(joinPause):

@@ -42,7 +42,7 @@ func openStore(dataDir, kind string) (store, error) {
 	for _, other := range storeNames() {
 		_, err := os.Lstat(filepath.Join(dataDir, storeKinds[other].name))
 		if other != kind && !errors.Is(err, fs.ErrNotExist) {
-			return nil, errors.Join(fmt.Errorf("%s has a log of another kind: start the node with -store %s", dataDir, other), err)
+			return nil, errors.Join(fmt.Errorf("%s holds a different kind of log store: start the node with -store %s", dataDir, other), err)
 		}
 	}
 	return storeKinds[kind].open(dataDir, storeKinds[kind].name)

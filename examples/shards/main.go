@@ -153,7 +153,7 @@ func (s *service) get(r *http.Request) ([]byte, error) {
 func (s *service) join(r *http.Request) ([]byte, error) {
 	shard := r.PathValue("shard")
 	if i, _ := strconv.Atoi(shard); strconv.Itoa(max(i, 0)%shards) != shard {
-		return nil, fmt.Errorf("the shards are 0 to %d", shards-1)
+		return nil, fmt.Errorf("the shard must be a number from 0 to %d", shards-1)
 	}
 	if old := s.host.Node(shard); old != nil { // this host may have been removed from the shard while it was down
 		if err := old.Shutdown(r.Context()); err != nil {

@@ -218,7 +218,7 @@ func lists(sums []byte, name string, sum []byte) bool {
 }
 
 func mismatch(name string) error {
-	return fmt.Errorf("the archive is damaged: %s is not what %s says", name, sumsName)
+	return fmt.Errorf("the archive is damaged: %s does not match its checksum in %s", name, sumsName)
 }
 
 func (r *Reader) wrongSize(size int64) error {

@@ -55,7 +55,7 @@ func presentedBy(config *tls.Config) ([]*x509.Certificate, error) {
 	}
 	presented, err := x509.ParseCertificates(slices.Concat(config.Certificates[0].Certificate...))
 	if err == nil && len(presented) == 0 {
-		err = errors.New("the first of Certificates is empty")
+		err = errors.New("tls.Config.Certificates[0] is empty")
 	}
 	return presented, err
 }

@@ -113,7 +113,7 @@ func TestBadRenewals(t *testing.T) {
 			want   State
 		}{
 			{nil, State{Error: "the TLS configuration does not load: open n1.pem"}},
-			{&tls.Config{Certificates: []tls.Certificate{{}}}, State{Error: "the TLS configuration does not load: the first of Certificates is empty"}},
+			{&tls.Config{Certificates: []tls.Certificate{{}}}, State{Error: "the TLS configuration does not load: tls.Config.Certificates[0] is empty"}},
 			{s.issue(s.authority, "n2", 30*day), State{Error: `the certificate in n1.pem is for ["n2"], not for "n1"`, Refused: true}},
 			{s.issue(newAuthority(t), "n1", 30*day), State{Error: "the certificate in n1.pem does not come from the authority", Refused: true}},
 			{s.issue(s.authority, "n1", 366*day), State{Error: "the certificate in n1.pem is not valid before 2000-01-02 00:00:00 UTC", Refused: true}},

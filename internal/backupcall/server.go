@@ -43,8 +43,8 @@ type transfer struct {
 
 var (
 	errUnknown  = errors.New("the server knows no such transfer: the server has restarted, or timed out waiting for the next request")
-	errSilent   = fmt.Errorf("raftctl has been silent for %v", maxSilence)
-	errCanceled = errors.New("raftctl has given up")
+	errSilent   = fmt.Errorf("raftctl has sent no request for %v", maxSilence)
+	errCanceled = errors.New("raftctl has canceled the transfer")
 	errStopped  = errors.New("the server is shutting down")
 )
 

@@ -58,7 +58,7 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 		return Step{Wait: obstacle}
 	}
 	if a.Servers[0] != self {
-		return Step{Wait: fmt.Sprintf("%s, the first on the list, to found the cluster", a.Servers[0])}
+		return Step{Wait: fmt.Sprintf("%s, the first server on the join list, to found the cluster", a.Servers[0])}
 	}
 	if !slices.EqualFunc(before, now, func(b, n Introduction) bool { return b.Err == nil && !b.HasLog && b.Number == n.Number }) {
 		return Step{Wait: "all servers to confirm in a second round that they have no log"}

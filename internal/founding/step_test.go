@@ -61,7 +61,7 @@ func TestFoundingStep(t *testing.T) {
 	}{
 		{1, "", "...", 0, "wait for all servers to confirm in a second round that they have no log"},
 		{1, "...", "...", 0, "found"},
-		{2, "...", "...", 0, "wait for a1, the first on the list, to found the cluster"},
+		{2, "...", "...", 0, "wait for a1, the first server on the join list, to found the cluster"},
 		{1, "..w", "...", 0, "wait for all servers to confirm in a second round that they have no log"}, // a3 may have voted between the rounds
 		{1, "..L", "...", 0, "wait for all servers to confirm in a second round that they have no log"},
 		{1, "..x", "...", 0, "wait for all servers to confirm in a second round that they have no log"},

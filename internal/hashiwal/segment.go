@@ -60,7 +60,7 @@ func (g *segment) read(dir string) (entries [][]byte, err error) {
 	entries, end := readBatches(b)
 	switch {
 	case hasBatchAfter(b, end):
-		return entries, fmt.Errorf("%s is damaged after entry %d, although intact data follows the damage", name, g.BaseIndex+uint64(len(entries))-1)
+		return entries, fmt.Errorf("%s is damaged after entry %d; intact data follows the damage, so this is not an interrupted write", name, g.BaseIndex+uint64(len(entries))-1)
 	case end == 0:
 		return nil, nil
 	case b[versionAt] != 0:

@@ -67,7 +67,7 @@ func (s *Store) listSegments() error {
 	}
 	for _, g := range state.Segments {
 		if g.Codec != binaryCodec {
-			return fmt.Errorf("%s has entries in the service's own encoding, number %d: %w", s.dir, g.Codec, ErrUndecided)
+			return fmt.Errorf("%s has entries that were encoded with a custom codec (ID %d): %w", s.dir, g.Codec, ErrUndecided)
 		}
 		if !g.isSealed() {
 			entries, err := g.read(s.dir)

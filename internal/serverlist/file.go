@@ -50,21 +50,21 @@ func ReadFile[T any](path, form string, check func([]T) (wrong int, err error)) 
 		}
 		begins[i] += int64(bytes.Index(text[begins[i]:], e))
 		if len(e) > maxElement {
-			return at(begins[i], fmt.Errorf("one server takes %d bytes, and at most %d are allowed", len(e), maxElement))
+			return at(begins[i], fmt.Errorf("a server's JSON object has %d bytes, but at most %d are allowed", len(e), maxElement))
 		}
 		if err := json.Unmarshal(e, &servers[i]); err != nil {
-			return at(begins[i]+offsetOf(err, 0), fmt.Errorf("%w: each server is %s", err, form))
+			return at(begins[i]+offsetOf(err, 0), fmt.Errorf("%w: each server must be %s", err, form))
 		}
 		if name := repeatedKey(e); name != "" {
-			return at(begins[i], fmt.Errorf("one server has %q twice: is a }, { missing between two servers?", name))
+			return at(begins[i], fmt.Errorf("one server has %q twice: check for a missing \"}, {\" between two servers", name))
 		}
 		if name := mistypedSuffrage(e); name != "" {
-			return at(begins[i], fmt.Errorf("%q means nothing, and the server would get a vote: write \"non_voter\": true", name))
+			return at(begins[i], fmt.Errorf("%q is not a known key, so the server would become a voter; for a non-voter, write \"non_voter\": true", name))
 		}
 	}
 	// hashicorp/raft ignores any text after the array. So does this function, unless the text looks like more servers.
 	if more := bytes.IndexAny(text[d.InputOffset():], `{"`); more >= 0 {
-		return at(d.InputOffset()+int64(more), errors.New("this follows the closing ] and would be left out: put all servers in one array"))
+		return at(d.InputOffset()+int64(more), errors.New("the text after the closing ] would be ignored: put all servers in one array"))
 	}
 	switch i, err := check(servers); {
 	case err == nil:
@@ -143,10 +143,10 @@ func offsetOf(err error, unknown int64) int64 {
 // syntax error.
 func explainSyntax(err error, text []byte, offset int64, form string) error {
 	if !errors.As(err, new(*json.SyntaxError)) {
-		return fmt.Errorf("the file must be an array in [ and ], and each server %s: %w", form, err)
+		return fmt.Errorf("the file must be an array of servers, and each server must be %s: %w", form, err)
 	}
 	if r, _ := utf8.DecodeRune(text[max(offset-1, 0):]); r >= utf8.RuneSelf {
-		return fmt.Errorf("%w: it has %#U; use plain quotes and spaces", err, r)
+		return fmt.Errorf("%w: the file contains the non-ASCII character %#U; use plain quotes and spaces", err, r)
 	}
 	return err
 }
@@ -167,5 +167,5 @@ func explain(err error, element json.RawMessage) error {
 		return err
 	}
 	slices.Sort(unknown)
-	return fmt.Errorf("%w; the names are id, address and non_voter, and it has %s", err, strings.Join(unknown, ", "))
+	return fmt.Errorf("%w; the valid keys are id, address and non_voter, but this server has %s", err, strings.Join(unknown, ", "))
 }

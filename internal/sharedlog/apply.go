@@ -23,7 +23,7 @@ func (l *Log) replay(file *wal.Segment, h wal.Head, body []byte) error {
 	case wal.KindOperations:
 		return l.apply(h, body)
 	default:
-		return fmt.Errorf("a record of kind %d, which this version does not know", h.Kind)
+		return fmt.Errorf("the log contains a record of kind %d, which this version does not know", h.Kind)
 	}
 }
 
@@ -85,7 +85,7 @@ func (l *Log) applyOperation(g *group, op operation, at int64) error {
 	case opValues:
 		g.setValues(l.active(), op.payload)
 	default:
-		return fmt.Errorf("an operation of kind %d, which this version does not know", op.kind)
+		return fmt.Errorf("the log contains an operation of kind %d, which this version does not know", op.kind)
 	}
 	return nil
 }

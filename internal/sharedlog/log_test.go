@@ -111,7 +111,7 @@ func TestRefusals(t *testing.T) {
 		"not 256":           l.Remove(strings.Repeat("x", MaxName+1)),
 		"does not follow":   s.StoreLog(&raft.Log{Index: 9}),
 		"leaves a gap":      s.DeleteRange(6, 6),
-		"a few small ones":  s.Set([]byte("k"), make([]byte, maxShare)),
+		"few small values":  s.Set([]byte("k"), make([]byte, maxShare)),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want %q", err, want)

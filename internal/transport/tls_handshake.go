@@ -49,7 +49,7 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string)
 		}
 		peer = &identity{Servers: l.serverIDs(state.PeerCertificates[0])}
 		if id != "" && !peer.Includes([]byte(id)) {
-			return fmt.Errorf("the certificate there is for %q, not for %q", peer.Servers, id)
+			return fmt.Errorf("the remote server's certificate is for %q, not for %q", peer.Servers, id)
 		}
 		return nil
 	}

@@ -113,7 +113,7 @@ func (t *Tracker) Await(c Command) {
 	case len(t.recent) > 0 && index >= t.recent[0].Index && index <= t.recent[len(t.recent)-1].Index:
 		t.recent[index-t.recent[0].Index].complete(c)
 	default:
-		c.Complete(nil, fmt.Errorf("%w, or the entry was applied long before the leader reported its index", ErrCovered))
+		c.Complete(nil, fmt.Errorf("%w, or this server applied the entry so long before the leader reported its index that the result is no longer kept", ErrCovered))
 	}
 }
 

@@ -53,7 +53,7 @@ func collect(root string, minKeys int, minBytes int64) ([]item, error) {
 		size += totalSize(more)
 	}
 	if len(items) < max(minKeys, 1) || size < minBytes {
-		return nil, fmt.Errorf("%s has only %d files of %d bytes", root, len(items), size)
+		return nil, fmt.Errorf("%s has too little data for the demo: %d files, %d bytes in total", root, len(items), size)
 	}
 	rand.New(rand.NewPCG(1, 1)).Shuffle(len(items), func(i, j int) { items[i], items[j] = items[j], items[i] })
 	return items, nil

@@ -145,7 +145,7 @@ func (d *demo) killHalfway(ctx context.Context) error {
 		return err
 	}
 	if nst.Term <= st.Term {
-		return fmt.Errorf("the new leader %s has term %d, which is not above that of the killed leader %s, %d", next.id, nst.Term, leader.id, st.Term)
+		return fmt.Errorf("the term did not increase: the new leader %s has term %d, and the killed leader %s had term %d", next.id, nst.Term, leader.id, st.Term)
 	}
 	d.out.line("%s is the leader in term %d, %s after the kill", next.id, nst.Term, seconds(time.Since(killed)))
 	if err := poll(ctx, "the first write after the kill", func() bool { return d.load.recovery.Load() != 0 }); err != nil {

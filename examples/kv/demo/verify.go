@@ -35,7 +35,7 @@ func (d *demo) checkItem(ctx context.Context, i int) error {
 
 func (d *demo) checkContent(i int, content []byte) error {
 	if sha256.Sum256(content) != d.load.sums[i] {
-		return fmt.Errorf("acknowledged key %s has the wrong content, of %d bytes", d.items[i].key, len(content))
+		return fmt.Errorf("key %s does not have the value whose write was acknowledged (read %d bytes)", d.items[i].key, len(content))
 	}
 	return nil
 }
