@@ -34,9 +34,10 @@ const (
 	statusLimit        = 3 * time.Second
 )
 
-// rolling fails if a write fails during the restarts, if the leaders are not spread afterwards, or if raftctl is slow.
+// rolling restarts the hosts one by one under load. It fails if a write fails during the restarts, if the leaders are
+// not spread over the hosts afterwards, or if raftctl is slow.
 func (c *cluster) rolling() error {
-	var serving [len(c.processes)]sync.RWMutex // a service finishes its own calls before it stops
+	var serving [len(c.processes)]sync.RWMutex // clients read-lock a host during a call, so that a restart waits for the call
 	var writes atomic.Int64
 	var clients sync.WaitGroup
 	ctx, stop := context.WithCancel(context.Background())
@@ -78,7 +79,8 @@ func (c *cluster) restart(p *process, serving sync.Locker) error {
 	return errors.Join(p.call("Close", true, nil), p.Kill(), c.heal())
 }
 
-// awaitRaftctl repeats a command on all hosts until the command exits with 0, and returns how long that run took.
+// awaitRaftctl repeats a raftctl command against all hosts until the command exits with 0. It returns the duration of
+// the successful attempt.
 func (c *cluster) awaitRaftctl(args ...string) (time.Duration, error) {
 	self, err := os.Executable()
 	if err != nil {

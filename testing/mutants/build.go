@@ -64,7 +64,8 @@ func (b *build) binary(ctx context.Context, pkg string) (string, error) {
 	return binary, nil
 }
 
-// limit is the timeout of one test run (a stage). A run normally takes seconds, so a timeout counts as catching the mutant.
+// limit is the timeout of one test run (a stage). A run normally takes seconds. If it times out, the mutant has
+// probably caused a hang, and counts as caught.
 const limit = 4 * time.Minute
 
 // run runs the tests of s with the named mutant switched on, or with no mutant if the name is empty. It returns the

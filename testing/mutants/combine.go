@@ -14,10 +14,10 @@ import (
 // mutants gets a Go variable of the same name.
 const switchName = "MUTANT"
 
-// combine returns a source file that contains all the given mutants, each behind a run-time switch, because building
-// takes longer than most tests. Each mutant becomes a mutated copy of the function that it changes, and the original
-// function calls that copy when the switch names the mutant. Mutants that cannot be switched this way are returned in
-// left.
+// combine returns one source file that contains all the given mutants, each behind a run-time switch. That saves a
+// build per mutant, and a build takes longer than most tests. Each mutant becomes a mutated copy of the function that
+// it changes. The original function calls that copy when the switch names the mutant. The result left lists the mutants
+// that cannot be switched this way.
 func combine(source string, all []mutant) (combined string, left []mutant, err error) {
 	original, err := parseDecls(source)
 	if err != nil {
@@ -81,8 +81,8 @@ func parseDecls(source string) ([]decl, error) {
 	return decls, nil
 }
 
-// switched returns the insertions that add a mutant to the original source, behind a switch.
-// It reports false unless the mutant changes only the body of one function.
+// switched returns the insertions that add a mutant to the original source, behind a run-time switch. That works only
+// if the mutant changes nothing but the body of one function. Otherwise switched returns false.
 func switched(original, changed []decl, name string) ([]insertion, bool) {
 	if len(original) != len(changed) {
 		return nil, false
@@ -111,9 +111,9 @@ func switched(original, changed []decl, name string) ([]insertion, bool) {
 	return edits, len(edits) > 0
 }
 
-// callOf returns a statement for the body of f that calls the function named other with f's arguments, and then
-// returns. callOf reports false if a parameter has no name, or if f calls recover, which works only directly in the
-// deferred function.
+// callOf generates code for the body of f. The code passes f's arguments to the function named other, and returns. ok
+// is false if a parameter of f has no name. It is also false if f calls recover, because recover would have no effect
+// in the nested call.
 func callOf(f *ast.FuncDecl, other string) (call string, ok bool) {
 	ok = !recovers(f.Body)
 	names := func(l *ast.FieldList) (all []string) {

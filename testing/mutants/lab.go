@@ -81,7 +81,7 @@ func (l *lab) stages(m mutant) (all []stage) {
 		all = append(all, h.stage())
 	}
 	if own := path.Dir(m.file); own != "." {
-		switch own { // these packages are tested through the package that is built on them
+		switch own { // these internal packages are covered by the tests of a package that uses them
 		case "internal/wal":
 			own = "raftwal"
 		case "testing/internal/sim":
@@ -138,8 +138,8 @@ func (l *lab) buildAlone(m mutant) (*build, error) {
 	return newBuild(l.root, filepath.Join(l.dir, m.name), map[string]string{m.file: mutated})
 }
 
-// checkPasses checks once that a stage passes without any mutant, because a test that always
-// fails proves nothing.
+// checkPasses checks that a stage passes without any mutant, because a test that always fails would seem to catch every
+// mutant. Each stage is checked only once.
 func (l *lab) checkPasses(ctx context.Context, s stage) error {
 	key := fmt.Sprint(s)
 	l.mu.Lock()

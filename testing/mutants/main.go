@@ -37,8 +37,8 @@ func main() {
 	}
 }
 
-// check runs the mutants that match the pattern which, against the tests that match the pattern tests. If tests is
-// empty, all tests run. check returns an error if a mutant survives.
+// check tests the mutants, and returns an error if one survives. The pattern which selects the mutants. The pattern
+// tests selects the tests; if it is empty, all tests run.
 func check(ctx context.Context, which, tests string, parallel int) error {
 	match, err := regexp.Compile(which)
 	if err != nil {
@@ -76,7 +76,7 @@ func check(ctx context.Context, which, tests string, parallel int) error {
 	return ctx.Err()
 }
 
-// testAll tests the mutants, some at a time, and prints a line for each.
+// testAll tests up to parallel mutants at a time, and prints one line for each mutant.
 func testAll(ctx context.Context, l *lab, all []mutant, parallel int) (survived, broken int) {
 	var mu sync.Mutex
 	var group sync.WaitGroup

@@ -14,7 +14,7 @@ var list string
 type mutant struct {
 	name  string
 	file  string // relative to the root of the repository
-	rules string // the numbered rules of docs/architecture.md that it breaks
+	rules string // the rules in docs/architecture.md that the mutant breaks
 	what  string
 	old   []string
 	new   []string

@@ -65,8 +65,8 @@ func TestNodeGroupCommit(t *testing.T) {
 	})
 }
 
-// Clients that propose again as soon as they have an answer end up sharing one disk write, although the
-// first client's entry was written alone because the disk was idle.
+// Several clients each propose a new command as soon as their previous one is answered. The very first entry gets a
+// disk write of its own, because the disk is idle. Even so, the clients end up sharing their disk writes.
 func TestNodeClientsShareBatches(t *testing.T) {
 	const latency, flush = time.Millisecond / 2, 10 * time.Millisecond
 	const clients, rounds = 8, 20

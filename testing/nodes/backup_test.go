@@ -33,9 +33,8 @@ func (a *acks) list() []string {
 	return slices.Clone(a.commands)
 }
 
-// A backup that any server makes while clients write contains every command that was
-// acknowledged before the call. Restoring it brings that state back, in the same cluster and
-// in a new one.
+// A backup contains every command that was acknowledged before the backup began, even if clients keep writing. Any
+// server can make the backup. Restoring it brings that state back, both in the same cluster and in a new one.
 func TestBackup(t *testing.T) {
 	var archive bytes.Buffer
 	var had []string

@@ -412,7 +412,7 @@ func TestClusterIDDisabledLetsARefusedMemberIn(t *testing.T) {
 	})
 }
 
-// Each server begins as a cluster of one, and the first adds the second.
+// Two servers each start as a single-server cluster. The first server then tries to add the second to its cluster.
 func TestServersThatBeganAloneMerge(t *testing.T) {
 	begin := map[string]func(*node){
 		"BootstrapCluster": func(n *node) { n.bootstrap(members(n)); n.start() },
@@ -475,8 +475,8 @@ func TestAskingOneselfToBeAddedFails(t *testing.T) {
 	})
 }
 
-// TimeoutNow carries no cluster ID, so a follower uses the sender's address to tell its own
-// leader from another cluster's server with the same server ID.
+// TimeoutNow carries no cluster ID, and a server of another cluster may have the same server ID as the leader. A
+// follower therefore tells the two apart by the sender's address.
 func TestNeighboursTimeoutNowIsIgnored(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

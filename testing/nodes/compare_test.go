@@ -159,7 +159,7 @@ func TestDivergedLeaderHandsOver(t *testing.T) {
 		if next.State() != raft.Leader || next.CurrentTerm() != term+1 {
 			t.Errorf("%v is in term %d, want one transfer after term %d", next, next.CurrentTerm(), term)
 		}
-		for range 3 { // the diverged server gives up the leadership even if an operator transfers it there
+		for range 3 { // even if an operator makes the diverged server the leader, it gives the leadership up
 			c.must(c.leader().LeadershipTransferToServer(lead.id, lead.addr))
 			if time.Sleep(15 * time.Second); lead.State() == raft.Leader {
 				t.Fatal("the diverged server goes on leading")

@@ -23,12 +23,12 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests machine crashes of a node whose log is in a Bolt file and whose snapshots
-// are files. Whenever the machine crashes, NewRaft accepts every combination of surviving log
-// and snapshots, and no acknowledged write is missing.
+// This file tests machine crashes of a node that keeps its log in a Bolt file and its snapshots in files. A crash may
+// happen at any moment. NewRaft must accept whatever log and snapshots survive, and no acknowledged write may be
+// missing.
 
-// watched is a node that records the states a crash could leave behind. It records them at
-// each write to its log, and before each file operation on its snapshots.
+// watched is a node that records the disk states that a crash could leave behind. It records them at each write to the
+// log, and before each file operation of the snapshot store.
 type watched struct {
 	*raft.Raft
 	t    *testing.T
@@ -161,7 +161,7 @@ func (j *diskJournal) onDisk() storedJournal {
 	return j.storedJournal
 }
 
-// reopen loads the stored commands into a new journal, as a start of the server does.
+// reopen simulates a server start: it loads the stored commands into a new journal.
 func (j *diskJournal) reopen(fsm *journal) raft.FSM {
 	j.journal = fsm
 	fsm.commands, fsm.last = slices.Clone(j.storedJournal.commands), j.index
@@ -273,7 +273,7 @@ func (w *watched) applied(leader *raft.Raft) {
 	w.owe(func(o *owed) { o.acked, o.term = [][]string{w.fsm.list()}, w.CurrentTerm() })
 }
 
-// await waits for a condition, in a bubble.
+// await waits until a condition holds. It must be called inside a synctest bubble.
 func await(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for range int(patience / time.Millisecond) {
@@ -293,7 +293,7 @@ func mustDo(t *testing.T, f raft.Future) {
 	}
 }
 
-// end stops the node, and starts a new node on each disk state that was recorded for a crash. It returns the first error.
+// end stops the node. It then starts a new node on each recorded post-crash disk state, and returns the first error.
 func (w *watched) end(config raft.Configuration) error {
 	w.t.Helper()
 	mustDo(w.t, w.Shutdown())
@@ -344,7 +344,7 @@ func (w *watched) reopen(c nodeCrash, config raft.Configuration) error {
 		return errors.Join(fmt.Errorf("the stable store has term %d, but the node was in term %d", term, c.term), err)
 	}
 	conf := *w.conf
-	conf.LocalID = "reader" // as a non-member the node appends nothing before the check
+	conf.LocalID = "reader" // this ID is not a member, so the node appends no entry before the check
 	state := newJournal(conf.LocalID)
 	var fsm raft.FSM = state
 	if w.disk != nil {
@@ -364,8 +364,8 @@ func (w *watched) reopen(c nodeCrash, config raft.Configuration) error {
 	return errors.Join(err, r.Shutdown().Error())
 }
 
-// withLog returns restored, the commands that the FSM has after a start, followed by the commands that the
-// FSM has yet to get from the log.
+// withLog returns all commands that a restarted node has: first those already in its FSM (restored), and then those in
+// the log that the FSM has not applied yet.
 func withLog(restored []string, log raft.LogStore, applied string, last uint64) ([]string, error) {
 	base, err := strconv.ParseUint(applied, 10, 64)
 	if err != nil {
@@ -400,9 +400,9 @@ func (o owed) check(r *raft.Raft, commands func() ([]string, error)) error {
 	return fmt.Errorf("the node has %q, but %q was acknowledged", got, o.acked)
 }
 
-// crashAlone records the disk states that a crash could leave while a single server is bootstrapped, takes
-// snapshots, compacts its log, restores a backup and restarts. It then starts a node on each state, and
-// returns the first error.
+// crashAlone bootstraps a single server, which then takes snapshots, compacts its log, restores a backup and restarts.
+// Throughout, crashAlone records the disk states that a crash could leave. It then starts a node on each of these
+// states, and returns the first error.
 func crashAlone(t *testing.T, onDisk bool, left func(op, path string) bool) (err error) {
 	race.Synctest(t, func(t *testing.T) {
 		w := newWatched(t, rafttest.NewNetwork(1), "x", left)

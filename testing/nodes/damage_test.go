@@ -196,8 +196,8 @@ func filesIn(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// damageFile deletes, truncates, empties, replaces or corrupts a file, choosing at random. To replace the
-// file, it copies the file of the same name from one of the directories listed in the argument others.
+// damageFile deletes, truncates, empties, replaces or corrupts a file, choosing at random. A replacement is the file of
+// the same name from another directory. The map others lists those directories.
 func damageFile(dir, name string, others map[string]string, rng *rand.Rand) (what string, err error) {
 	path := filepath.Join(dir, name)
 	b, err := os.ReadFile(path)
@@ -250,7 +250,7 @@ func withoutSums(t *testing.T, path string) {
 	}
 }
 
-// A damaged file may keep its server from running, but must never lose an acknowledged write.
+// A damaged file may keep its server from running, but must never cause the loss of an acknowledged write.
 func TestDamagedFiles(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -298,8 +298,8 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-// resume starts the servers, of which the first has a damaged file, and returns the outcome in
-// a few words. It returns an error if data was lost silently.
+// resume restarts the servers after a file of the first server was damaged. It returns a short description of the
+// outcome, or an error if data was lost silently.
 func resume(t *testing.T, open func(string) (fileStore, error), dir string, n int) (result string, err error) {
 	var want []string
 	for _, name := range []string{"a", "b"} {

@@ -80,8 +80,8 @@ func (d *disk) DeleteRange(lo, hi uint64) error {
 	return d.InmemCommitTrackingStore.DeleteRange(lo, hi)
 }
 
-// SetAll writes values such as the term and the vote. It adds no delay of its own: the delay of the next write of entries
-// stands for both writes.
+// SetAll writes values such as the term and the vote. It simulates no delay, as if the values were flushed together
+// with the next write of entries.
 func (d *disk) SetAll(values []raft.StableValue) error {
 	d.gate.Pass(nil)
 	if err := d.stable.Load(); err != nil {

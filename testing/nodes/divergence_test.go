@@ -91,9 +91,8 @@ type bank struct {
 	accounts     map[*node]*account
 }
 
-// For each planted fault, every server reports the divergence after the first automatic comparison of the
-// FSM states. A fault that models a bug in the binary is present on all servers, but is triggered on only
-// one.
+// For each planted fault, every server reports the divergence after the first automatic comparison of the FSM states.
+// Some faults model a bug in the binary. All servers have such a bug, but only one server triggers it.
 func TestPlantedFaultsAreFound(t *testing.T) {
 	const interval = 5 * time.Minute
 	for _, tt := range []struct {

@@ -42,8 +42,8 @@ func TestNodeElection(t *testing.T) {
 	})
 }
 
-// A leader that loses contact with a majority steps down within its lease plus one check
-// interval, and then reports no leader.
+// A leader that loses contact with a majority steps down, and then reports that there is no leader. It does so within
+// LeaderLeaseTimeout plus the interval at which it checks its lease.
 func TestNodeLease(t *testing.T) {
 	forBothVotes(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -65,8 +65,8 @@ func TestNodeLease(t *testing.T) {
 	})
 }
 
-// A server that returns from a partition does not disturb the others. With pre-vote its term
-// has not grown, and without pre-vote the others refuse it while the leader lives.
+// A server that returns from a partition does not disturb the others. With pre-vote, its term has not grown in the
+// meantime. Without pre-vote, the others refuse to vote for it as long as their leader is alive.
 func TestNodeReturnIsQuiet(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -149,8 +149,7 @@ func TestNodePartialPartition(t *testing.T) {
 	})
 }
 
-// A cluster in which only some servers use pre-vote, and whose terms therefore differ, always
-// elects a leader soon.
+// A cluster soon elects a leader even if only some of its servers use pre-vote, which makes their terms drift apart.
 func TestNodeMixedPreVote(t *testing.T) {
 	bubble(t, options{size: 5, prepare: func(n *node) {
 		n.conf.PreVoteDisabled = len(n.c.nodes)%2 == 0

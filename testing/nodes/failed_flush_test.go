@@ -47,7 +47,7 @@ func startOnDisk(t *testing.T, disk *crashtest.Disk, acked []string) *onDisk {
 	if got := s.fsm.list(); len(got) < len(acked) || !slices.Equal(got[:len(acked)], acked) {
 		t.Fatalf("the server has %q, but %q was acknowledged", got, acked)
 	}
-	s.acked = s.fsm.list() // a failed write may have been stored nevertheless
+	s.acked = s.fsm.list() // the FSM may also have commands whose writes reported an error
 	return s
 }
 

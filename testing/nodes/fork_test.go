@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests which state a server shows to clients, and which it discards, when the servers' logs
-// conflict, as after an uncommitted Restore (R39). It also tests damaged storage on a single server.
+// This file tests servers whose logs conflict, for example after an uncommitted Restore (R39). The tests check which
+// state a server shows to clients and which state it discards. The file also tests damaged storage on a single server.
 
 // soon returns a context that ends after ten seconds, which is ample for a call that can succeed.
 func soon(t *testing.T) context.Context {
@@ -66,8 +66,8 @@ func TestTentativeStateIsHidden(t *testing.T) {
 	}
 }
 
-// If a leader's heartbeats reach the followers but its entries do not, it stays the leader but cannot
-// commit a Restore. Clients must not see the restored state meanwhile.
+// A leader's heartbeats reach the followers, but its entries do not. It therefore stays the leader but cannot commit a
+// Restore. Clients must not see the restored state meanwhile.
 func TestLeaderHidesItsUncommittedRestore(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -134,8 +134,8 @@ func TestLastCopyIsKept(t *testing.T) {
 	})
 }
 
-// A clean shutdown preserves the commit index of the last write, although the LogStore
-// normally gets a commit index only with the next entry.
+// A clean shutdown stores the latest commit index. During normal operation, the LogStore would get that index only
+// together with the next entry.
 func TestLastCopyIsKeptAfterAShutdown(t *testing.T) {
 	bubble(t, options{config: func(c *raft.Config) { c.RestoreCommittedLogs = true }}, func(t *testing.T, c *cluster) {
 		keeper, _ := c.loseMajority()
@@ -182,8 +182,8 @@ func TestDisputeEnds(t *testing.T) {
 	})
 }
 
-// A server that an operator left out of a recovery can simply be added again, although it must
-// then discard committed entries.
+// A server that an operator left out of RecoverCluster can simply be added again, even though that server must then
+// discard committed entries.
 func TestServerLeftOutOfARecoveryIsAddedAgain(t *testing.T) {
 	for _, hasFSM := range []bool{false, true} {
 		bubble(t, options{}, func(t *testing.T, c *cluster) {
@@ -237,9 +237,10 @@ func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
 	})
 }
 
-// failRestore makes the leader restore a snapshot that is never committed, disconnects that leader, and returns it as
-// tentative. The result stranded is a follower whose FSM has refused the snapshot, and has no earlier snapshot to go back
-// to. The other followers, returned as intact, see nothing of the restore, and commit "b".
+// failRestore makes the leader restore a snapshot that is never committed, and then disconnects that leader. It returns
+// the servers by role. tentative is the disconnected leader. stranded is a follower whose FSM has refused the snapshot,
+// and that has no earlier snapshot to fall back on. intact lists the other followers, which see nothing of the restore
+// and commit "b".
 func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 	tentative, followers := c.split()
 	stranded, intact = followers[0], followers[1:]
@@ -264,9 +265,9 @@ func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 	return tentative, stranded, intact
 }
 
-// A server whose FSM has no usable state after a refused snapshot is the only one that can win an election. As the leader
-// it cannot make the snapshot that its only follower needs. The server therefore stops, because only a restart can rebuild
-// its FSM.
+// A server's FSM has refused a snapshot and is left without a usable state. That server is the only one that can win an
+// election. Once it leads, its only follower needs a snapshot, which the FSM cannot provide. The server therefore
+// stops, because only a restart can rebuild its FSM.
 func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		_, stranded, intact := c.failRestore()
@@ -282,9 +283,9 @@ func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	})
 }
 
-// A leader whose FSM has no usable state cannot send a snapshot. If its majority includes a follower that needs a
-// snapshot, the leader can never commit its first entry. It must therefore transfer its leadership without waiting for
-// that commit.
+// A leader whose FSM has no usable state cannot send a snapshot. Here the leader has no majority without a follower
+// that needs a snapshot, so it can never commit its first entry. It must therefore transfer its leadership without
+// waiting for that commit.
 func TestStrandedLeaderHandsOverBeforeItCommits(t *testing.T) {
 	bubble(t, options{size: 5, config: rarely}, func(t *testing.T, c *cluster) {
 		tentative, stranded, intact := c.failRestore()

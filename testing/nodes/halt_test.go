@@ -28,8 +28,8 @@ func (j haltingJournal) Apply(e *raft.Log) any {
 	return j.journal.Apply(e)
 }
 
-// haltingBatches is a BatchingFSM. While cause is set, it applies no entry of a batch that contains the
-// command "bad", and returns the results that the function shape builds.
+// haltingBatches is a BatchingFSM that fails every batch with the command "bad" while cause is set. It applies no entry
+// of such a batch, and calls shape to build the results.
 type haltingBatches struct {
 	haltingJournal
 	shape func(halt any, entries int) []any

@@ -152,8 +152,8 @@ func TestNodeVoterComesBackEmpty(t *testing.T) {
 	})
 }
 
-// The steps in docs/operations.md replace a dead voter without ever needing all other servers
-// at once. The leader restarts after each step.
+// The procedure in docs/operations.md replaces a dead voter. No step raises the quorum so far that every live server,
+// including the new one, must be up. The test restarts the leader after each step.
 func TestNodeReplacement(t *testing.T) {
 	for _, sameAddress := range []bool{false, true} {
 		t.Run(fmt.Sprintf("same address %t", sameAddress), func(t *testing.T) {

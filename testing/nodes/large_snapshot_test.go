@@ -192,7 +192,7 @@ func (f *largeFSM) Restore(rc io.ReadCloser) error {
 	return nil
 }
 
-// generated is a reader of reproducible bytes that differ at every position.
+// generated is a reader of reproducible bytes. The content varies with the offset, so that misplaced data is noticed.
 type generated struct {
 	size, at int64
 	block    []byte

@@ -64,8 +64,8 @@ func (f heldFSM) Apply(e *raft.Log) any {
 	return f.journal.Apply(e)
 }
 
-// Each membership change can pass as prevIndex the index that GetConfiguration returns after
-// the previous change, even if the FSM is busy. A hung FSM blocks no change.
+// Membership changes can be chained even if the FSM is busy: after one change, GetConfiguration returns an index that
+// is a valid prevIndex for the next. A hung FSM blocks no change.
 func TestNodeChainsChanges(t *testing.T) {
 	prepare := func(n *node) { n.user = func(j *journal) raft.FSM { return heldFSM{j} } }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
@@ -108,7 +108,7 @@ func TestNodeAddedVoterCounts(t *testing.T) {
 	})
 }
 
-// A change with prevIndex is made only if the latest configuration still has that index (A1).
+// A membership change with a prevIndex succeeds only if prevIndex is the index of the latest configuration.
 func TestNodePrevIndex(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -126,7 +126,7 @@ func TestNodePrevIndex(t *testing.T) {
 			t.Error("the server was added despite the outdated prevIndex")
 		}
 		c.must(lead.AddNonvoter("y", "y", x.Index(), 0))
-		c.must(lead.Barrier(0)) // the FSM may not have applied the change yet
+		c.must(lead.Barrier(0)) // GetConfiguration reports the change's index only once the FSM has applied the change
 		c.must(lead.AddNonvoter("z", "z", lead.GetConfiguration().Index(), 0))
 	})
 }
@@ -158,8 +158,8 @@ func TestNodeBadChanges(t *testing.T) {
 	})
 }
 
-// Membership changes are made one at a time (R8). The second waits for the first to be
-// committed, but no longer than its timeout, or a default if it has none.
+// Membership changes are made one at a time (R8). A second change waits for the first to be committed. The wait is
+// limited by the second call's timeout, or by a default if the call has no timeout.
 func TestNodeOneChangeAtATime(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -213,8 +213,7 @@ func TestNodeChangeWaitsForTerm(t *testing.T) {
 	})
 }
 
-// A leader that removes itself leads until that is committed, and then shuts down or
-// becomes a follower.
+// A leader that removes itself keeps leading until the removal is committed. It then shuts down or becomes a follower.
 func TestNodeLeaderRemovesItself(t *testing.T) {
 	for _, shutdown := range []bool{true, false} {
 		config := func(conf *raft.Config) { conf.ShutdownOnRemove = shutdown }
@@ -332,8 +331,8 @@ func TestNodeChangeFallsBack(t *testing.T) {
 	})
 }
 
-// A voter with a stale configuration votes for a candidate that it does not know, if the
-// candidate has the newer log.
+// A voter with a stale configuration votes for a candidate with a newer log, even if the candidate is not in that
+// configuration.
 func TestNodeVoterWithStaleConfiguration(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

@@ -41,8 +41,8 @@ func (n *node) knows(servers ...*node) bool {
 	return known == len(servers)
 }
 
-// Once there is a leader, it finds servers that came back at new addresses within two election
-// timeouts. It writes the new addresses to the configuration without an operator.
+// Servers come back at new addresses. Once there is a leader, it finds them within two election timeouts, and writes
+// their new addresses to the configuration. No operator is needed.
 func TestNodeMoves(t *testing.T) {
 	for _, tt := range []struct {
 		name string
@@ -226,8 +226,8 @@ func TestMovesOverTCP(t *testing.T) {
 		}
 	}
 	write()
-	// A server that changes its address while its log has only the bootstrap entry is not recognized (R33). So
-	// wait until every server has a later entry.
+	// Wait until every server has an entry after the bootstrap entry. A server with only the bootstrap entry would not
+	// be recognized at a new address (R33).
 	for _, s := range servers {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -235,7 +235,7 @@ func TestMovesOverTCP(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for i, s := range servers { // moves each pair of servers once, and therefore also the leader
+	for i, s := range servers { // moves two servers at a time; trying every pair ensures that the leader moves too
 		next := servers[(i+1)%3]
 		stop(s)
 		stop(next)
@@ -257,7 +257,7 @@ func areKnown(servers []*tcpServer) bool {
 	for _, s := range servers {
 		known := s.GetConfiguration().Configuration().Servers
 		if status := s.Status(); status.DurableIndex < status.LastIndex {
-			return false // a restart could lose the configuration, and with it the only address that still works
+			return false // the configuration may not be on disk yet; a restart could then lose the only address that still works
 		}
 		for _, o := range servers {
 			if !slices.Contains(known, raft.Server{ID: o.conf.LocalID, Address: o.trans.LocalAddr()}) {

@@ -157,8 +157,8 @@ func TestNodeSlowDisks(t *testing.T) {
 	}
 }
 
-// A leader with AvoidLeadership transfers its leadership once if a voter without that setting is available,
-// and otherwise stays the leader.
+// A leader with AvoidLeadership stays the leader unless a voter without that setting is available. If one is, the
+// leadership is transferred exactly once.
 func TestNodeAvoidLeadership(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -199,7 +199,7 @@ func TestNodeAvoidLeadership(t *testing.T) {
 				if clients.pause > 200*time.Millisecond {
 					t.Errorf("no write for %v", clients.pause)
 				}
-				lead.stop() // if a server was down, it is started below, so that a majority is still running
+				lead.stop() // the lines below start the server that was down, if any, so that a majority remains
 				if tt.down != "" {
 					c.nodes[2].start()
 				}

@@ -163,8 +163,8 @@ func TestNodeCommandsAreCopies(t *testing.T) {
 	})
 }
 
-// sealing is a LogStore that writes a marker (the seal) into the Extensions of each entry whose Extensions
-// are empty, as a store that keeps checksums does.
+// sealing is a LogStore that modifies entries, as a store that keeps checksums does. If an entry's Extensions are
+// empty, the store writes a marker (the seal) into them.
 type sealing struct {
 	raft.LogStore
 	seal []byte
@@ -199,8 +199,8 @@ func TestNodeStoreWritesIntoEntries(t *testing.T) {
 	})
 }
 
-// A follower's acknowledgement does not count twice when requests to another member's address also reach
-// that follower (R26).
+// Requests for two different members reach the same follower. That follower's acknowledgement must count only once
+// (R26).
 func TestNodeAnswerCountsOnce(t *testing.T) {
 	bubble(t, options{size: 5}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -765,7 +765,7 @@ func TestLeaderWithBlockedLogger(t *testing.T) {
 		block := make(chan struct{})
 		old.conf.Logger.(blockingLogger).block.Store(&block)
 		go old.AddNonvoter("n9", "addr-n9", 0, 0) // makes the leader log a line
-		select {                                  // polling would hang: virtual time stops once a heartbeat waits for the old leader's lock
+		select {                                  // do not poll: once a heartbeat blocks on the old leader's lock, virtual time stops, and a sleep would hang
 		case <-others[0].LeaderCh():
 		case <-others[1].LeaderCh():
 		case <-time.After(patience):

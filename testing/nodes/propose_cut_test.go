@@ -78,9 +78,8 @@ func (c *cutConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Commands are forwarded over connections that break at random, while leaders change and
-// followers install snapshots. Each command is applied at most once, and never if its error
-// matches ErrNoEffect.
+// Commands are forwarded over connections that break at random, while leaders change and followers install snapshots.
+// Each command is applied at most once. A command whose error matches ErrNoEffect is never applied.
 func TestNodeProposeThroughCuts(t *testing.T) {
 	const commands, clients = 1000, 10
 	network, cuts := new(pipenet.Network[raft.ServerAddress]), map[string]int{}

@@ -120,9 +120,9 @@ func TestNodeProposeWaitsForALeader(t *testing.T) {
 	})
 }
 
-// Propose and ReadIndex work only on the leader if the transport cannot forward, or if the
-// leader does not announce forwarding, as with hashicorp/raft. On a follower they then fail
-// without effect, with ErrNotLeader.
+// Forwarding is unavailable if the transport cannot forward, or if the leader does not announce support for it, as with
+// hashicorp/raft. Propose and ReadIndex then work only on the leader. On a follower they fail with ErrNotLeader and
+// have no effect.
 func TestNodeProposeWithoutForwarding(t *testing.T) {
 	type plain struct{ raft.Transport }
 	for name, without := range map[string]func(*node) bool{
@@ -162,8 +162,8 @@ func TestNodeProposeWithoutForwarding(t *testing.T) {
 	}
 }
 
-// A non-member can ask any server for its identity, and can ask a follower to be added. The
-// follower forwards that request to the leader.
+// A non-member can ask any server who that server is. It can also send a request to join the cluster to a follower,
+// which forwards the request to the leader.
 func TestNodeAsksToBeAdded(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

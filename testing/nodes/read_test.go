@@ -122,13 +122,12 @@ func TestNodeOldAnswersConfirmNothing(t *testing.T) {
 	})
 }
 
-// A leader that was paused and replaced confirms no read when it resumes, although by its own
-// clock its lease still holds.
+// A leader is cut off and replaced. It must not confirm a read that began in the meantime, even though its lease had
+// not yet expired by its own clock.
 func TestNodePausedLeader(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old, followers := c.split()
-		// The leader is cut off in both directions, and the reads begin while its lease is
-		// still fresh.
+		// The leader is cut off in both directions, and the reads begin before its lease expires.
 		synctest.Wait()
 		c.isolate(old)
 		verify := old.VerifyLeader()

@@ -167,14 +167,14 @@ func TestNodeRestoreWithUnfinishedUpload(t *testing.T) {
 	}
 }
 
-// A new cluster that is restored from a backup reuses no log index of the lost cluster, because services
-// use indexes as versions. This holds however much the lost cluster wrote after the backup. It also holds
-// if Restore is not given the backup's metadata, and if the restore is repeated.
+// A new cluster that is restored from a backup reuses no log index of the lost cluster, because services use indexes as
+// versions. It does not matter how much the lost cluster wrote after the backup, whether Restore gets the backup's
+// metadata, or how often the restore is repeated.
 func TestNodeRestoreReusesNoIndex(t *testing.T) {
 	var highest uint64
 	for round := range 3 {
 		bubble(t, options{size: 1, config: rarely}, func(t *testing.T, c *cluster) {
-			time.Sleep(time.Duration(round) * time.Hour) // gives each round a different time, since every bubble starts at the same one
+			time.Sleep(time.Duration(round) * time.Hour) // every bubble starts at the same virtual time; this makes the rounds differ
 			lead := c.leader()
 			if highest > 0 {
 				state := encodeJournal("a")
@@ -258,7 +258,7 @@ func TestNodeRestoreDeposed(t *testing.T) {
 	})
 }
 
-// A leader whose FSM refuses a Restore steps down if it cannot roll back.
+// If the leader's FSM refuses a Restore and cannot be rolled back to its previous state, the leader steps down.
 func TestNodeRestoreFSMFails(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		lead := c.leader()

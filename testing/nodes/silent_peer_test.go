@@ -21,7 +21,7 @@ func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 		for start := time.Now(); time.Since(start) < time.Minute; {
 			c.must(lead.VerifyLeader())
 		}
-		rare := 2 * int(time.Minute/(lead.conf.LeaderLeaseTimeout/2)) // a heartbeat may start while the previous one is pending
+		rare := 2 * int(time.Minute/(lead.conf.LeaderLeaseTimeout/2)) // twice the nominal count, because two heartbeats may overlap
 		if n := len(failures()) - before; n == 0 || n > rare {
 			t.Errorf("%d heartbeats to a dead server in a minute, want up to %d", n, rare)
 		}

@@ -214,8 +214,8 @@ func TestNodeUnreadableEntries(t *testing.T) {
 	}
 }
 
-// A leader whose disk hangs steps down if its leadership transfer fails, although its
-// heartbeats are answered. Another server takes over, and the old leader does not return while
+// A leader whose disk hangs tries to transfer its leadership. If the transfer fails, the leader steps down, even though
+// the followers still answer its heartbeats. Another server takes over, and the old leader does not lead again while
 // its disk hangs.
 func TestNodeHungDisk(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {

@@ -174,7 +174,7 @@ func TestNodeTransferInterrupted(t *testing.T) {
 	})
 }
 
-// A transfer has failed if another server than the target is elected.
+// A leadership transfer fails if a server other than the target is elected.
 func TestNodeTransferToTheWrongOne(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old, followers := c.split()

@@ -30,7 +30,7 @@ func (n *node) restartAs(v uint64) {
 	n.start()
 }
 
-// wantOld checks that err refuses the server id because its version is too old, and that the call had no effect.
+// wantOld checks that err matches both ErrOldVersion and ErrNoEffect, and that it names the server id.
 func wantOld(t *testing.T, err error, id raft.ServerID) {
 	t.Helper()
 	if !errors.Is(err, raft.ErrOldVersion) || !errors.Is(err, raft.ErrNoEffect) || !strings.Contains(err.Error(), string(id)) {
@@ -99,8 +99,8 @@ func TestOldServerDoesNotJoin(t *testing.T) {
 	})
 }
 
-// The leader sends neither entries nor a snapshot to a member that returns empty and with too
-// old a version. The member would also refuse them.
+// A member comes back with an empty disk and a version that is too old. The leader sends it neither entries nor a
+// snapshot, and the member would refuse them anyway.
 func TestOldMemberGetsNothing(t *testing.T) {
 	for name, isCompacted := range map[string]bool{"entries": false, "snapshot": true} {
 		t.Run(name, func(t *testing.T) {
@@ -151,8 +151,9 @@ func TestOldMemberGetsNothing(t *testing.T) {
 	}
 }
 
-// An earlier release of this library ignores the version that RequireVersion has stored, and starts anyway. A member that
-// is downgraded to such a release gets no entries and cannot tell why, so the leader must report the reason.
+// An earlier release of this library ignores the version that RequireVersion has stored, and starts anyway. A member
+// that is downgraded to such a release gets no entries from the leader. The member itself does not know why, so the
+// leader must report the reason.
 func TestLeaderNamesMemberThatWentBack(t *testing.T) {
 	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -259,7 +260,7 @@ func TestBackupCarriesTheRequiredVersion(t *testing.T) {
 	})
 }
 
-// A call that adds a server with too old a version is refused, even if the call began before RequireVersion completed.
+// A server whose version is too old cannot be added, even by a call that began before RequireVersion completed.
 func TestOldServerDoesNotJoinByAnEarlierCall(t *testing.T) {
 	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
 		lead, old := c.leader(), c.add()
@@ -285,7 +286,7 @@ func TestOldServerDoesNotJoinByAnEarlierCall(t *testing.T) {
 		required := make(chan error, 1)
 		go func() { required <- lead.require(2) }()
 		synctest.Wait()
-		lead.AddVoter(lead.id, lead.addr, 0, 0) // both the next change and RequireVersion wait for this change
+		lead.AddVoter(lead.id, lead.addr, 0, 0) // a dummy change, which both RequireVersion and the next AddVoter must wait for
 		added := lead.AddVoter(old.id, old.addr, 0, 0)
 		if err := <-required; err != nil {
 			t.Fatal(err)

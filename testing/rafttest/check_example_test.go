@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// t stands for the parameter of the test function that the calls below belong in.
+// t stands in for the *testing.T of the test function in which a user would make the calls below.
 var t *testing.T
 
 func ExampleCheckLogStore() {

@@ -26,7 +26,7 @@ func savedOnClose[S any](t *testing.T, dir string, open func(dir string) (S, err
 	}, err
 }
 
-// The check Killed detects a store that writes its files only in Close.
+// The conformance check named Killed detects a store that writes its files only in Close.
 func TestCheckStoresFindWhatCloseWrites(t *testing.T) {
 	openWAL := func(dir string) (*raftwal.Store, error) { return raftwal.Open(dir) }
 	logs := func(dir string) (raft.LogStore, error) {

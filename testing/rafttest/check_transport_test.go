@@ -191,8 +191,8 @@ func futures(group int, change func([]raft.AppendFuture)) func(raft.AppendPipeli
 	}
 }
 
-// faultyTransports returns the conformance suite for the faulty transports that open makes. Each faulty transport
-// wraps an InmemTransport, and the callback note is called with that InmemTransport.
+// faultyTransports returns the conformance suite for a faulty transport. The function open creates each transport,
+// which wraps an InmemTransport. The callback note receives each of these InmemTransports.
 func faultyTransports(open func() faultyTransport, note func(*raft.InmemTransport)) suite {
 	return transportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
 		all, err := openInmem(n, timeout)

@@ -134,8 +134,8 @@ func (s slowLogs) StoreLogs(logs []*raft.Log) error {
 	return s.LogStore.StoreLogs(logs)
 }
 
-// A write that a crash interrupts does not return while the crash still uses the caller's
-// entries. A crash waits for a write that has already reached the underlying store.
+// Crash may still read the entries of a write that it interrupts, so that write must not return before Crash is done
+// with them. Conversely, Crash waits for a write that has already reached the underlying store.
 func TestDiskCrashWaits(t *testing.T) {
 	for _, hang := range []bool{true, false} {
 		race.Synctest(t, func(t *testing.T) {
@@ -586,7 +586,7 @@ func TestDiskCommitIndex(t *testing.T) {
 	seenAll(t, seen, "none", "part", "all")
 }
 
-// plainLogs and plainStable are stores without extensions.
+// plainLogs and plainStable are stores that implement no optional interface.
 type (
 	plainLogs   struct{ raft.LogStore }
 	plainStable struct{ raft.StableStore }
@@ -667,7 +667,7 @@ func TestDiskLyingDelete(t *testing.T) {
 		d.SetLying(true)
 		s := d.LogStore()
 		must(t, s.StoreLogs(entries(1, 9)))
-		must(t, s.DeleteRange(1, 2)) // also makes everything before durable
+		must(t, s.DeleteRange(1, 2)) // a compaction also makes all earlier writes durable
 		must(t, s.DeleteRange(6, 9))
 		must(t, s.StoreLogs([]*raft.Log{{Index: 6, Term: 2}}))
 		d.Crash()

@@ -212,8 +212,7 @@ func TestNetworkPartition(t *testing.T) {
 	}
 }
 
-// A call to a server that is down is refused at once, and a server that goes down fails its
-// own calls.
+// A call to a server that is down is refused at once. When a server goes down, the calls that it has made fail too.
 func TestNetworkDown(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *Network, a, b, _ *party) {
 		n.SetLatency(time.Millisecond, time.Millisecond)
@@ -283,7 +282,7 @@ func TestNetworkStall(t *testing.T) {
 		expectSeen(t, b)
 		expectSeen(t, a)
 
-		n.Stall("a") // the messages held for server b are now held for server a instead
+		n.Stall("a") // the held messages are between a and b, so they stay held when b resumes
 		n.Resume("b")
 		expectSeen(t, b)
 		n.Resume("a")

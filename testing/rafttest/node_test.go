@@ -157,8 +157,8 @@ func TestNodePause(t *testing.T) {
 	})
 }
 
-// AddNode starts a server that Node finds by its ID, and each waiting helper returns once its
-// condition holds.
+// After AddNode has started a server, Cluster.Node finds that server by its ID. Each of the Wait methods returns once
+// its condition holds.
 func TestWaits(t *testing.T) {
 	inBubble(t, MakeClusterOpts{Peers: 3}, func(t *testing.T, c *Cluster) {
 		index := acknowledge(c, "a", "b")
@@ -258,8 +258,8 @@ func TestMergeNetworks(t *testing.T) {
 	})
 }
 
-// The FSM wrapper that pauses a node has the same optional methods as the user's FSM, and
-// every method blocks while the gate is held.
+// A test pauses a node through a wrapper around its FSM. The wrapper has the same optional methods as the user's FSM,
+// and every method blocks while the wrapper's gate is shut.
 func TestHeldFSM(t *testing.T) {
 	for _, tt := range []struct {
 		fsm             raft.FSM

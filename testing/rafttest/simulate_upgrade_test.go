@@ -18,9 +18,8 @@ import (
 
 var upgradeSeeds = flag.Uint64("upgrades", 4, "how many clusters TestSimulateUpgrades simulates")
 
-// releasedFSM is a sumFSM of version 1 or 2. Version 2 adds commands that begin with "new",
-// and its snapshots begin with that word once it has applied such a command. Version 1 panics
-// on these commands and snapshots.
+// releasedFSM is a sumFSM of version 1 or 2. Version 2 adds commands that begin with "new". Once the FSM has applied
+// such a command, its snapshots also begin with "new". Version 1 panics on these commands and snapshots.
 type releasedFSM struct {
 	digestingSum
 	version int

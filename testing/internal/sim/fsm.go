@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// OwnEntry returns a deep copy of an entry, which an FSM may modify and retain, as on a server.
+// OwnEntry returns a deep copy of an entry. An FSM may modify and retain the copy, just as it may with the entries that
+// a real server passes to it.
 func OwnEntry(e *raft.Log) *raft.Log {
 	own := *e
 	own.Data, own.Extensions = bytes.Clone(e.Data), bytes.Clone(e.Extensions)
@@ -53,8 +54,8 @@ func SameResult(a, b any) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// SameSnapshots reports whether two FSMs produce byte-identical snapshots, and false if either snapshot fails.
-// It is the default of SameState.
+// SameSnapshots reports whether two FSMs produce byte-identical snapshots. It returns false if either snapshot fails.
+// Simulations use it when the option SameState is not set.
 func SameSnapshots(a, b raft.FSM) bool {
 	x, err := StateOf(a)
 	y, err2 := StateOf(b)

@@ -31,14 +31,14 @@ func Around(rng *rand.Rand, d time.Duration) time.Duration {
 	return time.Duration(rng.Int64N(int64(2*d) + 1))
 }
 
-// Selected reports whether value passes two filters: it must be in the list only, unless that list is nil, and it must
-// not be in the list without.
+// Selected reports whether value passes an allow list (only) and a deny list (without). A nil allow list allows every
+// value.
 func Selected[T comparable](value T, only, without []T) bool {
 	return (only == nil || slices.Contains(only, value)) && !slices.Contains(without, value)
 }
 
-// OperationID decodes the ID of a client operation from the Extensions of a log entry. It returns 0 for bytes
-// of another length.
+// OperationID decodes the ID of a client operation from the Extensions of a log entry. It returns 0 if extensions is
+// not exactly 8 bytes long.
 func OperationID(extensions []byte) uint64 {
 	if len(extensions) != 8 {
 		return 0

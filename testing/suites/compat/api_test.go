@@ -171,7 +171,7 @@ func (a *apiLister) structType(obj *types.TypeName, s *types.Struct) {
 			a.add("type %s struct, %s %s%s", obj.Name(), f.Name(), a.typ(f.Type()), tag(s.Tag(i)))
 		}
 	}
-	// Only a struct without hidden fields promises to stay comparable.
+	// Comparability counts as part of the API only if the struct has no unexported fields.
 	if !hidden && types.Comparable(obj.Type()) {
 		a.add("type %s struct, comparable", obj.Name())
 	}
@@ -194,7 +194,7 @@ func (a *apiLister) interfaceType(name string, i *types.Interface) {
 	a.add("type %s interface { %s }", name, strings.Join(methods, ", "))
 }
 
-// methods lists the exported methods that are in the method set named set, but not in the one named without.
+// methods lists the exported methods that the first method set has and the second one lacks.
 func (a *apiLister) methods(receiver string, set, without *types.MethodSet) {
 	for sel := range set.Methods() {
 		m := sel.Obj().(*types.Func)

@@ -114,7 +114,8 @@ func TestHashicorpWALIsInspected(t *testing.T) {
 			check(t, do(s), s.Close())
 		}
 	}
-	// threeMore returns a function that appends the entries 43 to 45 in a new last segment, and afterwards calls then.
+	// threeMore returns a function that appends the entries 43 to 45 in a new last segment. That function finally runs
+	// the callback then.
 	threeMore := func(then func(*testing.T, string)) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			inStore(func(s store) error {

@@ -17,7 +17,8 @@ func captureGlobal(t *testing.T) func() []string {
 	return captureArmon(t)
 }
 
-// The library and raft-boltdb must emit to the same metrics library: a service installs one sink.
+// This library and raft-boltdb must emit their metrics through the same go-metrics module, because a service installs
+// only one sink.
 func TestMetricsArriveInOneSink(t *testing.T) {
 	emitted := captureGlobal(t)
 	svc := newService(t, 1, stores["raft-boltdb"])
@@ -43,7 +44,7 @@ func TestMetricsOfACluster(t *testing.T) {
 		"raft.state.follower", "raft.state.candidate", "raft.state.leader", "raft.candidate.electSelf",
 		"raft.rpc.appendEntries", "raft.rpc.appendEntries.storeLogs", "raft.rpc.processHeartbeat", "raft.rpc.requestVote",
 		"raft.replication.appendEntries.rpc", "raft.replication.appendEntries.logs", "raft.replication.heartbeat",
-		"raft.thread.main.saturation", // gauges are not captured
+		"raft.thread.main.saturation", // the list has no gauges, because the test captures only counters and samples
 	} {
 		waitFor(t, want, func() bool {
 			return slices.ContainsFunc(emitted(), func(name string) bool { return name == want || strings.HasPrefix(name, want+";") })

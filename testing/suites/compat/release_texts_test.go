@@ -16,8 +16,8 @@ import (
 // never appear in a service.
 var notLibrary = []string{"bench", "examples", "fuzzy", "testing", "tools"}
 
-// loggedTexts lists the texts of log lines and the names of metrics that are in the source of the library: alerts and
-// dashboards look for them.
+// loggedTexts lists the log messages and metric names in the library's source. They must stay stable, because alerts
+// and dashboards depend on them.
 func loggedTexts(t *testing.T, root string) (lines []string) {
 	t.Helper()
 	must(t, filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
@@ -51,7 +51,7 @@ func loggedTexts(t *testing.T, root string) (lines []string) {
 	return slices.Compact(lines)
 }
 
-// metricPrefixes has the functions that complete the name of a metric, each with the prefix that it adds.
+// metricPrefixes maps each helper function that builds a metric name to the prefix that the function adds.
 var metricPrefixes = map[string]string{"name": "raft.boltdb.", "metric": "raft.replication."}
 
 // textsOf returns the texts that a call logs, or the metric that it names. A log text is the argument right after

@@ -50,9 +50,9 @@ func (c *cluster) failBesideMajority(victim, other *server) {
 	c.restart(victim)
 }
 
-// failWithinMajority breaks the disk of victim while only victim and partner run, so that every commit depends on
-// that disk. It then stops partner and runs only victim and the third server, absent. If victim has lost an
-// acknowledged entry, the check notices, because no running server has another copy.
+// failWithinMajority breaks victim's disk while the third server, absent, is down. Every commit then depends on that
+// disk. Next it stops partner and starts absent. Victim now has the only available copy of the new entries, so the
+// check notices if victim has lost an acknowledged one.
 func (c *cluster) failWithinMajority(victim, partner, absent *server) {
 	c.cutPower(absent)
 	c.await("a write to two servers", func() error { return c.write(partner) })
@@ -78,7 +78,7 @@ type cluster struct {
 
 	proposed     uint64   // the number of the last command
 	acknowledged []uint64 // the commands that must never be lost
-	applied      []uint64 // the applied commands as last read; every later read must begin with them
+	applied      []uint64 // the applied commands at the last check; later checks must find them as a prefix
 }
 
 // A server is a machine that runs a node.

@@ -27,7 +27,7 @@ func newHistory(rng *rand.Rand) *history {
 func (h *history) act(p *process) error {
 	k := h.rng.IntN(10)
 	switch {
-	case h.low != h.high || k < 2: // A node whose log can't be written may still vote.
+	case h.low != h.high || k < 2: // a node may still vote after a write to its log has failed
 		return h.vote(p)
 	case k == 2 && h.high > h.first:
 		return h.deleteFront(p)

@@ -23,8 +23,8 @@ type machine struct {
 
 const diskSize = 320 << 20 // xfs needs at least 300 MiB
 
-// fileSystems has the command that creates each type of file system in a file. ext4 turns
-// read-only after an error, as distributions configure it, and works again after a new mount.
+// fileSystems maps each file system type to the command that formats a file with it. ext4 is set to turn read-only
+// after an error, as in common distributions. It accepts writes again after a remount.
 var fileSystems = map[string][]string{
 	"ext4": {"mkfs.ext4", "-q", "-e", "remount-ro", "-E", "lazy_itable_init=0"},
 	"xfs":  {"mkfs.xfs", "-q"},
@@ -94,8 +94,9 @@ func (m *machine) reboot() {
 	must(m.t, err)
 }
 
-// fsck repairs ext4, as a machine does when it boots, and returns the report. The superblock spans two sectors, so a
-// power cut can tear it, and the kernel then refuses its checksum.
+// fsck repairs an ext4 file system, as a booting machine does, and returns the output of e2fsck. A repair can be needed
+// because the superblock spans two sectors. If a power cut leaves only one of them written, the checksum is wrong and
+// the kernel refuses to mount the file system.
 func (m *machine) fsck() []byte {
 	loop, err := attach(m.device)
 	must(m.t, err)
@@ -120,7 +121,8 @@ func (m *machine) kill() {
 	}
 }
 
-// canWrite reports whether the file system still accepts writes: after some errors it must be mounted anew first.
+// canWrite reports whether the file system still accepts writes. After some errors it refuses them until it is
+// remounted.
 func (m *machine) canWrite() bool {
 	return command("dd", "if=/dev/zero", "of="+filepath.Join(m.dir, "probe"), "bs=4096", "count=1", "conv=fsync") == nil
 }

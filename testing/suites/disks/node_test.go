@@ -76,7 +76,8 @@ func (s *Server) Applied(_ none, numbers *[]uint64) error {
 	return errors.Join(err, s.node.Err())
 }
 
-// unixStream connects nodes by Unix sockets: unlike a port, an address stays free while its node is down.
+// unixStream connects nodes through Unix sockets. With TCP, another program could take a node's port while the node is
+// down.
 type unixStream struct{ net.Listener }
 
 func (unixStream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {

@@ -15,7 +15,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// Rack serves disks by FUSE, in a process of its own. The tests call it, and each Disk, by net/rpc.
+// Rack serves the simulated disks through FUSE, in a process of its own. The tests call the methods of Rack and of each
+// Disk through net/rpc.
 type Rack struct {
 	calls *rpc.Server
 

@@ -34,7 +34,7 @@ var stores = map[string]func(dir string) (store, error){
 	},
 }
 
-// Server is a store, and optionally a node on it, in a process of its own, which others call by net/rpc.
+// Server runs a store in a process of its own, and optionally a node on that store. The tests call it through net/rpc.
 type Server struct {
 	store  store
 	node   *raft.Raft // nil until Start
@@ -133,7 +133,7 @@ func (s *Server) Close(none, *none) error {
 	return s.store.Close()
 }
 
-// serve answers calls over the standard input and output until they end.
+// serve answers RPC calls on standard input and output until the input is closed.
 func serve() {
 	if err := child.ServeRPC(&Server{}); err != nil {
 		panic(err)
@@ -157,5 +157,6 @@ func (p *process) call(method string, arg, reply any) error {
 	return p.supervisor.Call(method, arg, reply, time.Minute)
 }
 
-// kill ends the process at once. A process that has crashed before is not an error, since its disk may have failed.
+// kill ends the process at once. It ignores the error if the process has already crashed, because a failing disk may
+// cause such a crash.
 func (p *process) kill() { _ = p.supervisor.Kill() }

@@ -81,7 +81,7 @@ func (m *machine) use(kind string, h *history, sum *tally) {
 			err = h.act(p)
 		}
 		if err != nil {
-			_ = h.act(p) // a node may also make another call after a failure
+			_ = h.act(p) // makes one more call after the failure, as a real node might
 		}
 	}
 	if err == nil {

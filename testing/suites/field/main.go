@@ -33,8 +33,9 @@ func main() {
 	}
 }
 
-// compareAll prints the table of results, one row as each module finishes. The returned error contains the output
-// of every test whose result differs between the two libraries, and the reason why any module could not be tested.
+// compareAll prints the table of results, adding a row as each module finishes. The returned error contains the output
+// of every test whose result differs between the two libraries. If a module could not be tested, the error also says
+// why.
 func compareAll(ctx context.Context, moduleName, testName string) error {
 	match, err := regexp.Compile(moduleName)
 	if err != nil {

@@ -136,10 +136,10 @@ type dump struct {
 	entries  []control.Entry
 }
 
-// checkLogs checks that two logs have the same entry at every index that both contain. All entries are committed
-// by the time of this check. If either node's snapshot covers an index, a difference there is no error, and is
-// only counted in dead. Such differences occur because hashicorp/raft keeps its old entries when it installs a
-// snapshot, even entries that were never committed.
+// checkLogs checks that two logs have the same entry at every index that both contain. All entries are committed by the
+// time of this check. A difference at an index that either node's snapshot covers is not an error. The result dead
+// counts such differences. They occur because hashicorp/raft keeps its old entries when it installs a snapshot, even
+// entries that were never committed.
 func checkLogs(a, b dump) (dead int, err error) {
 	var wrong suite.Findings
 	at := map[uint64]control.Entry{}

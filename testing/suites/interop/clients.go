@@ -123,8 +123,8 @@ func (w *writers) newMark() mark {
 	return mark{writeID{w.extra, w.extraSeq}, command(w.rng, w.extra, w.extraSeq, 1)}
 }
 
-// restore makes p restore a snapshot of its own state plus the command m, and records the restore as a write of m.
-// p first cuts itself off from the servers in cutFrom.
+// restore makes p restore a snapshot that holds p's own state plus the command m. The history records the restore as a
+// write of m. Before the restore, p disconnects itself from the servers in cutFrom.
 func (w *writers) restore(p *process, m mark, cutFrom []*process) control.Result {
 	return w.send(p, control.Restore, url.Values{"cut": addresses(cutFrom)}, m.client, m.seq, m.cmd)
 }
@@ -182,9 +182,9 @@ func (w *writers) verify(ctx context.Context) {
 	}
 }
 
-// noteVerified counts a successful VerifyLeader. A success in an outdated term fails the run if the server runs
-// this library. For hashicorp/raft it is only counted, because that library is known to accept the answer to an
-// earlier heartbeat as a confirmation.
+// noteVerified counts a successful VerifyLeader. The call should not have succeeded if the server's term was outdated.
+// With this library, such a success fails the run. With hashicorp/raft it is only counted, because that library is
+// known to accept the answer to an earlier heartbeat as a confirmation.
 func (c *cluster) noteVerified(p *process, lib library, term, acked uint64) {
 	stale := term < acked
 	c.mu.Lock()

@@ -107,8 +107,8 @@ func (c *cluster) setMembers(members []*process) {
 	c.procs = members
 }
 
-// add creates a server with the same flags and library as the server like. The new server is in no Raft
-// configuration yet, but clients, waits and checks now include it.
+// add creates a server, and copies its flags and library from the argument like. The new server is not in any Raft
+// configuration yet, but the clients, the wait functions and the checks now include it.
 func (c *cluster) add(ctx context.Context, like *process) (*process, error) {
 	p, err := c.layOut(like.library())
 	if err != nil {
@@ -211,7 +211,8 @@ func (c *cluster) learn(p *process, now seen) {
 	}
 }
 
-// noteInstall adds n snapshots that p has installed to the statistics, keyed by the libraries of p's leader and of p.
+// noteInstall records in the statistics that p has installed n snapshots. The count is kept per pair of libraries: the
+// leader's and p's.
 func (c *cluster) noteInstall(p *process, now seen, n int) {
 	from := "unknown"
 	for _, q := range c.procs {

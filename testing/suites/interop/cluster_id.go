@@ -16,7 +16,7 @@ const (
 	idWithoutOne   = "one ID with a member dead throughout"
 )
 
-// idJobs returns the clusters to run so that every coverage table entry from idCells is tested.
+// idJobs returns the test jobs, one per cluster, that together cover all entries of idCells.
 func idJobs(earlier []string) []job {
 	var all []job
 	for _, name := range earlier {
@@ -124,8 +124,8 @@ func (s *session) identified(id *string) step {
 	}}
 }
 
-// shown returns a step that runs all checks. If they pass, the step records in the coverage table that the
-// scenario has passed for an upgrade from the library that the cluster started with.
+// shown returns a step that runs all checks. If they pass, the step marks the scenario as passed in the coverage table.
+// The table entry is the one for an upgrade from the cluster's initial library.
 func (s *session) shown(scenario string) step {
 	return step{scenario, func(ctx context.Context) error {
 		if err := s.checkpoint(ctx); err != nil {

@@ -84,13 +84,13 @@ func (c *coverage) entry(want []cell, x cell) string {
 	}
 }
 
-// short returns a library's name without its prefix.
+// short strips peerPrefix or releasePrefix from a library's name.
 func short(name string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(name, peerPrefix), releasePrefix)
 }
 
-// writeColumns writes lines as columns, the first aligned to the left and the
-// others to the right. A line is written in one piece.
+// writeColumns prints a table. The first column is left-aligned, and the others are right-aligned. Each line is printed
+// with a single Write call.
 func writeColumns(out io.Writer, lines [][]string) {
 	widths := make([]int, len(lines[0]))
 	for _, line := range lines {

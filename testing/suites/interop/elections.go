@@ -97,9 +97,9 @@ func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error)
 	return next, n.whole(ctx)
 }
 
-// elect forces p's election in a cluster of three: p, voter and the leader lead. It suspends voter until voter's
-// log is behind, then kills the leader and resumes voter. With its outdated log voter cannot win, so only p can,
-// and p needs voter's vote. elect reports whether p was elected.
+// elect forces the election of p in a cluster of three servers: p, voter and the current leader, lead. It suspends
+// voter until that server's log is behind. It then kills the leader and resumes voter. Now only p can win, and p needs
+// the vote of voter. elect reports whether p was elected.
 func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, error) {
 	if err := voter.Signal(syscall.SIGSTOP); err != nil {
 		return false, err

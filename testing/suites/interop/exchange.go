@@ -67,9 +67,9 @@ func (n *nemesis) takeOver(ctx context.Context, p *process, lib library) error {
 	return n.replace(ctx, p, usual, n.stop)
 }
 
-// recoverAll waits until all servers have converged, kills them, rewrites their configuration with RecoverCluster,
-// and starts them again. RecoverCluster comes from the library lib for p, and from the server's own library for
-// every other server.
+// recoverAll waits until all servers have converged, kills them, rewrites their configuration with RecoverCluster, and
+// starts them again. For p it uses the RecoverCluster of the library lib. Every other server is recovered with its own
+// library.
 func (n *nemesis) recoverAll(ctx context.Context, p *process, lib library) error {
 	n.writers.pause()
 	defer n.writers.resume()

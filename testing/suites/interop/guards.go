@@ -22,7 +22,7 @@ const (
 	comparableFlag = "-comparable"
 )
 
-// guardJobs returns the clusters to run so that every coverage table entry from guardCells is tested.
+// guardJobs returns the test jobs, one per cluster, that together cover all entries of guardCells.
 func guardJobs(others []string) []job {
 	var all []job
 	for _, name := range others {

@@ -1,6 +1,6 @@
-// Package suite has code that several suites share. A [Program] holds the cases of the suite safety or seams, built with
-// either Raft library, and runs each case in a process of its own, so that a library may hang or panic. [Findings]
-// collects the errors of a check.
+// Package suite has code that several test suites share. A [Program] is the executable of the "safety" or the "seams"
+// suite, built with this library or with hashicorp/raft. It runs each test case in a separate process, so that a hang
+// or a panic affects no other case. [Findings] collects the errors of a check.
 package suite
 
 import (
