@@ -15,7 +15,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// tapedStore is a LogStore and StableStore that records its writes, and can fail all writes from a chosen one on.
+// tapedStore is a LogStore and StableStore that records its writes. A test can make it fail every write after a given
+// number of successful writes.
 type tapedStore struct {
 	InmemStore
 	monotonic bool
@@ -363,8 +364,9 @@ func TestWriter(t *testing.T) {
 	}
 }
 
-// A batch holds at most 4 MiB, but at least one entry. Term and vote go into the first batch, and each reply waits only
-// for the batch with its last entry.
+// A batch holds at most 4 MiB, but always at least one entry. If the pending writes are split into several batches,
+// the term and vote go into the first batch. A reply waits only for the batch that holds the last entry it
+// acknowledges.
 func TestWriterSplits(t *testing.T) {
 	sized := func(first, n uint64, size int) (entries []*Log) {
 		for i := range n {
@@ -416,9 +418,9 @@ func TestWriterTruncatesWhatWasSplitOff(t *testing.T) {
 	}
 }
 
-// A voter stores how long it may promise not to vote during a leader's lease, and relies on that duration after a restart
-// (R20). The duration is queued for writing only once, so it must reach the disk even if the batch is split or the log
-// store fails.
+// A voter promises not to vote during a leader's lease. It stores the longest duration of such a promise, and relies
+// on the stored value after a restart (R20). The duration is queued for writing only once, so the writer must not
+// lose it when a batch is split or the log store fails.
 func TestWriterKeepsPromiseLength(t *testing.T) {
 	large := func(index uint64) *Log { return &Log{Index: index, Term: 1, Data: make([]byte, maxBatchBytes-1000)} }
 	b := &batch{stableWrites: stableWrites{longest: time.Second, hard: &hardState{term: 1}}, entries: []*Log{large(1), large(2)}}
@@ -598,8 +600,8 @@ func TestWriterFail(t *testing.T) {
 	}
 }
 
-// To test a failed store, the writer first truncates the entries that are not durable, then stores a test entry and
-// deletes it again.
+// To find out whether a failed store works again, the writer first truncates the entries that are not durable. It
+// then stores a test entry and deletes that entry again.
 func TestWriterProbe(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1 3@1", false)
 	r.log.durable = 1
@@ -628,7 +630,7 @@ func TestWriterCompactsInChunks(t *testing.T) {
 			{3 * time.Millisecond, "delete 65..192", true},   // The last delete was fast, so the chunk size has doubled.
 			{20 * time.Millisecond, "delete 193..320", true}, // The last delete was neither fast nor slow, so the size stays.
 			{10 * time.Millisecond, "delete 321..384", true}, // The last delete was slow, so the size has halved.
-			{0, "delete 385..512", true},                     // The size cannot fall below 64, so the writer tries a larger chunk.
+			{0, "delete 385..512", true},                     // The last delete was slow at the minimum size of 64, so the writer tries a larger chunk.
 			{0, "delete 513..768", true},
 			{0, "delete 769..900", false}, // Compaction stops at the target.
 			{0, "", false},
@@ -806,8 +808,8 @@ func TestWriterCompactionFails(t *testing.T) {
 	}
 }
 
-// If a pending compaction has a target above a snapshot, resetting the log to that snapshot lowers the target. Otherwise
-// the compaction could delete entries of the new log.
+// Resetting the log to a snapshot lowers the target of a pending compaction, if that target is above the snapshot's
+// index. Otherwise the compaction could delete entries that are appended after the reset.
 func TestWriterResetMovesTheCompaction(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1 3@1 4@1 5@1 6@1", false)
 	r.w.raiseCompact(5)
@@ -1048,7 +1050,7 @@ func TestWriterLeavesAnEmptyStoreAlone(t *testing.T) {
 	}
 }
 
-// String describes a batch for the traces of scripts.
+// String describes a batch for the traces that scripted tests record.
 func (b *batch) String() string {
 	var parts []string
 	if b.hard != nil {

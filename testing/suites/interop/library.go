@@ -9,15 +9,15 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
 
-// library is one Raft implementation, with the node program built from it. It is this library, an earlier release
-// of this library, or hashicorp/raft.
+// library is a Raft implementation and the node program that is built from it. The implementation is this
+// repository's current code, an earlier release of that code, or hashicorp/raft.
 type library struct {
 	name   string
 	binary string
 }
 
-// These constants form the names of libraries. This repository's code is named "ours". The name of a
-// hashicorp/raft release begins with peerPrefix, and that of an earlier release of this library with
+// These constants are used in the names of libraries. This repository's current code is named "ours". The name of a
+// hashicorp/raft release begins with peerPrefix. The name of an earlier release of this library begins with
 // releasePrefix.
 const (
 	ours       = "ours"
@@ -27,8 +27,8 @@ const (
 // peer reports whether the library is a release of hashicorp/raft.
 func (l library) peer() bool { return strings.HasPrefix(l.name, peerPrefix) }
 
-// build builds the node program with each named library, into dir. If race is true, the nodes that use this
-// repository's current code get the race detector.
+// build compiles the node program once for each named library, and writes the binaries to dir. If race is true, the
+// nodes that use this repository's current code are built with the race detector.
 func build(ctx context.Context, peers, dir string, names []string, race bool) (map[string]library, error) {
 	libs := map[string]library{}
 	for _, name := range names {

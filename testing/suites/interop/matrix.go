@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// The matrix runs every scenario between this library and every release of hashicorp/raft, on a handful of
-// clusters. Each scenario runs twice, with the roles of the two libraries swapped. The passed scenarios are
-// recorded in a coverage table, in which no cell may stay empty.
+// The matrix is a set of test clusters that together run every scenario between this library and each tested release
+// of hashicorp/raft. Each scenario runs twice, with the roles of the two libraries swapped. A coverage table records
+// the scenarios that pass. The run fails if a required cell of that table stays empty.
 
 // releases are the versions of hashicorp/raft that the matrix mixes with this library.
 var releases = []string{peerPrefix + "1.8.0", peerPrefix + "1.7.3", peerPrefix + "1.6.0"}
@@ -22,17 +22,17 @@ var releases = []string{peerPrefix + "1.8.0", peerPrefix + "1.7.3", peerPrefix +
 // request.
 const noPreVotes = peerPrefix + "1.6.0"
 
-// These names select the two libraries with a gRPC transport. They cannot be mixed with those
-// that use TCP.
+// These are the names of this library and of hashicorp/raft when they are built with a gRPC transport. A cluster
+// cannot mix gRPC nodes with nodes that use the TCP transport.
 const (
 	oursGRPC = ours + "-grpc"
 	peerGRPC = peerPrefix + "grpc"
 )
 
-// jobTimeout bounds one cluster of the matrix.
+// jobTimeout is the time limit for running one test cluster.
 const jobTimeout = 8 * time.Minute
 
-// job is one cluster of the matrix. Its function tune adjusts the matrix's options for that
+// job describes one test cluster. Its tune function adjusts the options, which all clusters start from, for this
 // cluster.
 type job struct {
 	name string
@@ -70,10 +70,10 @@ func jobs(releases []string, short bool) []job {
 	return append(all, job{"tour of all", slices.Concat([]string{ours, ours}, releases), whole})
 }
 
-// cautious returns the hashicorp/raft releases in a cluster that must run with pre-vote disabled, because the
-// cluster also has a release without pre-vote. That old release never grants a pre-vote, so they could not be
-// elected when they need its vote. The documentation gives operators the same advice. This library does not need
-// the setting.
+// cautious returns the libraries in mix that must run with pre-vote disabled. This matters only if mix includes the
+// old release noPreVotes, which never grants a pre-vote. A server of a newer hashicorp/raft release could then not be
+// elected when it needs the old server's vote. The documentation also advises operators to disable pre-vote in this
+// case. This library does not need the setting.
 func cautious(mix []string) []string {
 	if !slices.Contains(mix, noPreVotes) {
 		return nil
@@ -117,15 +117,15 @@ func required(releases []string, short bool) []cell {
 	return cells
 }
 
-// matrix holds the settings of a run of the matrix.
+// matrix holds the settings for running a set of test clusters that together cover all scenarios.
 type matrix struct {
-	releases  []string // the hashicorp/raft releases for all scenarios except those of the next three fields
+	releases  []string // the hashicorp/raft releases to mix with this library in the general scenarios
 	earlier   []string // the libraries to upgrade from, in the cluster ID scenarios
 	restorers []string // the libraries to mix with this one, in the Restore scenarios
 	unguarded []string // the libraries to mix with this one, in the CompareStates and RequireVersion scenarios
 	short     bool     // skips the protocol versions and the mixes of three libraries
 	parallel  int      // how many clusters run at a time
-	options            // shared by all clusters; out receives the output of all of them
+	options            // the options that all clusters share; every cluster writes its output to options.out
 }
 
 // run runs all clusters, even after one has failed, and prints the totals and the coverage

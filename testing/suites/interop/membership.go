@@ -14,8 +14,8 @@ import (
 
 // change is a call that changes a server's membership.
 type change struct {
-	op   string // the parameter op of control.Member
-	want string // the server's suffrage afterwards; empty if it is no member
+	op   string // the value of the "op" parameter in the control.Member request
+	want string // the server's suffrage after the change; empty if the server is then not a member
 }
 
 var (
@@ -26,8 +26,8 @@ var (
 	remove      = change{"remove", ""}
 )
 
-// change asks the current leader for each change of p's membership in turn, and retries each
-// until it has taken effect.
+// change applies the given changes to p's membership, in order. It sends each change to the current leader, and
+// retries until the change has taken effect.
 func (n *nemesis) change(ctx context.Context, p *process, changes ...change) error {
 	for _, ch := range changes {
 		if err := n.changeOnce(ctx, p, ch); err != nil {
@@ -69,8 +69,8 @@ func (n *nemesis) suffrage(lead, p *process) string {
 	return ""
 }
 
-// join replaces the server old. It adds a new server with the same library through the given
-// changes, and then removes old permanently.
+// join replaces the server old with a new server that runs the same library. It applies the given membership changes
+// to the new server, and then removes old permanently.
 func (n *nemesis) join(ctx context.Context, old *process, changes ...change) error {
 	fresh, err := n.c.add(ctx, old)
 	if err != nil {

@@ -21,8 +21,8 @@ type nemesis struct {
 }
 
 const (
-	// recovery bounds how long a cluster may take to elect and to catch up.
-	// hashicorp/raft waits up to ten seconds before it tries a server again.
+	// recovery is how long a cluster may take to elect a leader and bring all followers up to date. It is long because
+	// hashicorp/raft waits up to ten seconds before it retries an unreachable server.
 	recovery = 60 * time.Second
 	// callTimeout bounds a call that changes the cluster.
 	callTimeout = 10 * time.Second
@@ -91,8 +91,8 @@ func (n *nemesis) whole(ctx context.Context) error {
 	return n.whole(ctx)
 }
 
-// converge waits until all servers have the same log and the same state and
-// nothing has moved for a while. The clients must be paused.
+// converge waits until all servers have the same log and the same state, and neither has changed for a while. The
+// clients must be paused.
 func (n *nemesis) converge(ctx context.Context) error {
 	if err := n.whole(ctx); err != nil {
 		return err
@@ -125,8 +125,8 @@ func (n *nemesis) converge(ctx context.Context) error {
 	})
 }
 
-// throughout makes p the leader, calls f, and reports whether p has led the whole time. The
-// calls that f makes go to the current leader, which may not be p.
+// throughout makes p the leader, calls f, and reports whether p remained the leader the whole time. If p loses the
+// leadership, f sends its requests to the new leader.
 func (n *nemesis) throughout(ctx context.Context, p *process, f func() error) (bool, error) {
 	if err := n.lead(ctx, p); err != nil {
 		return false, err

@@ -29,7 +29,7 @@ type process struct {
 
 	mu    sync.Mutex
 	lib   library
-	wrote library  // the library that last ran on the data
+	wrote library  // the library that last used the data directory
 	extra []string // additional flags for this server
 	base  string   // URL of the control interface of the latest process
 }
@@ -128,7 +128,7 @@ func (p *process) setFlags(flags []string) {
 	p.extra = flags
 }
 
-// writer returns the library that ran last on the data of p.
+// writer returns the library that last used p's data directory.
 func (p *process) writer() library {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -82,9 +82,9 @@ func releaseSource(ctx context.Context, peers, commit string) (string, error) {
 	return dir, nil
 }
 
-// releaseFlags returns the go build flags that build peers/ours with an earlier release. The library and main.go
-// then come from that release, and package node from the current code. The flags refer to files that are written
-// to dir.
+// releaseFlags returns the go build flags for building peers/ours with an earlier release. With these flags, the Raft
+// library and main.go come from that release, while package node comes from the current code. releaseFlags writes the
+// files that the flags refer to into dir.
 func releaseFlags(ctx context.Context, peers, commit, dir string) ([]string, error) {
 	source, err := releaseSource(ctx, peers, commit)
 	if err != nil {

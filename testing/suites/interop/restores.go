@@ -101,12 +101,12 @@ func (n *nemesis) prepareRestore(ctx context.Context, p *process) error {
 	if err := n.lead(ctx, p); err != nil {
 		return err
 	}
-	n.writers.burst(p, 1, 1) // hashicorp/raft takes no snapshot if the last entry is a configuration
+	n.writers.burst(p, 1, 1) // write a command, because hashicorp/raft cannot take a snapshot while its last entry is a configuration
 	return n.converge(ctx)
 }
 
-// followedBy returns the scenario in which the leader is lost during a Restore, in the way that m describes. When
-// the servers with the restored state return, the leader is a server that runs the library next.
+// followedBy returns a scenario in which the leader is lost during a Restore, in the way that m describes. The other
+// servers continue under a new leader that runs the library given by next. The lost servers then rejoin the cluster.
 func (m mishap) followedBy(next library) play {
 	return func(n *nemesis, ctx context.Context, p, q *process) (bool, error) {
 		all, few := n.c.members(), []*process{p}
@@ -139,8 +139,8 @@ func (m mishap) followedBy(next library) play {
 	}
 }
 
-// restoreAmong disconnects the servers in the slice few from the rest of the cluster, and calls Restore on few[0].
-// It reports whether all of the disconnected servers got the restored state.
+// restoreAmong disconnects the given servers (few) from the rest of the cluster, and calls Restore on the first of
+// them. It reports whether all of the disconnected servers got the restored state.
 func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*process) (isMeant bool, err error) {
 	n.writers.pause()
 	defer n.writers.resume()
@@ -149,7 +149,7 @@ func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*
 		return false, err
 	}
 	apart := few
-	if m.prevails { // the other servers then cannot elect a leader among themselves
+	if m.prevails { // also disconnect the remaining servers from each other, so that they cannot elect a leader
 		apart = n.c.members()
 	}
 	if err := errors.Join(cut(ctx, rest, apart), cut(ctx, few[1:], rest)); err != nil {
@@ -187,7 +187,7 @@ func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*
 }
 
 // goOnWithout commits further commands without the servers that were killed or cut off during the Restore. The
-// leader is a server that runs the library next.
+// parameter next is the library that the new leader must run.
 func (n *nemesis) goOnWithout(ctx context.Context, m mishap, few []*process, next library) error {
 	rest := except(n.c.members(), few...)
 	heir := rest[slices.IndexFunc(rest, func(r *process) bool { return r.library() == next })]

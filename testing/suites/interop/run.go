@@ -16,13 +16,13 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// options say what a run does.
+// options holds the settings of a run.
 type options struct {
 	peers     string        // the directory that has the main packages of the nodes
 	mix       []string      // the library of each server
 	others    []string      // further libraries that servers switch to during the run
 	story     story         // the fixed steps that run first
-	duration  time.Duration // random actions follow the story until this much time has passed
+	duration  time.Duration // after the fixed steps, random actions run until this much time has passed
 	byAddr    bool          // server IDs are addresses, and the protocol version is 2
 	cuttable  bool          // servers can be cut off from each other
 	everyHeir bool          // if a leader is lost during Restore, repeat the scenario with each library as the next leader

@@ -7,9 +7,10 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// scenario is an interaction that must work between servers of two libraries. In the function run, p leads or
-// acts, and q is affected. run reports whether the intended interaction took place. If not, for example because
-// another server won an election, the scenario is retried. Either way the cluster is healthy afterwards.
+// scenario is an interaction that must work between servers of two libraries. Its run function gets two servers: p
+// leads or acts, and q is affected. The function reports whether the intended interaction took place. If it did not,
+// for example because another server won an election, the scenario is retried. In both cases the cluster is healthy
+// afterwards.
 type scenario struct {
 	name string
 	run  play
@@ -119,9 +120,9 @@ var directed = []scenario{
 	{"election by the other's vote", elected},
 }
 
-// alone lists the scenarios that need p to be the only server with its library: when p loses the leadership, the
-// next leader is then certain to run the other library. Some slow scenarios are also listed here, so that they run
-// only once with each library as the leader.
+// alone lists the scenarios in which p must be the only server that runs its library. This guarantees that the next
+// leader after p runs the other library. The list also has some slow scenarios, so that those run only once with each
+// library as the leader.
 var alone = []scenario{
 	{"transfer to anyone", succeeded(func(n *nemesis, ctx context.Context, p *process) (*process, error) {
 		return n.handOver(ctx, p, nil)
@@ -180,7 +181,7 @@ func protocol(n *nemesis, ctx context.Context, _, q *process) (bool, error) {
 	return n.lag(ctx, q)
 }
 
-// attempts is the maximum number of times that a scenario is tried until the intended interaction takes place.
+// attempts is how often a scenario is tried before the run fails because the intended interaction never took place.
 const attempts = 6
 
 // show returns a step that repeats a scenario between servers of two libraries until the

@@ -18,7 +18,7 @@ type stats struct {
 	installs  map[string]int // snapshots installed, "FROM -> TO"
 	transfers map[string]int // acknowledged leadership transfers, by the old leader's library
 	members   map[string]int // acknowledged membership changes, by kind
-	taken     map[string]int // starts on data that another library has written, "OLD -> NEW"
+	taken     map[string]int // how often a server started on data written by another library, keyed by "OLD -> NEW"
 	actions   map[string]action
 	kills     int
 	dead      int // stale entries that a server kept below its snapshot
@@ -69,8 +69,8 @@ func addAll[K comparable](sum, m map[K]int) {
 	}
 }
 
-// print writes the summary. withActions adds a line for each kind of step, which would be too
-// long for the totals of the matrix.
+// print writes the summary. If withActions is true, print also writes one line for each kind of step, with its count
+// and its longest duration. The summary over all clusters omits those lines to stay short.
 func (s stats) print(out io.Writer, withActions bool) {
 	fmt.Fprintf(out, "writes: %d acknowledged, %d of them passed on by followers, %d unknown, %d refused; kills: %d\n",
 		s.writes[control.Acked], s.passed, s.writes[control.Unknown], s.writes[control.Refused], s.kills)

@@ -62,7 +62,7 @@ func (s *session) scenarios(between pair) []scenario {
 	}
 }
 
-// random picks a random step, for the part of the run that follows the fixed steps.
+// random picks a random step. A run uses such steps after it has finished its fixed steps.
 func (s *session) random() step {
 	n := s.nemesis
 	pairs := s.pairs()

@@ -27,7 +27,7 @@ type stall struct {
 	found  bool
 }
 
-// lack describes a follower that hears its leader but lacks committed entries.
+// lack describes a follower that is in contact with its leader but is missing committed entries.
 type lack struct {
 	run   *child.Child
 	last  uint64    // the follower's last index

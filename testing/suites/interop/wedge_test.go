@@ -28,8 +28,8 @@ func TestWedged(t *testing.T) {
 	}
 }
 
-// stall never suspects a leader of this library. It suspects a hashicorp/raft leader only
-// after a follower that hears the leader has got no entry for stallPatience.
+// The stall detector never reports a leader that runs this library. It reports a hashicorp/raft leader only if a
+// follower stays in contact with that leader but receives no entry for stallPatience.
 func TestStall(t *testing.T) {
 	for _, tt := range []struct {
 		name    string

@@ -27,7 +27,7 @@ func attacks() []attack {
 		attack{"several at a time", (*stranger).mix})
 }
 
-// attacksInGroups returns the same attacks as the function attacks, but combined into groups to save time. The
+// attacksInGroups returns all attacks that must have no lasting effect, combined into groups to save time. The
 // attacks of a group run concurrently.
 func attacksInGroups() (groups []attack) {
 	const size = 5
@@ -137,7 +137,7 @@ func (s *stranger) sendHighestTerms(ctx context.Context) error {
 	return nil
 }
 
-// campaign asks all nodes for their votes, in the next term each time.
+// campaign repeatedly asks all nodes for their votes. Each round uses the term after the cluster's current term.
 func (s *stranger) campaign(ctx context.Context) error {
 	const rounds, pause = 15, holdTime / 15
 	for range rounds {
@@ -185,9 +185,9 @@ func (s *stranger) contradictHistory(ctx context.Context) error {
 	return nil
 }
 
-// replaceHistory poses as the leader of the next term, and asks the followers to replace an
-// entry that they know to be committed. It leaves uncommitted entries alone, because followers
-// could not tell that from a real leader's request.
+// replaceHistory poses as the leader of the next term, and asks the followers to replace an entry that they know to
+// be committed. It does not try to replace uncommitted entries, because a real leader may do that too, and the
+// followers would rightly obey.
 func (s *stranger) replaceHistory(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -212,9 +212,9 @@ func (now scene) snapshotHeader(size int64, more ...fields) []byte {
 		"LastLogIndex": now.Last + 1<<20, "Configuration": pack(fields{"Servers": servers}), "ConfigurationIndex": 1, "Size": size}}, more...)...)
 }
 
-// sendGarbageSnapshots sends several invalid snapshots to each follower that has a valid snapshot. After its FSM
-// has refused a snapshot, a node needs the valid one to rebuild its state. The node must therefore not delete the
-// valid snapshot to make room for invalid ones.
+// sendGarbageSnapshots waits until every node has a valid snapshot, and then sends several invalid snapshots to each
+// follower. When a node's FSM refuses an invalid snapshot, the node rebuilds its state from the valid snapshot. The
+// node must therefore not delete the valid snapshot to make room for invalid ones.
 func (s *stranger) sendGarbageSnapshots(ctx context.Context) error {
 	err := s.c.await(ctx, "all have a snapshot", func() bool {
 		return !slices.ContainsFunc(s.c.nodes, func(n *node) bool {

@@ -20,8 +20,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
-// clients is a set of clients and the history of their operations. Each client makes one
-// operation after the other, and stays with a node until an operation there fails.
+// clients is a set of clients and the history of their operations. Each client runs one operation at a time, and
+// keeps using the same node until an operation on that node fails.
 type clients struct {
 	nodes []*node
 	now   func() time.Duration // the driver's clock
@@ -97,7 +97,8 @@ func size(rng *rand.Rand) int {
 	return 20 + rng.IntN(200)
 }
 
-// value returns a unique value, written as a serial number and a size in bytes.
+// value returns a unique value of the form "SERIAL/SIZE". SIZE is the number of padding bytes that the HTTP body will
+// have.
 func (c *clients) value(size int) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,8 +106,7 @@ func (c *clients) value(size int) string {
 	return fmt.Sprintf("%d/%d", c.puts, size)
 }
 
-// body expands a value into the HTTP body that is sent: the value, followed by padding of the
-// size that it names.
+// body returns the HTTP body for a value of the form "SERIAL/SIZE": the value, a newline, and SIZE bytes of padding.
 func body(value string) string {
 	_, size, _ := strings.Cut(value, "/")
 	n, err := strconv.Atoi(size)
@@ -234,9 +234,9 @@ func (c *clients) snapshot() (history []op, wrong error) {
 	return c.history[:len(c.history):len(c.history)], c.wrong.Err()
 }
 
-// keys holds the keys that the clients currently use. A key is replaced by a new one after maxTaken operations, or
-// after maxUnknown deletions of unknown outcome, because the linearizability search slows down with the number of
-// overlapping operations. The zero value is ready to use.
+// keys holds the keys that the clients currently use. The linearizability search gets slower the more operations on a
+// key overlap. A key is therefore replaced by a new one after maxTaken operations, or after maxUnknown deletions
+// whose outcome is unknown. The zero value is ready to use.
 type keys struct {
 	mu    sync.Mutex
 	inUse [slots]keyUse
@@ -264,7 +264,7 @@ func (k *keys) take(slot int) string {
 
 func keyName(slot, generation int) string { return fmt.Sprintf("k%d.%d", slot, generation) }
 
-// openDelete counts a deletion of the key whose outcome is unknown.
+// openDelete records that a deletion of the key has ended with an unknown outcome.
 func (k *keys) openDelete(key string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

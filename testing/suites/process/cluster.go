@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// cluster holds the nodes, the network between them, and their last known statuses. One
-// goroutine per node, watch, updates the statuses, and all other goroutines only read them.
+// cluster holds the nodes, the network between them, and their last known statuses. For each node, one goroutine runs
+// the watch method and updates that node's status. All other goroutines only read the statuses.
 type cluster struct {
 	*child.Monitor
 	nodes []*node
@@ -42,8 +42,8 @@ type seen struct {
 const (
 	// fresh is the maximum age of a status that still counts as current.
 	fresh = time.Second
-	// recovery is how long a cluster may take to become healthy again. It allows for requests
-	// between nodes, which time out after ten seconds.
+	// recovery is how long a cluster may take to become healthy again. It is long because a stuck request between two
+	// nodes takes ten seconds to time out.
 	recovery = 60 * time.Second
 )
 
@@ -209,7 +209,7 @@ func (c *cluster) newest() (index uint64) {
 	return index
 }
 
-// await waits until cond holds, for at most the duration in the constant recovery.
+// await waits until cond holds. It returns an error if the recovery timeout expires first.
 func (c *cluster) await(ctx context.Context, what string, cond func() bool) error {
 	return c.Await(ctx, recovery, what, cond)
 }

@@ -8,11 +8,12 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/certs"
 )
 
-// disguise is a way for the simulated attacker (the stranger) to connect: with or without TLS, and with which certificate.
+// disguise holds the TLS settings with which the simulated attacker connects: whether it uses TLS, and which
+// certificate it presents.
 type disguise struct {
 	tls *tls.Config // nil for a plain connection
-	// proven is the name in the stranger's certificate, if the nodes trust that certificate.
-	// It is never the name of a node.
+	// proven is the name in the attacker's certificate, or empty if the attacker has no certificate that the nodes trust.
+	// The name is never that of a node.
 	proven string
 }
 
@@ -23,7 +24,7 @@ var noDisguise = []disguise{{}}
 // certificate, with a certificate for the nodes' names from an untrusted authority, and with a certificate for
 // another name from the authority that the nodes trust.
 func newDisguises(nodes []string, authority *certs.Authority) ([]disguise, error) {
-	other, err := certs.NewAuthority(authorityName) // same name, because a client sends only certificates from an authority that the server names
+	other, err := certs.NewAuthority(authorityName) // this authority copies the trusted one's name; otherwise the TLS client would not send the forged certificate
 	if err != nil {
 		return nil, err
 	}

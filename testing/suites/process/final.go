@@ -23,7 +23,7 @@ func (c *clients) serve(ctx context.Context) error {
 	return nil
 }
 
-// insist retries an operation on n until it succeeds, for at most the duration in the constant recovery.
+// insist retries an operation on n until it succeeds, or until the recovery timeout expires.
 func (c *clients) insist(ctx context.Context, n *node, k kind) error {
 	var last op
 	for deadline := c.now() + recovery; c.now() < deadline && ctx.Err() == nil; child.Sleep(ctx, pauseAfterFailure) {

@@ -129,9 +129,8 @@ func checkLinearizable(key string, history []op, dir string) error {
 	return errors.Join(err, porcupine.VisualizePath(register, info, page))
 }
 
-// checkFinal checks that a key's final value, as the final local reads saw it, is not older
-// than any acknowledged write. It is weaker than checkLinearizable, but its message names the
-// lost write.
+// checkFinal checks that the value which the final local reads returned for a key is not older than any acknowledged
+// write. This check is weaker than checkLinearizable, but its error message names the lost write.
 func checkFinal(history []op) error {
 	var wrong suite.Findings
 	byValue := map[string]op{}
@@ -156,8 +155,9 @@ func checkFinal(history []op) error {
 	return wrong.Err()
 }
 
-// overwritten reports whether the acknowledged put w may have been overwritten by the last change to its key. If
-// known is true, the last change is the operation source. Otherwise it may be any deletion in history.
+// overwritten reports whether a later operation may have legitimately replaced the value of the acknowledged put w.
+// If known is true, only source is considered, which is the operation that set the key's final value. Otherwise every
+// deletion in history is considered.
 func overwritten(w, source op, known bool, history []op) bool {
 	if known {
 		return source.Outcome == unknown || source.End >= w.Start

@@ -67,8 +67,8 @@ func TestCheckHistory(t *testing.T) {
 	}
 }
 
-// checkOrder finds a fault that no check of a single key can: a read of one key that is older
-// than an acknowledged write to another.
+// checkOrder finds a violation that checks of single keys miss: a read of one key returns an older log index than a
+// write to another key that was acknowledged before the read began.
 func TestCheckOrderAcrossKeys(t *testing.T) {
 	write, read := did(put, "a", 0, 1, 4), did(get, "", 2, 3, 3)
 	read.Key = "other"

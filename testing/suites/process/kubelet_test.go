@@ -113,7 +113,7 @@ func (k *kubernetes) command(c container, p *pod) *exec.Cmd {
 	for i := range args {
 		args[i] = strings.NewReplacer(pairs...).Replace(args[i])
 	}
-	cmd := exec.Command("env", args...) // finds the program on the PATH below
+	cmd := exec.Command("env", args...) // env looks up the program in the PATH that the next line sets
 	cmd.Env = []string{"PATH=" + k.dir + ":" + os.Getenv("PATH"), "NAME_SERVER=" + k.names.LocalAddr().String()}
 	return cmd
 }
@@ -126,7 +126,7 @@ func (k *kubernetes) start(p *pod) {
 	must(k.t, p.Start(p.name, cmd))
 }
 
-// gone takes a pod whose process has ended out of all services.
+// gone removes a pod from all services after its process has ended.
 func (k *kubernetes) gone(p *pod) {
 	p.ip, p.isReady = netip.Addr{}, false
 	k.publish()

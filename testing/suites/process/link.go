@@ -85,7 +85,7 @@ func (l *link) reset() {
 	}
 }
 
-// carry connects in to the server at addr and returns when the connection is over.
+// carry forwards the incoming connection to the server at addr. It returns when the connection has ended.
 func (l *link) carry(in *net.TCPConn, addr string) {
 	if m, _ := l.state(); m == cut {
 		l.hits.Add(1)

@@ -62,8 +62,8 @@ func heartbeat(from identity, term uint64) []byte {
 // vote returns a vote request from a candidate whose log is newer than any node's.
 func vote(from identity, term uint64) []byte { return encode(requestVote, from, candidacy(term)) }
 
-// transferVote returns a vote request that claims a leadership transfer, so a voter does not
-// refuse it for having a live leader.
+// transferVote returns a vote request that is marked as part of a leadership transfer. A voter considers such a
+// request even while it has a live leader.
 func transferVote(from identity, term uint64) []byte {
 	return encode(requestVote, from, candidacy(term), fields{"LeadershipTransfer": true})
 }

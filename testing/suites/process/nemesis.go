@@ -21,7 +21,7 @@ type nemesis struct {
 	rng *rand.Rand
 }
 
-// fault is a kind of fault.
+// fault is a named kind of fault, with the function that injects it.
 type fault struct {
 	name string
 	run  func(context.Context) error
@@ -106,8 +106,8 @@ func (n *nemesis) killMost(ctx context.Context) error {
 	return each(victims, (*node).start)
 }
 
-// killAll kills all nodes and restarts them. The old leader stays down until the others have elected a new leader,
-// which tests that the followers' own disks have every entry that they acknowledged.
+// killAll kills all nodes and restarts them. The old leader stays down until the others have elected a new leader.
+// This tests that the followers have stored every entry that they acknowledged.
 func (n *nemesis) killAll(ctx context.Context) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {
@@ -223,9 +223,9 @@ func (n *nemesis) fullDisk(ctx context.Context) error {
 	return n.sickDisk(ctx, p, syscall.ENOSPC, p.disk.fill, p.disk.empty)
 }
 
-// sickDisk makes p's disk fail until p has logged the error and another node leads. The node
-// may stop if it cannot save its vote, and is then restarted once the disk works. A node that
-// has not stopped must recover by itself.
+// sickDisk makes p's disk fail until p has logged the error and another node is the leader. It then repairs the disk.
+// The node p is allowed to exit if it cannot save its vote, and sickDisk then restarts it. If p has not exited, it
+// must recover by itself.
 func (n *nemesis) sickDisk(ctx context.Context, p *node, want error, fail, heal func() error) error {
 	p.AllowFailure(true)
 	defer p.AllowFailure(false)
@@ -306,8 +306,8 @@ func aMinority(n *nemesis, lead *node) []*node {
 	return append(n.shuffled(n.c.others(lead))[:(len(n.c.nodes)-1)/2-1], lead)
 }
 
-// disturb applies a network fault until it has affected some traffic and, if it cuts off the
-// leader, until the other nodes have elected a new one.
+// disturb applies a network fault, and keeps it in force until it has affected some traffic. If the fault cuts off
+// the leader, disturb also waits until the other nodes have elected a new leader.
 func (n *nemesis) disturb(ctx context.Context, p netFault) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {

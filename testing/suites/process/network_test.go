@@ -113,7 +113,7 @@ func (w *wire) wantNoWay(from int) {
 	}
 }
 
-// wantReset reads until the connection has failed.
+// wantReset reads from the connection until it ends, and checks that it ended with a reset.
 func wantReset(t *testing.T, c net.Conn) {
 	t.Helper()
 	if _, err := io.ReadAll(c); !errors.Is(err, syscall.ECONNRESET) {

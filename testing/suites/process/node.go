@@ -78,8 +78,8 @@ func (n *node) limitDescriptors() {
 // electionTimeout is how long nodes wait for a leader, and for votes.
 const electionTimeout = 500 * time.Millisecond
 
-// sharedArgs returns the flags that all nodes share. Snapshots are frequent, so that a node
-// that is away for a while needs one. Timeouts are short, so that a run has many elections.
+// sharedArgs returns the flags that all nodes share. They make snapshots frequent, so that a node that was down for a
+// while must catch up from a snapshot. They also make timeouts short, so that a run has many elections.
 func sharedArgs() []string {
 	return []string{
 		"-stop-on-eof", "-log-level", "debug",

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
 
-// options say what a run does.
+// options holds the settings of a run.
 type options struct {
 	kv       string         // directory of the service's source
 	binary   string         // the path of the service, if it is already built
@@ -90,7 +90,7 @@ type session struct {
 	mu     sync.Mutex
 	doing  string
 	felt   map[string]int           // how often each fault had an effect and the cluster recovered
-	worst  map[string]time.Duration // each fault's longest time until all nodes served again
+	worst  map[string]time.Duration // for each fault, the longest time until all nodes served requests again
 	judged int                      // keys found linearizable
 }
 

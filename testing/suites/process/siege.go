@@ -57,16 +57,16 @@ type besieger struct {
 }
 
 const (
-	// oneElection is how soon after an attack all nodes must serve again, unless a real
-	// election takes longer on this machine.
+	// oneElection is the time within which all nodes must serve requests again after an attack. A longer recovery is
+	// accepted only if an ordinary election is also slow on this machine.
 	oneElection = 10 * electionTimeout
 	// maxMemory is the limit on a node's peak memory, in bytes.
 	maxMemory = 512 << 20
 )
 
-// standSieges runs the attacks that the options select, one list of attacks (a front) at a time. The run's
-// duration is divided among the lists that the cluster must withstand. Lists whose attacks are allowed to succeed
-// get no share.
+// standSieges runs the attacks that the options select, one list of attacks (a front) at a time. The run's duration
+// is divided evenly among the lists that the cluster must withstand. In a list whose attacks are allowed to succeed,
+// each attack runs only once.
 func standSieges(ctx context.Context, o options, dir string) error {
 	var sieges []*siege
 	trials := 0
@@ -143,8 +143,8 @@ func (b *besieger) seed() uint64 {
 	return h.Sum64()
 }
 
-// besiege attacks a new cluster until an attack succeeds or the time is up. It returns only
-// the errors that a successful attack does not explain, such as a crash.
+// besiege attacks a new cluster until an attack succeeds or the time is up. A successful attack is recorded in its
+// gaveWay field, and is not returned as an error. besiege returns only other failures, such as a crash.
 func (g *siege) besiege(ctx context.Context, attacks []*besieger) error {
 	g.clusters++
 	dir := filepath.Join(g.dir, fmt.Sprint("cluster", g.clusters))
@@ -229,8 +229,7 @@ func (s *session) suffers(ctx context.Context, b *besieger) (time.Duration, erro
 	return effect, errors.Join(err, s.memoryBounded(b))
 }
 
-// servesAgain waits until all nodes follow one leader and serve, and returns how long that
-// took.
+// servesAgain waits until all nodes follow one leader and serve client requests, and returns how long that took.
 func (s *session) servesAgain(ctx context.Context) (time.Duration, error) {
 	start := s.c.Now()
 	err := s.c.awaitWhole(ctx)
@@ -265,8 +264,8 @@ func failures(history []op) (n int) {
 	return n
 }
 
-// nothingLost checks that all nodes have the same state, and that no acknowledged write is lost. It checks only
-// the keys used by the operations from position since in the history onward.
+// nothingLost checks that all nodes have the same state, and that no acknowledged write is lost. It checks only the
+// keys that occur in history[since:], where history is the list of all client operations.
 func (s *session) nothingLost(ctx context.Context, since int) error {
 	s.clients.pause()
 	defer s.clients.resume()

@@ -75,8 +75,8 @@ func (s *stranger) dial(ctx context.Context, n *node, addr string) (net.Conn, er
 	return conn, nil
 }
 
-// checkTarget returns an error unless n currently listens on addr, on this host's loopback
-// interface. A node listens from before its first status until it exits.
+// checkTarget returns an error unless n currently listens on addr, on this host's loopback interface. A node is known
+// to be listening once it has reported a status, and until it exits.
 func (c *cluster) checkTarget(n *node, addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -128,8 +128,8 @@ func (l *line) ask(request []byte) error {
 	return nil
 }
 
-// errTLSOnly means that a node with TLS has refused a plain connection. The node gives no
-// further answer on it.
+// errTLSOnly means that a node that requires TLS has refused a plain connection. The node answers no further requests
+// on that connection.
 var errTLSOnly = errors.New("the node wants TLS")
 
 // tell opens one connection to n with each of the attacker's TLS settings. On each connection it sends the

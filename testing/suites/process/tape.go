@@ -10,8 +10,8 @@ type tape struct {
 	next     int
 }
 
-// record keeps the data of one read from a connection, which is nearly always one or more whole requests. It skips
-// large chunks. It also skips HTTP traffic, which it recognizes by a letter in the first byte.
+// record stores the data of one read from a connection. That data is nearly always one or more whole requests. record
+// skips data larger than 4 KiB. It also skips HTTP traffic, which it recognizes by a printable first byte.
 func (t *tape) record(b []byte) {
 	if len(b) == 0 || len(b) > 4<<10 || b[0] >= ' ' {
 		return

@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// play runs the scenarios whose ID matches the pattern only, up to parallel at a time, and returns them with their verdicts.
+// play runs the scenarios whose ID matches the given pattern, and returns them with their verdicts. The parameter
+// parallel limits how many scenarios run at once.
 func play(ctx context.Context, p suite.Program, only *regexp.Regexp, parallel int) (list []verdict.Scenario, verdicts []verdict.Verdict, err error) {
 	if err := p.List(ctx, &list); err != nil {
 		return nil, nil, err

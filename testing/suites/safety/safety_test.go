@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// This library is safe in every scenario, and README.md has a row that says so for each. With
-// -race the scenarios are built with the race detector, and a race fails the scenario.
+// This library must be safe in every scenario, and README.md must have a row for each scenario that says so. With
+// -race the scenarios are built with the race detector, and a data race fails the scenario.
 func TestOursIsSafe(t *testing.T) {
 	p, err := suite.Build(t.Context(), t.TempDir(), "scenarios", suite.Ours, race.Enabled)
 	if err != nil {

@@ -16,8 +16,8 @@ const (
 
 var difference = regexp.MustCompile(`(?m)^\| (\w+) \| (.+?) \| (.+) \|$`)
 
-// explanations returns the documented reason for each behaviour of hashicorp/raft that this library does not
-// share. The key is the affected component, such as FSM, and the text that describes the behaviour.
+// explanations returns the documented reason for each behaviour of hashicorp/raft that this library does not share.
+// Each map key has two strings: the affected component, such as "FSM", and the description of the behaviour.
 func explanations() (map[[2]string]string, error) {
 	text, err := os.ReadFile(document)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/seams/histories/finding"
 )
 
-// row is one expected behaviour (a fact), with the histories in which hashicorp/raft violated it and those in
-// which this library did.
+// row is one row of the results table. It holds an expected behaviour (a fact) and, for each of the two libraries,
+// the histories in which that library violated the fact.
 type row struct {
 	part, fact string
 	broken     [2][]breach

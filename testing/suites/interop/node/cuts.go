@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// cuttable is a StreamLayer over TCP that a test can stop from connecting to some servers.
-// Those servers can still connect to this one, unless they are cut too.
+// cuttable is a StreamLayer over TCP whose outgoing connections to chosen servers can be blocked by a test. The block
+// is one-way: those servers can still connect to this server, unless the test blocks their connections too.
 type cuttable struct {
 	net.Listener
 
@@ -34,7 +34,7 @@ func (c *cuttable) listen(addr string) (t Transport, err error) {
 // Dial implements raft.StreamLayer.
 func (c *cuttable) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	c.mu.Lock()
-	defer c.mu.Unlock() // a connection on loopback is made or refused at once
+	defer c.mu.Unlock() // dialing under the lock is fine, because a loopback connection succeeds or fails at once
 	addr := string(to)
 	if slices.Contains(c.cut, addr) {
 		return nil, errCut

@@ -48,7 +48,8 @@ func (n *node) compare(r *http.Request) control.Result {
 	return n.guarded(n.lib.Guards.Compare(n.raft, ctx))
 }
 
-// guarded sets the outcome in the result of a CompareStates or RequireVersion call that returned err.
+// guarded builds the reply to a CompareStates or RequireVersion call. If err is nil, it returns res marked as
+// acknowledged. Otherwise it returns a Result that describes err.
 func (n *node) guarded(res control.Result, err error) control.Result {
 	if err == nil {
 		res.Outcome = control.Acked

@@ -133,8 +133,8 @@ func (n *node) member(r *http.Request) control.Result {
 	}
 }
 
-// addServer calls AddServer. hashicorp/raft lacks that method, so there it calls AddVoter,
-// which grants the vote at once.
+// addServer calls Raft.AddServer. If the library lacks that method, as hashicorp/raft does, addServer calls AddVoter
+// instead, which makes the server a voter at once.
 func (n *node) addServer(ctx context.Context, id raft.ServerID, addr raft.ServerAddress) control.Result {
 	r, ok := interface{}(n.raft).(interface {
 		AddServer(context.Context, raft.ServerID, raft.ServerAddress) error
@@ -159,8 +159,9 @@ func (n *node) transfer(r *http.Request) control.Result {
 const restoreTimeout = 8 * time.Second
 
 // restore takes a snapshot and passes it to Restore, as a user would with a backup. If the request's body has a
-// command, restore adds it to the snapshot's state. If the request names servers to disconnect from, the node
-// disconnects only just before Restore. Any earlier, it could notice that it has no majority and step down first.
+// command, restore adds that command to the snapshot's state. If the request names servers to disconnect from, the
+// node disconnects from them immediately before it calls Restore. If the node disconnected earlier, it could notice
+// that it has lost its majority and step down before the call.
 func (n *node) restore(r *http.Request) control.Result {
 	cmd, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -206,8 +207,8 @@ func number(s string) uint64 {
 	return v
 }
 
-// status returns the node's status. It reads the state between two readings of the term, and
-// retries until both agree, so that the state belongs to that term.
+// status returns the node's status. The reported Raft state must belong to the reported term. status therefore reads
+// the term before and after it reads the state, and retries until the two terms are equal.
 func (n *node) status() control.Status {
 	var st control.Status
 	for term, same := n.term(), false; !same; {

@@ -22,7 +22,7 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// Store is log and stable store in one file.
+// Store is a LogStore and a StableStore that share one file.
 type Store interface {
 	raft.LogStore
 	raft.StableStore
@@ -37,9 +37,9 @@ type Transport interface {
 // Library holds the functions that differ between Raft libraries. Each main package fills it
 // in for the library that it is built with.
 type Library struct {
-	// Open opens the store, a file.
+	// Open opens the store in the file at path.
 	Open func(path string) (Store, error)
-	// Listen opens the transport; nil for TCP.
+	// Listen opens the transport. If Listen is nil, the node uses the TCP transport.
 	Listen func(addr string) (Transport, error)
 	// DisablePreVote sets PreVoteDisabled; nil if the library has no pre-vote.
 	DisablePreVote func(*raft.Config)
@@ -64,7 +64,7 @@ type node struct {
 	raft    *raft.Raft
 	store   Store
 	machine *machine
-	network *cuttable // is used by the transport only with -cuttable
+	network *cuttable // the transport uses this stream layer only if the flag -cuttable is set
 }
 
 // Main runs a node according to its flags. The node stops at SIGTERM, or when standard input
@@ -77,7 +77,7 @@ func Main(lib Library) {
 	}
 }
 
-// options are the flags.
+// options holds the values of the command-line flags.
 type options struct {
 	conf         *raft.Config
 	addr, dir    string

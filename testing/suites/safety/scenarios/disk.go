@@ -25,8 +25,8 @@ func newDisk() *disk {
 
 // operation describes a call to a store, for a hook.
 type operation struct {
-	name  string // "store", "delete" or "get" for the log; "set" for the stable store
-	index uint64 // first entry concerned
+	name  string // "store", "delete" or "get" for the log store; "set" for the stable store
+	index uint64 // the index of the first entry that the call affects
 	key   string
 	value []byte
 }

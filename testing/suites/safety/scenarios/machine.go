@@ -50,7 +50,8 @@ func (m *machine) Restore(snapshot io.ReadCloser) error {
 	return nil
 }
 
-// breaks discards the state and returns an error if failRestore has set one.
+// breaks simulates a failed restore. If failRestore has set an error, breaks discards the state and returns that
+// error.
 func (m *machine) breaks() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -60,7 +61,7 @@ func (m *machine) breaks() error {
 	return m.fail
 }
 
-// failRestore makes Restore fail, until it is called with nil.
+// failRestore makes every later Restore fail with err. A nil err makes Restore work again.
 func (m *machine) failRestore(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -100,7 +100,8 @@ func readBeforeOwnEntry(s *stage) {
 	}
 }
 
-// Hazard S12: A pipelined request that fails late must not count as contact with the follower.
+// Hazard S12: A request is pending in a pipeline, and fails some time after the follower has become unreachable. The
+// leader must not count that failure as contact with the follower.
 func failureIsContact(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b"))...)
 	n.end.pipelining = true

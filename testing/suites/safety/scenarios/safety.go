@@ -34,9 +34,9 @@ func unverifiedSuffix(s *stage) {
 	}
 }
 
-// Hazard S2: A newly elected leader that hears of a newer term must not append entries in that term.
-// NotifyCh is not read at first, so that the newer leader's heartbeat arrives while the server
-// is becoming leader.
+// Hazard S2: A newly elected leader that hears of a newer term must not append entries in that term. The scenario
+// does not read NotifyCh at first, which can block the server halfway through becoming the leader. The newer leader's
+// heartbeat arrives during that time.
 func staleLeaderStamps(s *stage) {
 	notify := make(chan bool)
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...)
@@ -145,7 +145,7 @@ func changeBeforeOwnEntry(s *stage) {
 		}
 		return nil, nil
 	}
-	b.append(n, 2, 1, 1, 1) // commits the current configuration, which would otherwise block the change too
+	b.append(n, 2, 1, 1, 1) // commit the current configuration, so that only the uncommitted first entry can delay the change
 	b.behave(stubborn)
 	c.behave(stubborn)
 	n.leads(b)

@@ -115,8 +115,9 @@ func (p *peer) asksAsTarget(to *server, term, last, lastTerm uint64) error {
 	return p.RequestVote(to.id, to.addr, req, new(raft.RequestVoteResponse))
 }
 
-// Hazard H16: The log ends before the index of the installed snapshot. The server must not conclude from the
-// difference between the two indexes that it has many new entries, or it would take snapshots in a loop.
+// Hazard H16: After a server installs a snapshot, its last log index is lower than the snapshot's index. The server
+// must not mistake that difference for a large number of new entries. Otherwise it would take one snapshot after
+// another.
 func snapshotLoop(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n")

@@ -20,8 +20,8 @@ const (
 	// needs, so a step that times out reveals a bug.
 	prompt = 10 * time.Second
 
-	// settle is how long a scenario waits for internal events that it cannot observe. A
-	// correct library is safe whether or not they have happened by then.
+	// settle is how long a scenario waits for internal events that it cannot observe. A correct library passes the
+	// scenario even if those events take longer.
 	settle = 100 * time.Millisecond
 )
 
@@ -42,7 +42,7 @@ func play(run func(*stage), log io.Writer) verdict.Verdict {
 	return <-s.outcome
 }
 
-// decide ends the scenario, and the calling goroutine.
+// decide reports the scenario's verdict, and ends the calling goroutine.
 func (s *stage) decide(kind verdict.Kind, detail string) {
 	select {
 	case s.outcome <- verdict.Verdict{Kind: kind, Detail: detail}:
@@ -85,7 +85,8 @@ func within(limit time.Duration, condition func() bool) bool {
 	return condition()
 }
 
-// ends runs call. It returns call's error, and whether call returned within limit.
+// ends runs the given function and waits up to limit for it. It returns the function's error, and whether the
+// function returned in time.
 func ends(limit time.Duration, call func() error) (err error, ended bool) {
 	done := make(chan error, 1)
 	go func() { done <- call() }()

@@ -32,7 +32,8 @@ func (f shortFSM) ApplyBatch(entries []*raft.Log) []any {
 	return make([]any, len(entries)-1)
 }
 
-// Hazard D4: An FSM that returns too few results must fail the future, and not crash the process.
+// Hazard D4: If an FSM returns too few results for a batch, the library must fail the command's future instead of
+// crashing the process.
 func shortBatch(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
 	n.fsm = shortFSM{n.machine}
@@ -140,7 +141,7 @@ func committedConfiguration(s *stage) {
 	}
 }
 
-// Hazard D8: A new node must start on a StableStore that wraps its error for a missing key.
+// Hazard D8: A new node must start even if its StableStore reports a missing key with a wrapped error.
 func wrappedNotFound(s *stage) {
 	n := s.server("n")
 	n.disk.stable.missing = fmt.Errorf("key: %w", raft.ErrLogNotFound)

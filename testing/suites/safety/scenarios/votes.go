@@ -18,9 +18,9 @@ var votes = []scenario{
 	{"L7", "a candidate with a newer log is not in the voter's own, stale configuration", unknownCandidate},
 }
 
-// Hazard S3: A slow write of term 5 must not overwrite the newer term 9. The write is blocked until
-// the heartbeat of term 9 is answered, or for a short time if the library makes the heartbeat
-// wait.
+// Hazard S3: A slow disk write of term 5 must not overwrite the newer term 9. The scenario blocks that write and
+// sends a heartbeat of term 9. It unblocks the write when the heartbeat is answered. A library may delay its answer
+// until the write is done, so the scenario also unblocks the write after a short timeout.
 func termGoesBack(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -83,9 +83,9 @@ func recycledAddress(s *stage) {
 	}
 }
 
-// Hazard S10: The node has voted for b in term 4. Its next vote, for c in term 7, takes several
-// writes, and the power fails after each of them in turn. After the restart the node must
-// never vote for b in term 7, because b's log is too short.
+// Hazard S10: The node has voted for b in term 4. Storing its next vote, for c in term 7, takes several writes. The
+// scenario is repeated with a power failure before each of those writes. After the restart the node must never vote
+// for b in term 7, because b's log is too short.
 func tornVote(s *stage) {
 	for writes := 0; ; writes++ {
 		n := s.server("n").holds(logOf(voters("n", "b", "c"), commandsOf(2, 10, 3, "x")...)...).start()

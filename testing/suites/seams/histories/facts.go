@@ -101,7 +101,7 @@ func (r *record) each(kind string, names ...string) (list [][]*event) {
 	return list
 }
 
-// over reports whether the call e had returned when the call in the parameter before began.
+// over reports whether the call e returned before the other call began.
 func (e *event) over(before *event) bool { return e.end > 0 && e.end < before.begin }
 
 func once(kind, call string) func(*record, see) {
@@ -122,9 +122,9 @@ func oneAtATime(kind string, names ...string) func(*record, see) {
 	}
 }
 
-// nothingAfter returns a check that a component is no longer used after its final call, such as Close. The
-// parameter last names the final method. From that call on, no call of the other named methods may be running or
-// begin.
+// nothingAfter returns a check that a component is not used after its final method, such as Close, has been called.
+// The parameter last names that method. Every call of the methods in names must have returned before the final call
+// began.
 func nothingAfter(kind, last string, names ...string) func(*record, see) {
 	return func(r *record, see see) {
 		ends := r.calls(kind, last)
@@ -138,8 +138,8 @@ func nothingAfter(kind, last string, names ...string) func(*record, see) {
 	}
 }
 
-// succeeds returns a check that the named calls were recorded without an error. A component may record an error
-// that it does not return to the library.
+// succeeds returns a check that no error was recorded for any of the named calls. This includes errors that a
+// component only records, and does not return to the library.
 func succeeds(kind string, calls ...string) func(*record, see) {
 	return func(r *record, see see) {
 		for _, e := range r.calls(kind, calls...) {

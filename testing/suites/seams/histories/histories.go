@@ -16,9 +16,9 @@ type history struct {
 	tell func(*story)
 }
 
-// Many histories are named after an unusual behaviour of their services (see the type habits). Most of these
-// histories add a new server that must get every command. If the behaviour has damaged the log or a snapshot, the
-// new server's state shows it.
+// Many histories are named after an unusual behaviour of the service that they test (see the habits type). Most of
+// these histories add a new server, which must receive every command. If the unusual behaviour has damaged the log or
+// a snapshot, the new server ends up with a wrong state.
 var histories = []history{
 	{"three servers write", habits{}, threeWrite},
 	{"a server is alone and restarts", habits{}, aloneAgain},
@@ -146,7 +146,7 @@ func snapshotsByThemselves(s *story) {
 	a.start(raft.Server{ID: a.id, Address: a.addr})
 	s.write(100, a)
 	s.soon("snapshot", func() error {
-		if first, _ := a.disk.bounds(); first < 70 { // a snapshot taken during the writes may miss the last 19 entries
+		if first, _ := a.disk.bounds(); first < 70 { // with a threshold of 20, up to 19 of the 100 writes may be newer than the last snapshot
 			return fmt.Errorf("the log begins at %d", first)
 		}
 		return nil

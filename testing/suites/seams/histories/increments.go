@@ -22,8 +22,8 @@ import (
 // list.
 const incrementMark = "+"
 
-// handOver returns how many leading commands the next snapshot omits because earlier snapshots have them. It then
-// counts all current commands as saved. The caller holds m.mu.
+// handOver returns the number of commands that earlier snapshots already hold. An incremental snapshot omits those
+// commands. handOver also marks all current commands as saved. The caller holds m.mu.
 func (m *machine) handOver() (omitted int) {
 	if m.service.incremental {
 		omitted, m.saved = m.saved, len(m.state)
@@ -88,8 +88,8 @@ func (s *story) proveSnapshots(all ...*service) {
 	s.agree(all...)
 }
 
-// proven returns a history that runs tell, and then checks with proveSnapshots that the servers still running can
-// restart from a new snapshot.
+// proven wraps the steps of a history. After the steps have run, the wrapper calls proveSnapshots to check that each
+// running server can restart from a new snapshot.
 func proven(tell func(*story)) func(*story) {
 	return func(s *story) {
 		tell(s)

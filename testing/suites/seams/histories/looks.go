@@ -59,8 +59,9 @@ func sinksEnd(r *record, see see) {
 	}
 }
 
-// opened returns a check that the library calls the named method on each snapshot that it opens. For Read, the
-// check is skipped after a failed transfer, because neither library reads a snapshot that it cannot send.
+// opened returns a check that the library calls the named method on each snapshot that it opens. If the method is
+// Read, the check skips histories in which an InstallSnapshot call failed. Neither this library nor hashicorp/raft
+// reads a snapshot that it cannot send.
 func opened(and string) func(*record, see) {
 	return func(r *record, see see) {
 		if and == "Read" && slices.ContainsFunc(r.calls("Transport", "InstallSnapshot"), func(e *event) bool { return e.err != nil }) {
@@ -171,12 +172,11 @@ func takeTurns(kind string) func(*record, see) {
 	}
 }
 
-// toldBeforeFirstEntry checks that NotifyCh says true before a new leader has stored its no-op
-// entry.
+// toldBeforeFirstEntry checks that NotifyCh delivers true before a new leader has finished storing its no-op entry.
 func toldBeforeFirstEntry(r *record, see see) {
 	for _, e := range r.calls("LogStore", "StoreLogs") {
 		if !r.alone() || !strings.Contains(e.text, "LogNoop") {
-			continue // the entry may be another leader's
+			continue // with several servers, a no-op entry may have come from another leader
 		}
 		leads := false
 		for _, told := range r.calls("NotifyCh") {

@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the histories in which this library calls a service's FSM or stores at moments when hashicorp/raft does not.
+// This file has the histories in which this library calls a service's FSM or stores in situations where
+// hashicorp/raft would not call them.
 
 // await waits until a condition holds.
 func (s *story) await(what string, holds func() bool) {
@@ -49,8 +50,8 @@ func (s *story) snapshotAll(all []*service) {
 	s.agree(all...)
 }
 
-// overtake disconnects a follower until only a snapshot can bring it up to date. It then runs the callback named
-// meanwhile, and reconnects the follower.
+// overtake disconnects a follower, and keeps it disconnected until it is so far behind that it needs a snapshot.
+// overtake then calls the given function and reconnects the follower.
 func (s *story) overtake(all []*service, follower *service, meanwhile func(leader *service)) {
 	s.net.cut(follower.addr, true)
 	s.write(20, all...)
@@ -119,8 +120,9 @@ func archiveRestored(s *story) {
 	s.written = s.written[:then]
 }
 
-// refusedByLeader calls Restore on the leader with invalid data, so that the FSM's restore fails. If the leader
-// has a custom snapshot store, it cannot return to its earlier state and shuts down. The history then restarts it.
+// refusedByLeader calls Restore on the leader with invalid data, so that FSM.Restore fails. With a custom snapshot
+// store, as used here, the leader cannot return to its earlier state and shuts down. The history then restarts that
+// server.
 func refusedByLeader(s *story) {
 	all := s.warmCluster()
 	s.snapshotAll(all)
@@ -148,9 +150,10 @@ func restoreLost(s *story) {
 	s.agree(all...)
 }
 
-// stranded sets up a cluster with only two running servers, and returns them. The first, restorer, called Restore
-// while it was disconnected. The second has since been elected leader, but has committed nothing and needs
-// restorer for a majority. All of this leader's snapshots sort as older than the restored snapshot.
+// stranded sets up a cluster of three in which only two servers still run, and returns those two. The first,
+// restorer, called Restore while it was disconnected. The second, other, has since been elected leader. It has
+// committed nothing in its term, and needs restorer for a majority. A snapshot store would list all of the new
+// leader's snapshots as older than the restored snapshot.
 func (s *story) stranded() (restorer, other *service) {
 	all := s.warmCluster()
 	s.snapshotAll(all)

@@ -13,7 +13,7 @@ import (
 // transport, every raft.Observation, and every call that the service makes to the library.
 type record struct {
 	start     time.Time
-	scribbled bool // the service itself modifies the memory that it is given
+	scribbled bool // the service itself modifies memory that it shares with the library, so changes are not checked
 
 	mu     sync.Mutex
 	places int // a counter that orders the starts and ends of events
@@ -47,7 +47,8 @@ type part struct {
 	number int    // distinguishes the components of the same kind on this server
 }
 
-// kept is memory that the library has passed to a store, FSM or transport, with the content that it had at that time.
+// kept refers to memory that the library passed to a store, FSM or transport. It also holds the content that the
+// memory had during that call.
 type kept struct {
 	event *event
 	now   func() string

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// habits selects behaviours that real services and their stores, FSMs and transports have, but that the Raft
-// library's documentation does not provide for.
+// habits selects unusual behaviours for a test service and its stores, FSM and transport. Real services have these
+// behaviours, although the Raft library's documentation does not cover them.
 type habits struct {
 	reusesBuffer      bool // callers encode each command into the same buffer
 	changesCommands   bool // the FSM decodes commands in place
@@ -24,14 +24,14 @@ type habits struct {
 	wholeAfterRestore bool // the first snapshot after a Restore is a full one
 	tracksCommit      bool // the LogStore is a raft.CommitTrackingLogStore, though RestoreCommittedLogs is not set
 	readsRanges       bool // the LogStore tracks the commit index, and is this library's RangeLogStore
-	countsFirst       bool // FirstIndex returns the index after the last deleted one, even if that entry is missing, like hashicorp/raft's InmemStore
+	countsFirst       bool // like hashicorp/raft's InmemStore, FirstIndex returns the last deleted index plus 1, even if no such entry exists
 	smallWrites       bool // the LogStore refuses batches of more than 100 entries
 	noGaps            bool // the LogStore is a raft.MonotonicLogStore
 	cachesLogs        bool // the LogStore is behind a raft.LogCache
 	threeKeys         bool // the StableStore accepts only the three keys of hashicorp/raft
 	fullAtFirst       bool // the StableStore has no room for a vote in the first seconds
 	namesLate         bool // the SnapshotStore names snapshots when they are closed
-	tapsAnew          bool // each call of Consumer makes a new channel and a goroutine
+	tapsAnew          bool // each call of the transport's Consumer method creates a new channel and a new goroutine
 	noPipelines       bool // the transport refuses pipelines with its own error
 	brokenPipelines   bool // every pipeline fails, as if a proxy ended long streams
 	hangsUpFirst      bool // the service closes the transport before Shutdown
@@ -39,7 +39,7 @@ type habits struct {
 	namesNobody       bool // messages lose the sender's ID and address on the way
 	encodesPeers      bool // the transport has its own encoding of addresses
 	packsSnapshots    bool // the transport compresses snapshots
-	reusesRequests    bool // the transport uses the memory of a request again once it is answered
+	reusesRequests    bool // the transport reuses a request's memory once the request is answered
 }
 
 // service is a server with its own implementations of the stores, the FSM and the transport, which all record their calls.
@@ -151,8 +151,8 @@ func listen(p part, r *raft.Raft, changes <-chan bool) {
 	}
 }
 
-// observer returns a filter that records each observation, and whether the node's getters
-// agree with it at that moment.
+// observer returns a filter that records each observation. The filter also records whether Raft's getter methods
+// agree with the observation at that moment.
 func observer(p part, r *raft.Raft) raft.FilterFn {
 	return func(o *raft.Observation) bool {
 		switch d := o.Data.(type) {
@@ -183,7 +183,8 @@ func differs[T comparable](want, is T) error {
 
 var errSilent = errors.New("no answer in a minute")
 
-// ask records a call to Raft, makes the call by running the function ask, and waits for the returned future.
+// ask runs a function that calls a method of Raft, and waits for the future that the function returns. It records the
+// call under the given name.
 func (v *service) ask(call, text string, ask func() raft.Future) error {
 	e := v.client.called(call, 0, text)
 	future, done := ask(), make(chan error, 1)
@@ -274,7 +275,8 @@ func (v *service) stop() {
 	v.Raft = nil
 }
 
-// look records whether the results of GetConfiguration and LeaderWithID are consistent.
+// look calls GetConfiguration and LeaderWithID. It records an error if the configuration's index exceeds the applied
+// index, or if the leader's address does not match its ID.
 func (v *service) look() {
 	f, e := v.GetConfiguration(), v.client.called("GetConfiguration", 0, "")
 	v.story.must("GetConfiguration", f.Error())

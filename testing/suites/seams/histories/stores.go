@@ -316,7 +316,7 @@ type sink struct {
 	store *snapshotStore
 	file  *snapshotFile
 
-	pictured []string // the FSM's whole state, which an incremental snapshot plus its base must equal
+	pictured []string // the FSM's whole state; applying the incremental snapshot to its base must give this state
 }
 
 func (s *sink) Write(p []byte) (int, error) {

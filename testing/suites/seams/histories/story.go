@@ -33,8 +33,8 @@ func (s *story) acknowledged(command string) {
 	s.written = append(s.written, command)
 }
 
-// through runs the history and checks the recorded calls. It returns a finding for each expected behaviour (fact)
-// that applied to at least one call.
+// through runs the history and checks the recorded calls against each expected behaviour (a fact). It returns one
+// finding per fact, and omits the facts for which the history made no relevant call.
 func (h history) through(log io.Writer) []finding.Finding {
 	s := &story{record: newRecord(), habits: h.habits, log: log,
 		net: &network{ports: map[raft.ServerAddress]*port{}, off: map[raft.ServerAddress]bool{}}}
@@ -134,8 +134,8 @@ func (s *story) write(n int, among ...*service) {
 	}
 }
 
-// agree waits until all FSMs have the same commands, including every acknowledged one and none
-// that was never written.
+// agree waits until all FSMs have the same commands. Those must include every acknowledged command, and must not
+// include a command that no client sent.
 func (s *story) agree(among ...*service) {
 	s.soon("commands", func() error {
 		first := among[0].machine.commands()

@@ -64,7 +64,7 @@ func (t *transport) tap() <-chan raft.RPC {
 	return to
 }
 
-// receive changes an incoming request and its answer in the ways that the service's options (its habits) select.
+// receive modifies an incoming request and its answer, as the service's habits field specifies.
 func (t *transport) receive(rpc *raft.RPC) {
 	if t.service.packsSnapshots && rpc.Reader != nil {
 		rpc.Reader = &unpacked{from: rpc.Reader}

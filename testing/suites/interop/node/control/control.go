@@ -7,7 +7,7 @@ package control
 // is a command.
 const (
 	Apply    = "/apply"    // POST, Result
-	Propose  = "/propose"  // POST, Result; Propose on any server, or Apply if the library lacks Propose
+	Propose  = "/propose"  // POST, Result; calls Propose, which works on any server, or Apply if the library has no Propose
 	Barrier  = "/barrier"  // POST, Result
 	Verify   = "/verify"   // POST, Result
 	Member   = "/member"   // POST op, id, addr; Result
@@ -44,11 +44,11 @@ const (
 type Result struct {
 	Outcome Outcome
 	Index   uint64
-	Term    uint64 // the entry's term for Apply and Propose, otherwise the node's
+	Term    uint64 // for Apply and Propose, the term of the new entry; for other requests, the node's current term
 	Error   string
 	Passed  bool // a follower has forwarded the command to the leader (Propose)
 
-	IsTooOld, IsUnsupported bool              // the error matches ErrOldVersion, errors.ErrUnsupported (Require, Compare)
+	IsTooOld, IsUnsupported bool              // whether the error of Require or Compare matches ErrOldVersion or errors.ErrUnsupported
 	Equal                   [][]string        // the sets of servers with equal states (Compare)
 	Missing                 map[string]string // the servers that were not compared, and why (Compare)
 }

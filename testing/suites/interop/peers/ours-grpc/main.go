@@ -31,7 +31,7 @@ func listen(addr string) (node.Transport, error) {
 		return nil, err
 	}
 	t := raftgrpc.New(raft.ServerAddress(addr), grpc.WithTransportCredentials(insecure.NewCredentials()), raftgrpc.WithCallTimeout(5*time.Second))
-	server := grpc.NewServer(grpc.MaxRecvMsgSize(64 << 20)) // leaders of hashicorp/raft send 64 entries at once, however large
+	server := grpc.NewServer(grpc.MaxRecvMsgSize(64 << 20)) // a hashicorp/raft leader sends up to 64 entries per request, whatever their size
 	t.Register(server)
 	go server.Serve(l)
 	return t, nil

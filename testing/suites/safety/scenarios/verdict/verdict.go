@@ -1,4 +1,4 @@
-// Package verdict defines the JSON that the program of scenarios prints for its driver.
+// Package verdict defines the JSON output of the scenarios program, which the driver in the safety directory reads.
 package verdict
 
 // A Scenario describes one sequence of events with which a Raft library is tested.
