@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A read may be confirmed by a heartbeat to a single voter, instead of to all, only if that voter's answer is enough to
-// complete the read.
+// To confirm a read, the leader may send a heartbeat to just one voter instead of all. It does so only if that voter's
+// answer is enough to complete the read.
 func TestLoneConfirmer(t *testing.T) {
 	for _, tt := range []struct {
 		name, cluster string
@@ -38,8 +38,8 @@ func TestLoneConfirmer(t *testing.T) {
 	}
 }
 
-// A read that sends its own heartbeat to a single voter is confirmed only by a prompt, successful answer from that voter
-// in the leader's term (R14, R26). After any other outcome the read joins the queue of ordinary reads.
+// A read may send its own heartbeat to a single voter. Only a prompt, successful answer from that voter in the leader's
+// term confirms the read (R14, R26). After any other outcome the read joins the queue of ordinary reads.
 func TestLoneRead(t *testing.T) {
 	listen := func() *NetworkTransport {
 		trans, err := NewTCPTransport("127.0.0.1:0", nil, 3, time.Minute, io.Discard)
@@ -74,7 +74,7 @@ func TestLoneRead(t *testing.T) {
 			// A busy machine can make any answer late, so a case that expects a confirmed read gets up to 1000 attempts.
 			// The other cases get three.
 			for tries := 0; tries < 3 || tt.isConfirmed && tries < 1000; tries++ {
-				opener := &AppendEntriesRequest{Term: term + 1, Leader: []byte("n1")} // This call leaves an idle connection.
+				opener := &AppendEntriesRequest{Term: term + 1, Leader: []byte("n1")} // This request opens a connection that the read can reuse.
 				must(t, own.AppendEntries("n2", voter.LocalAddr(), opener, new(AppendEntriesResponse)))
 				n.readers.lone.isBarred.Store(false)
 				f := n.api.VerifyLeader().(*verifyFuture)

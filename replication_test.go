@@ -13,7 +13,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// Applied entries leave the backlog, so a leader that has reached its limit can accept proposals again.
+// The backlog stops counting an entry's bytes once the entry is applied. A leader whose backlog was full can then accept
+// proposals again.
 func TestBacklogShrinks(t *testing.T) {
 	var b backlog
 	b.add(3, 100)
@@ -46,7 +47,7 @@ func TestIdleFollowerLearnsOfCommit(t *testing.T) {
 	s.do([]string{"cluster", "3"})
 	s.do([]string{"lead", "n1"})
 	n1, n2 := s.node("n1"), s.node("n2")
-	s.do([]string{"beat", "n1"}) // This heartbeat postpones the next heartbeat until after CommitTimeout.
+	s.do([]string{"beat", "n1"}) // After this heartbeat, the next one is not due until CommitTimeout has passed.
 	s.run(nil)
 	n1.apply("x")
 	s.run(nil)
@@ -163,7 +164,7 @@ func TestOldSnapshotBelowFloor(t *testing.T) {
 	}
 }
 
-// withoutMainLoop returns the shared state of a node whose events stay in the mailbox.
+// withoutMainLoop returns the shared state of a node that has no main loop, so its events are queued but never handled.
 func withoutMainLoop() *shared {
 	return &shared{events: events{takeSteps: func() {}}, stopping: make(chan struct{})}
 }
@@ -215,7 +216,7 @@ func TestHungBeatsDoNotMutePeer(t *testing.T) {
 	})
 }
 
-// closingPipeline closes the channel of its answers when it is closed.
+// closingPipeline is a pipeline whose Close method closes its channel of answers.
 type closingPipeline struct{ answers chan AppendFuture }
 
 func (p closingPipeline) AppendEntries(*AppendEntriesRequest, *AppendEntriesResponse) (AppendFuture, error) {
@@ -475,7 +476,7 @@ func TestHeartbeatWhileObserversEnd(t *testing.T) {
 		r, _ := newWatchedNode(t, func() {}, func(*node) {})
 		seen := false
 		r.api.RegisterObserver(NewObserver(make(chan Observation, 10), false, func(*Observation) bool {
-			time.Sleep(notify.StopTimeout / 2) // The sleep lets the main loop reach its wait for this observer.
+			time.Sleep(notify.StopTimeout / 2) // During the sleep, the main loop begins to wait for this observer.
 			seen = true
 			if !r.mu.TryLock() {
 				t.Error("a heartbeat would wait for this observer")
@@ -545,7 +546,7 @@ func (a *oneAnswer) Start() time.Time                 { return time.Time{} }
 func (a *oneAnswer) Request() *AppendEntriesRequest   { return a.req }
 func (a *oneAnswer) Response() *AppendEntriesResponse { return a.resp }
 
-// A pipeline's answer counts only for the request that it belongs to. An answer that arrives out of order stops the
+// An answer from a pipeline is never matched with the wrong request. An answer that arrives out of order stops the
 // replicator.
 func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	for _, order := range [][]int{{0, 1}, {1, 0}} {
@@ -631,8 +632,8 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 	}
 }
 
-// After two slow snapshot transfers have failed, the leader waits before the next one. The wait ends when a silent
-// follower answers again.
+// After two slow snapshot transfers have failed, the leader waits before it starts the next one. If the follower was
+// unreachable, the wait ends as soon as the follower answers a heartbeat.
 func TestFailedSnapshotsBackOff(t *testing.T) {
 	l := staged(t, "cluster 3").node("n1").raft.leading
 	p := l.peers[0]

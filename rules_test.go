@@ -289,7 +289,7 @@ func TestPlanAppend(t *testing.T) {
 		{"1 1 1", 0, "1 / 1 1 1", 0, "append 4..4 match 4 commit 0"},
 		{"1 1 2", 3, "/ 1", 1, "match 1 commit 1"},
 
-		// The follower's entries after the last matching one may be a deposed leader's, so they are not committed (R3).
+		// Entries after the last matching one may come from a deposed leader, so the follower does not commit them (R3).
 		{"1 1 1", 0, "1 /", 3, "match 1 commit 1"},
 		{"1 1 1", 0, "1 / 1", 3, "match 2 commit 2"},
 		{"1 1 1", 0, "/", 3, "match 0 commit 0"},
@@ -582,8 +582,8 @@ func TestIsAnswerOf(t *testing.T) {
 	}
 }
 
-// growthLimit rejects a large jump in term or index, but raises its limit by one step with each rejection, so a
-// repeated value is accepted in the end.
+// growthLimit rejects a large jump in term or index. Each rejection raises the limit by one step, so a value that is
+// sent repeatedly is eventually accepted.
 func TestGrowthLimit(t *testing.T) {
 	const step = 100
 	for _, tt := range []struct {
@@ -613,8 +613,8 @@ func TestGrowthLimit(t *testing.T) {
 	}
 }
 
-// If a request raises a server's term to the highest value that is accepted as plausible, the server can still start
-// later terms, and the other servers accept those terms.
+// A request may raise a server's term to maxPlausible, the highest term that is considered plausible. The server can
+// still start later terms, and the other servers accept those terms.
 func TestTermCanGrowBeyondMaxPlausible(t *testing.T) {
 	var c growthLimit
 	if !c.allows(maxPlausible, maxPlausible+termStep, termStep) || !isStep(maxAnswered, maxPlausible+termStep+1, termStep) {
@@ -622,8 +622,8 @@ func TestTermCanGrowBeyondMaxPlausible(t *testing.T) {
 	}
 }
 
-// checkVouched rejects a follower's last index if it is impossible. Each case has the follower's known match index and
-// its reported last index. The leader's term begins at index 10, and its log ends at 20.
+// checkVouched rejects an impossible last index in a follower's answer. In each case, had is the follower's known match
+// index and last is the index that it reports. The leader's term begins at index 10, and its log ends at 20.
 func TestCheckVouched(t *testing.T) {
 	for _, tt := range []struct {
 		name      string

@@ -292,7 +292,7 @@ func (s *stage) beUnhurried() {
 	}
 }
 
-// replace gives a server the disk of a server with the same ID from another cluster.
+// replace gives a server a disk that belongs to another cluster, where it was used by a server with the same ID.
 func (s *stage) replace(n *simNode, cmds []string) {
 	founding := *n.disk.entry(1)
 	n.crash()

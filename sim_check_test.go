@@ -68,7 +68,7 @@ func newChecker() *checker {
 	}
 }
 
-// open starts the record of a server with an empty disk. A server that was removed and wiped counts as a new server.
+// open starts tracking a server that has an empty disk. A server that was removed and wiped counts as a new server.
 func (c *checker) open(id ServerID, disk *simDisk) *book {
 	b := &book{disk: disk, votes: map[uint64]serverRef{}, decided: map[hardState]bool{}}
 	c.books[id] = b
@@ -93,8 +93,8 @@ func (d diskBook) setNumber(key string, v uint64) {
 	d.term = v
 }
 
-// closedSnapshot checks that the server has stored a snapshot's term as its current term, or a later one, before it
-// stores the snapshot. Startup relies on that order; see historyFromSnapshots.
+// closedSnapshot checks that the current term on the server's disk is at least a snapshot's term by the time the
+// snapshot is stored. Startup relies on that order; see historyFromSnapshots.
 func (d diskBook) closedSnapshot(id entryID, state []byte) {
 	if id.term > d.term {
 		breakf("snapshot %v was closed while the term on disk was only %d", id, d.term)
@@ -179,8 +179,8 @@ type view struct {
 	holds   uint64 // index of the FSM's last command; above applied if the FSM has survived a crash
 	start   uint64 // first index of the leader's term; 0 if the server is not the leader
 
-	// forgetful is set for a server that installs any snapshot, and may lose entries by doing so. Committed entries
-	// must still remain on a majority of disks.
+	// forgetful is set for a server that installs every snapshot it receives, even if it loses entries by doing so.
+	// Committed entries must still remain on a majority of disks.
 	forgetful bool
 	config    configEntry
 	before    Configuration // the configuration that preceded config
@@ -270,8 +270,8 @@ func (c *checker) stepConfirmed(v *view, b *book) {
 	b.proceeds = b.commit
 }
 
-// stepTentative checks a server whose snapshot may be an uncommitted restore, and ignores its commit index and FSM
-// state.
+// stepTentative checks a server whose snapshot may come from a Restore call that is not committed yet. It does not check
+// the server's commit index or FSM state.
 func (c *checker) stepTentative(v *view, b *book) {
 	if _, isRestore := c.restores[v.snap]; !isRestore && !c.isCommitted(v.snap) {
 		breakf("%s has a snapshot at %v, which is neither committed (last %d) nor a restore", v.id, v.snap, c.last())
@@ -317,8 +317,8 @@ func (c *checker) rebased(v *view) {
 	}
 }
 
-// advance checks a server's newly committed entries against those that other servers have committed (State Machine
-// Safety), and records the entries that it is the first to commit.
+// advance checks that a server's newly committed entries equal those that other servers have committed (State Machine
+// Safety). It also records any entries that no other server has committed yet.
 func (c *checker) advance(v *view, b *book) {
 	for i := b.commit + 1; i <= min(v.commit, c.last()); i++ {
 		if term, ok := v.log.term(i); ok && term != c.termOf(i) {
@@ -463,7 +463,7 @@ func (c *checker) elected(v *view, b *book) {
 	b.leads = v.term
 	at := c.last()
 	for c.counted[at] > v.term {
-		at-- // Entries that a later leader committed are skipped.
+		at-- // Skip the entries that were committed in a later term than this leader's.
 	}
 	if _, isRestore := c.restores[v.snap]; isRestore && v.snap.atLeast(entryID{at, c.termOf(at)}) {
 		return // A Restore call has replaced the log, including that committed entry.
@@ -576,7 +576,7 @@ func (c *checker) answers(from, to ServerID, cmd, resp interface{}) {
 	}
 }
 
-// done checks that the result that a client got for a write agrees with the committed log.
+// done checks the result of a client's write against the committed log.
 func (c *checker) done(cmd string, id entryID, err error) {
 	at, ok := c.commands[cmd]
 	switch err {

@@ -76,9 +76,9 @@ func (s *sim) cutShort(sv *simServer) {
 	})
 }
 
-// countForks counts how often a server abandons an uncommitted restore, and how often it replaces such a restore with a
-// leader's older snapshot. It fails if the server reports a conflict with a committed entry that no forged request
-// explains.
+// countForks counts two events: a server abandons an uncommitted restore, or replaces such a restore with a leader's
+// older snapshot. It also fails the run if a server that has received no forged request reports a conflict with a
+// committed entry.
 func (s *sim) countForks(sv *simServer, r *node) {
 	if r.forks.yields() && sv.yieldedIn != r.hard.term {
 		s.count("tentative state given up")
@@ -103,8 +103,8 @@ func (s *sim) endDisputes() {
 	}
 }
 
-// noteRestore records the first stored snapshot that has the state of a client's restore. Later snapshots of that state
-// are ignored.
+// noteRestore records a stored snapshot if it contains the state that a client passed to Restore. Only the first
+// snapshot of each such state is recorded.
 func (c *checker) noteRestore(id entryID, state []byte) {
 	if name, ok := c.restoreNames[string(state)]; ok && len(state) == stateSize && !slices.Contains(c.restored, name) {
 		c.restored = append(c.restored, name)
@@ -146,8 +146,8 @@ func (c *checker) shows(id ServerID, index, sum uint64) {
 	}
 }
 
-// usableSnapshot returns the last entry of the snapshot that the server would start from, and whether that start would
-// discard the log.
+// usableSnapshot returns the last entry of the snapshot that the server would load if it restarted now. It also reports
+// whether the server would discard its log at that restart.
 func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
 	var meta *SnapshotMeta
 	if record := d.values[string(keyUnrestored)]; bytes.Contains(record, []byte(refusedPrefix)) ||
@@ -178,7 +178,7 @@ type simVault struct {
 
 const vaultState = "state"
 
-// list makes the FSM's state the listed snapshot.
+// list makes the store list the FSM's current state as its only snapshot.
 func (v *simVault) list(meta SnapshotMeta) {
 	meta.ID, meta.Version, meta.Size = vaultState, SnapshotVersionMax, stateSize
 	v.snaps = []*simSnapshot{{meta: meta, buf: *bytes.NewBuffer(v.bytes())}}
@@ -262,7 +262,8 @@ func (s *vaultSink) Close() error {
 	return err
 }
 
-// vaultSnapshot copies no state. It only advances the listed snapshot's index past entries that never reach the FSM.
+// vaultSnapshot is the FSMSnapshot of a simVault, and copies no state. Persist only raises the index of the listed
+// snapshot, so that it also covers entries that are never passed to the FSM.
 type vaultSnapshot struct{}
 
 func (vaultSnapshot) Release() {}

@@ -194,7 +194,7 @@ type simServer struct {
 	switchover *switchover
 	isAccosted bool // A forged request in the leader's name has contradicted the server's log.
 	leaderGone bool
-	left       int       // number of servers that this leader has asked to take over because its disk stalls
+	left       int       // number of servers to which this leader has offered the leadership because its own disk stalls
 	yielded    time.Time // earliest time of the server's next transfer due to AvoidLeadership
 }
 
@@ -806,8 +806,8 @@ func (s *sim) bestLog() *view {
 }
 
 // returnMoved restarts each moved server at the address that the newest configuration lists for it. An operator would do
-// the same if the cluster could not recognize a moved server. That happens if the configuration has changed and all other
-// servers have compacted the entries that the moved server has.
+// the same if the cluster could not recognize the server at its new address. The cluster cannot recognize the server if
+// the configuration has changed and all other servers have compacted every entry that the server has.
 func (s *sim) returnMoved() {
 	newest := map[ServerID]uint64{}
 	addresses := map[ServerID]ServerAddress{}
@@ -848,9 +848,9 @@ func (s *sim) stuckByLegacy() bool {
 	return false
 }
 
-// partsAtSnapshot reports whether the log of a hashicorp/raft follower diverges from its hashicorp/raft leader's
-// directly after the follower's snapshot. The follower has then compacted the last common entry, and rejects every
-// append. It stays stuck, because such a leader sends a snapshot only when its own log is compacted that far.
+// partsAtSnapshot detects a case in which a follower is stuck when both it and its leader run hashicorp/raft. If their
+// logs diverge directly after the follower's snapshot, the follower has compacted the last common entry and rejects
+// every append. The leader sends no snapshot unless its own log is compacted that far.
 func (s *sim) partsAtSnapshot(v *view) bool {
 	lead := s.leader()
 	if lead == nil || lead.peer == nil || v.snap.index == 0 {
@@ -1585,8 +1585,8 @@ func (s *sim) disturb() {
 	}
 }
 
-// move restarts a server at another address. A server that has never seen a leader's commit is not moved, because the
-// cluster could not recognize it.
+// move restarts a server at another address. It skips a server that has committed nothing beyond the bootstrap entry,
+// because the cluster could not recognize that server at a new address.
 func (s *sim) move(sv *simServer) {
 	if s.plan.mixed || !s.up(sv) || sv.node.raft.commit < 2 {
 		return
@@ -1717,8 +1717,9 @@ func (s *sim) holdFSM(sv *simServer) {
 	s.in(s.while(), sv.node.release)
 }
 
-// accost sends a server a forged request, as anyone who can reach its port could. The request has a stranger's ID, no
-// ID or a member's ID. It is never a plausible request in the name of a live leader, which no server could detect.
+// accost sends a server a forged request, as anyone who can reach its port could. The sender's ID is unknown, empty or
+// that of a member. accost never forges a plausible request from a live leader, because no server could detect such a
+// forgery.
 func (s *sim) accost(sv *simServer) {
 	if sv.peer != nil || !s.up(sv) {
 		return // hashicorp/raft would believe the forged request.
@@ -1751,7 +1752,8 @@ func (s *sim) accost(sv *simServer) {
 		from, sv.isAccosted = r.leader.id, true
 		h.ID, h.Addr = []byte(from), []byte(r.leader.addr)
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: own, Leader: h.Addr, PrevLogEntry: 1, PrevLogTerm: own, LeaderCommitIndex: 1}
-		// On a disk without the field trials set, a refused snapshot could displace the one that the log is based on.
+		// Forge a snapshot only if disk.trials is set. Otherwise the refused snapshot could displace the snapshot that
+		// the log is based on.
 		if sv.node.disk.trials && s.rng.IntN(3) > 0 {
 			payload = []byte("this is no snapshot")
 			cmd = &InstallSnapshotRequest{RPCHeader: h, SnapshotVersion: 1, Term: own, Leader: h.Addr, LastLogIndex: r.log.last.index + s.rng.Uint64N(1<<40), LastLogTerm: own,

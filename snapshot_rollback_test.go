@@ -11,8 +11,8 @@ import (
 
 var errForeignState = errors.New("the state of another service")
 
-// choosyFSM refuses the snapshots that begin with a prefix. It applies no entry twice, so it can stand for an FSM
-// on disk.
+// choosyFSM refuses snapshots that begin with a given prefix. It never applies an entry twice, so tests can also use it
+// as an FSM that keeps its state on disk.
 type choosyFSM struct {
 	journal
 	last     entryID
@@ -118,7 +118,8 @@ func (s *rollbackStage) expectRefused(u *restoreCall, noEffect bool) {
 	}
 }
 
-// Writes and reads that are made at any step of a refused restore succeed, and the applied index never goes back.
+// While the FSM refuses a restore and is rolled back, writes and reads succeed at every step, and the applied index
+// never decreases.
 func TestRollback(t *testing.T) {
 	for _, kind := range choosyKinds {
 		for _, servers := range []int{1, 3} {
@@ -173,8 +174,8 @@ func TestRollbackHidesTheEmptyFSM(t *testing.T) {
 	}
 }
 
-// The cluster keeps its state whichever step of a refused restore is interrupted. The refused snapshot is not restored
-// later either, even if the FSM would accept it by then.
+// A crash or a change of leader may interrupt a refused restore at any step, and the cluster still keeps its state. The
+// refused snapshot is not restored later either, even if the FSM would accept it by then.
 func TestRollbackInterrupted(t *testing.T) {
 	for _, tt := range []struct {
 		name    string

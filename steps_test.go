@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// Handling an event calls the service's logger, which may block. A goroutine that serves several Raft groups would then
-// stall all of them, so it only queues the event for the node. The read loop of a connection that serves a single node
-// handles the event itself.
+// Handling an event may call the service's logger, which may block. A goroutine that serves several Raft groups must not
+// stall them all, so it only queues each event for its node. In contrast, the read loop of a connection that serves a
+// single node handles events itself.
 func TestSharedGoroutinesTakeNoStep(t *testing.T) {
 	receive := func(trans Transport) func(*shared) {
 		return func(s *shared) {

@@ -111,7 +111,7 @@ func TestSnapshotAboveDurableThenDiskFails(t *testing.T) {
 			}
 			n3 := s.node("n3")
 			last := n3.raft.log.last
-			// The leader has taken a snapshot and compacted; n3, whose disk is slow, needs it.
+			// The leader has taken a snapshot and compacted its log. n3 needs the snapshot, because its disk is slow.
 			do("deliver", "n1", "n3", "snapshot", "term=2", "last="+last.String(), "x,x,x,x,x,x,x,x,x,x")
 			s.run(nil)
 			n3.disk.fail = func(op string) error {
@@ -130,7 +130,7 @@ func TestSnapshotAboveDurableThenDiskFails(t *testing.T) {
 	}
 }
 
-// Compaction never goes above the durable index, because a truncation may still be pending there.
+// Compaction never deletes entries above the durable index, because a truncation of those entries may still be pending.
 func TestCompactionStaysBelowDurable(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -169,8 +169,8 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	}
 }
 
-// A store outage ends when the store works again, even if a snapshot has replaced the log while the trial write that
-// tests the store was waiting for a slow disk.
+// During a store outage, the node tests the store with a trial write. A snapshot may replace the log while that write
+// waits for a slow disk. The outage still ends once the store works again.
 func TestSnapshotOvertakesProbe(t *testing.T) {
 	s := newStage(t)
 	do := func(line string) { s.do(strings.Fields(line)); s.run(nil) }
@@ -258,7 +258,8 @@ func TestStoreThatComesAndGoes(t *testing.T) {
 	}
 }
 
-// The backoff between snapshots that free disk space is reset once the store has worked for a while.
+// A node backs off from taking snapshots to free disk space. That backoff is reset once the store has worked for a
+// while.
 func TestNewOutageMakesRoomAtOnce(t *testing.T) {
 	n, full := staged(t, "cluster 1").node("n1").raft, &batch{err: &StoreError{"store", 1, syscall.ENOSPC}}
 	for range 100 {

@@ -36,7 +36,7 @@ func TestDamage(t *testing.T) {
 		}
 		got, err := stateOf(s)
 		if must(t, s.Close()); len(b) == 0 {
-			return want, err // an empty file cannot be told from a new store, so its loss is accepted
+			return want, err // an emptied file looks like a new store, so the test accepts the loss of its data
 		}
 		return got, err
 	})

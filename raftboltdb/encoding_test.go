@@ -65,8 +65,8 @@ func goldenBytes(t *testing.T, text *string, patternLength int) []byte {
 	return b
 }
 
-// same reports whether two entries are equal. It compares times as instants, because go-msgpack may decode a time whose
-// nanoseconds exceed a second.
+// same reports whether two entries are equal. It compares their times with Time.Equal, because go-msgpack may decode a
+// time whose nanoseconds field is more than one second.
 func same(a, b raft.Log) bool {
 	if !a.AppendedAt.Round(0).Add(0).Equal(b.AppendedAt.Round(0).Add(0)) {
 		return false
@@ -75,8 +75,8 @@ func same(a, b raft.Log) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// The store reads the files of hashicorp/raft-boltdb correctly. It encodes each of their entries to the same bytes,
-// followed by a checksum.
+// The store correctly reads files that hashicorp/raft-boltdb wrote. It encodes each entry to the same bytes as
+// raft-boltdb did, and appends a checksum.
 func TestGolden(t *testing.T) {
 	for _, tt := range []struct {
 		file    string
@@ -216,7 +216,7 @@ func FuzzEncode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, index, term uint64, typ uint8, data, ext []byte, sec, nsec int64, offset int, newTime bool) {
 		offset %= 24 * 3600
 		if offset/60 == -1 {
-			return // the older format has no such zone
+			return // the older time format cannot encode a zone offset of minus one minute
 		}
 		at := time.Unix(sec, nsec%1e9).In(time.FixedZone("", offset))
 		for _, l := range []raft.Log{
@@ -269,7 +269,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// addGolden adds the entries of files that hashicorp/raft-boltdb wrote.
+// addGolden seeds the fuzz corpus with the entries from files that hashicorp/raft-boltdb wrote.
 func addGolden(f *testing.F) {
 	f.Helper()
 	for _, name := range []string{"mixed.db", "newtime.db"} {

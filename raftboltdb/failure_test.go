@@ -29,7 +29,7 @@ func TestFlushFails(t *testing.T) {
 			"entries":    func(s *BoltStore) error { return s.StoreLogs(entries(6, 9, 1)) },
 			"vote":       func(s *BoltStore) error { return s.SetUint64([]byte("CurrentTerm"), 8) },
 			"compaction": func(s *BoltStore) error { return s.DeleteRange(1, 3) },
-			"growth": func(s *BoltStore) error { // here bbolt returns only the text of the error
+			"growth": func(s *BoltStore) error { // if growing the file fails, bbolt returns the error's text without the errno
 				return s.StoreLog(&raft.Log{Index: 6, Term: 1, Data: make([]byte, growStep)})
 			},
 		} {
@@ -90,7 +90,8 @@ func TestFlushFails(t *testing.T) {
 	}
 }
 
-// Opening a store flushes its file and reports a failure, because pages of earlier writes may exist only in the cache.
+// Opening a store flushes its file, because pages of earlier writes may exist only in the page cache. If that flush
+// fails, the store does not open.
 func TestOpeningFlushes(t *testing.T) {
 	crashtest.InChild(t, func(dir string) {
 		path := filepath.Join(dir, "raft.db")
@@ -111,7 +112,7 @@ func fileBytes(t *testing.T, path string) []byte {
 	return b
 }
 
-// A used file that lacks its buckets is refused as damaged, and is not treated as a new store.
+// A file that has been written to but lacks its buckets is refused as damaged. It is not treated as a new store.
 func TestLostBuckets(t *testing.T) {
 	source := openNew(t)
 	must(t, source.StoreLogs(entries(1, 200, 1)), source.SetUint64([]byte("CurrentTerm"), 7))
@@ -174,7 +175,8 @@ func TestFirstStart(t *testing.T) {
 	}
 }
 
-// An unreadable page makes the call return EIO instead of crashing the process, and the store refuses later writes.
+// If a page cannot be read, the call that reads it returns EIO instead of crashing the process. The store then refuses
+// writes.
 func TestReadFails(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows cannot truncate a mapped file")

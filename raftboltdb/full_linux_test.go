@@ -25,8 +25,8 @@ func (d fullDisk) Remove(name string) error {
 	return d.FS.Remove(name)
 }
 
-// On a full disk, stable values and deletions may use the reserved space, but entries may not. Entries are accepted again
-// once a deletion has freed pages in the file, even though the reserve cannot be recreated.
+// On a full disk, writes of stable values and deletions may use the reserved disk space, but new entries may not. Once a
+// deletion has freed pages in the file, the store accepts entries again, even though it cannot reserve the space again.
 func TestRoomForDeleting(t *testing.T) {
 	crashtest.InChild(t, func(dir string) {
 		limit := func(size uint64) { // a limit on the size of files simulates a full disk
@@ -59,7 +59,7 @@ func TestRoomForDeleting(t *testing.T) {
 		}
 		s.reusesPages = true // behave the same even if the test runs on a copy-on-write file system
 		s.reserve = reserve.New(fullDisk{vfs.OS{}, func() { limit(12 << 20) }}, path+reserved, reserveSize)
-		for i := uint64(0); s.reserve.IsKept(); i++ { // write stable values until they need the reserve
+		for i := uint64(0); s.reserve.IsKept(); i++ { // write stable values until the reserved space is used up
 			must(t, s.Set(uint64Bytes(i+1), make([]byte, 64<<10)))
 		}
 		if err := store(); !isFull(err) || !strings.Contains(err.Error(), "refusing to store entries") {

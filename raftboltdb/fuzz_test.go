@@ -66,7 +66,7 @@ func checkCommit(t *testing.T, s *BoltStore, raw, key []byte) {
 	}
 }
 
-// checkLog checks a log with one raw entry.
+// checkLog checks FirstIndex and GetLog on a store whose only entry was written directly under the given key.
 func checkLog(t *testing.T, s *BoltStore, key []byte) {
 	t.Helper()
 	first, err := s.FirstIndex()

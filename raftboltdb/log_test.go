@@ -114,7 +114,7 @@ func TestCommitIndexOfFailedBatch(t *testing.T) {
 	}
 }
 
-// The file has only the buckets of hashicorp/raft-boltdb until a commit index is stored.
+// Until a commit index is stored, the file contains only the buckets that hashicorp/raft-boltdb creates.
 func TestNoBucketWithoutNeed(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 3, 1)), s.SetUint64([]byte("k"), 1))
@@ -136,7 +136,8 @@ func TestNoBucketWithoutNeed(t *testing.T) {
 	}
 }
 
-// A file stays intact when each opening uses different bbolt options, as when raft-boltdb opens it in between.
+// A file stays intact if it is opened with different bbolt options each time. That happens when this store and
+// raft-boltdb take turns using the file.
 func TestReopenWithOtherOptions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	all := []*bbolt.Options{
@@ -161,8 +162,8 @@ func TestReopenWithOtherOptions(t *testing.T) {
 	}
 }
 
-// Every acknowledged call is in the file, and so survives a kill of the process. A copy of the file after each call must
-// open and have the same content as the store.
+// Every acknowledged write is in the file, so it survives if the process is killed. The test copies the file after each
+// write. The copy must open and have the same content as the store.
 func TestAcknowledgedIsInTheFile(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	s := openNew(t)
@@ -214,8 +215,8 @@ func TestLargeBufferIsNotKept(t *testing.T) {
 	}
 }
 
-// Close writes the list of free pages into the file. This store does not need the list, but boltdb/bolt, on which raft-
-// boltdb v1 is built, cannot open a file without it.
+// Close writes the list of free pages into the file. This store does not need the list. However, raft-boltdb v1 uses
+// boltdb/bolt, which cannot open a file without the list.
 func TestClosedFileHasItsFreelist(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := open(t, Options{Path: path})

@@ -56,8 +56,8 @@ func TestDrainingOverridesAChosenLeader(t *testing.T) {
 	})
 }
 
-// A leader whose disk hangs transfers its leadership every time, even if balancing has repeatedly returned the
-// leadership to it.
+// A leader transfers its leadership every time its disk hangs, even if leader balancing keeps making that host the
+// leader again.
 func TestLeaderThatWasHandedBackLeavesAHungDisk(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.found(1, abc...)[0]
@@ -69,8 +69,8 @@ func TestLeaderThatWasHandedBackLeavesAHungDisk(t *testing.T) {
 	})
 }
 
-// A host transfers its leadership when its disk hangs. This also holds if the host had earlier handed the leadership to
-// the host with the highest priority, and regained the leadership only because that other host died.
+// A host transfers its leadership when its disk hangs, even after an earlier transfer. In this test the host first hands
+// over to the host with the highest priority. That host dies, so the first host becomes the leader again.
 func TestLeaderThatHasGivenWayLeavesAHungDisk(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		all := []string{"a", "b", "c", "d", "e"}

@@ -12,8 +12,8 @@ import (
 
 // This file tests how cluster IDs keep groups of the same name apart (R38).
 
-// The replica of a deleted group cannot disturb a new group of the same name, although it returns with a later term and
-// a longer log.
+// A leftover replica of a deleted group cannot disturb a new group of the same name, even if the replica comes back with
+// a later term and a longer log.
 func TestDeletedGroupStaysOutOfItsNamesake(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.found(1, abc...)[0]
@@ -60,7 +60,7 @@ func TestNamesakeConfirmsNoBatchedHeartbeat(t *testing.T) {
 	})
 }
 
-// relay passes the connections to an address on to the same address in another cluster's network.
+// relay accepts connections to addr, and forwards them to the same address in the network of another cluster.
 func (c *cluster) relay(addr raft.ServerAddress, to *cluster) {
 	listener, dialer := c.network.Listen(addr), to.network.Listen("relay")
 	c.Cleanup(func() { listener.Close() })

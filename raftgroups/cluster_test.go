@@ -37,7 +37,7 @@ type cluster struct {
 	sent    atomic.Int64  // the bytes that the hosts have written to connections that they dialed
 }
 
-// machine is a host with the parts that survive its restart.
+// machine is a Host together with the state that survives a restart of the Host, such as its disk.
 type machine struct {
 	*Host
 	stream *blackhole.Stream
@@ -49,7 +49,7 @@ type machine struct {
 // virtual runs a test in virtual time.
 func virtual(t *testing.T, test func(*cluster)) {
 	race.Synctest(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Hour) }) // connections that were cut time out
+		t.Cleanup(func() { time.Sleep(time.Hour) }) // let the connections that were cut time out
 		test(newCluster(t))
 	})
 }
@@ -72,7 +72,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// start starts hosts, with the groups that they have stored.
+// start starts the given hosts, and opens the groups that are stored on their disks.
 func (c *cluster) start(ids ...string) {
 	for _, id := range ids {
 		drive := crashtest.NewDisk()
@@ -154,7 +154,7 @@ func (c *cluster) write(id string, within time.Duration, groups ...string) {
 	}
 }
 
-// roles returns the leader of a group on a, b and c, and its followers.
+// roles returns the leader and the followers of a group that runs on the hosts a, b and c.
 func (c *cluster) roles(group string) (leader string, followers []string) {
 	leader = c.leader("a", group)
 	return leader, slices.DeleteFunc(slices.Clone(abc), func(id string) bool { return id == leader })
@@ -164,7 +164,7 @@ func (c *cluster) leader(witness, group string) string {
 	return string(c.hosts[witness].Node(group).Status().Leader.ID)
 }
 
-// awaitSuccessors waits until a host knows a leader other than gone for each of the groups.
+// awaitSuccessors waits until the host witness sees a new leader in each of the groups. gone is the former leader.
 func (c *cluster) awaitSuccessors(witness, gone string, within time.Duration, groups ...string) {
 	c.Helper()
 	c.await("leaders other than "+gone, within, func() bool {
@@ -250,7 +250,7 @@ func (f hookedFile) Sync() error {
 
 func (m *machine) beforeSync(hook func() error) { m.onSync.Store(&hook) }
 
-// logHook is a slog.Handler that passes each record from the level Info on to a function.
+// logHook is a slog.Handler that calls a function for each record of level Info or higher.
 type logHook func(slog.Record)
 
 func (h logHook) Enabled(_ context.Context, l slog.Level) bool  { return l >= slog.LevelInfo }

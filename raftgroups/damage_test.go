@@ -28,7 +28,7 @@ func TestDamagedReplicaReturnsByJoin(t *testing.T) {
 		hit, spared := groups[0], groups[1]
 		_, _, err := c.hosts["c"].Node(hit).Propose(c.Context(), text)
 		must(c, err)
-		c.write("c", time.Minute, spared) // damage in the last record would keep the whole host from starting
+		c.write("c", time.Minute, spared) // add a later record, because damage in the last record would keep the whole host from starting
 		c.kill("c")
 		c.flip(c.hosts["c"], text)
 		c.boot("c", c.hosts["c"].drive.Restart())

@@ -34,7 +34,7 @@ func TestDivergedReplicasOfIdleGroups(t *testing.T) {
 			}
 		}
 		c.write("a", time.Minute, groups[:3]...)
-		// idleCost returns the traffic and the goroutines of the hosts, once nothing is left to do.
+		// idleCost measures the hosts' traffic and counts their goroutines, after all groups have become idle.
 		idleCost := func(span time.Duration) (sent int64, goroutines int) {
 			time.Sleep(5 * silence)
 			syncs, before := c.hosts["a"].Status().Disk.Syncs, c.sent.Load()

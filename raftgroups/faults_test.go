@@ -83,7 +83,7 @@ func TestStatusNamesDivergedReplica(t *testing.T) {
 		c.reopen("b", group, new(comparedCounter))
 		c.reopen("c", group, fsm)
 		must(c, host.Node(group).RequireVersion(c.Context(), 2))
-		time.Sleep(time.Minute) // lets the comparisons after the restarts finish
+		time.Sleep(time.Minute) // wait for the state comparisons that follow the restarts to finish
 		fsm.Add(1)
 		c.write("a", time.Minute, group)
 		c.await("a verdict within the CompareInterval", 2*time.Minute, func() bool { return host.Status().Diverged != nil })

@@ -125,8 +125,8 @@ func TestCloseTransfersLeadership(t *testing.T) {
 	})
 }
 
-// A restarted host catches up by snapshots in all its groups, even if there are more groups than may send a snapshot at
-// a time.
+// A restarted host catches up from snapshots in all its groups, even if the number of groups exceeds the limit on
+// concurrent snapshot transfers.
 func TestSnapshots(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = 0 }
@@ -209,8 +209,8 @@ func TestJoinListIsKept(t *testing.T) {
 	})
 }
 
-// A host that deleted its replica while it was still a member does not create a second group of that name: Open
-// requires the list of hosts again.
+// If a host deletes its replica while it is still a member of the group, reopening the group must not create a second
+// group of that name. Open therefore requires the list of hosts again.
 func TestRemovedGroupNeedsItsList(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group, m := c.found(1, abc...)[0], c.hosts["c"]

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file tests the situations in which an idle group is most likely to miss that it must act (R36, R37).
+// This file tests the situations in which an idle group needs to wake up and is most likely to fail to do so (R36, R37).
 
 const silence = defaultSilence
 
@@ -138,7 +138,7 @@ func TestIdleReplicaHasOneGoroutine(t *testing.T) {
 	})
 }
 
-// goroutinesInBubble counts the goroutines of the test in virtual time, once all of them wait.
+// goroutinesInBubble waits until all goroutines in the test's synctest bubble are blocked, and then counts them.
 func goroutinesInBubble() int {
 	synctest.Wait()
 	stacks := make([]byte, 1<<20)

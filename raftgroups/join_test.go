@@ -57,7 +57,7 @@ func (c *cluster) lead(id, group string) {
 	}
 }
 
-// stop shuts a group down on hosts.
+// stop shuts down a group's node on each of the given hosts.
 func (c *cluster) stop(group string, ids ...string) {
 	c.Helper()
 	for _, id := range ids {
@@ -65,7 +65,7 @@ func (c *cluster) stop(group string, ids ...string) {
 	}
 }
 
-// remove deletes a group on hosts.
+// remove deletes a group's replica on each of the given hosts.
 func (c *cluster) remove(group string, ids ...string) {
 	c.Helper()
 	c.stop(group, ids...)
@@ -175,8 +175,8 @@ func TestJoinFoundsNoGroup(t *testing.T) {
 	}
 }
 
-// Join reports the replica of a deleted group as foreign and leaves it intact, whether or not the new group of that
-// name lists the host as a voter.
+// If a host still has the replica of a deleted group, Join reports that the replica belongs to another cluster and
+// leaves it intact. It makes no difference whether the new group of that name lists the host as a voter.
 func TestJoinReportsAForeignReplica(t *testing.T) {
 	for _, hosts := range [][]string{{"a", "b"}, abc} {
 		virtual(t, func(c *cluster) {

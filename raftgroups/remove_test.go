@@ -47,7 +47,7 @@ func (c *cluster) expectCount(want int64, group string, join ...string) {
 	}
 }
 
-// After a crash at any step of Remove the replica is whole, or nothing of it is left.
+// After a crash at any step of Remove, the replica is either intact or completely deleted.
 func TestRemoveIsAtomic(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.keepTrailing(0)
@@ -110,8 +110,8 @@ func TestReplicaIsNotStartedAfterAFailedRemove(t *testing.T) {
 	})
 }
 
-// An interrupted Remove leaves the replica marked for removal. An earlier release ignores that mark and may store more
-// entries. Such entries cancel the mark, so the replica is kept.
+// An interrupted Remove leaves the replica marked for removal. An earlier release of this library ignores the mark and
+// may store more entries in the replica. In that case the mark no longer applies, and the replica is kept.
 func TestMarkOfARemovalIsVoidAfterMoreEntries(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.foundWithSnapshots()
@@ -125,13 +125,14 @@ func TestMarkOfARemovalIsVoidAfterMoreEntries(t *testing.T) {
 	})
 }
 
-// forgetBase makes a replica look as if an earlier release had stored it.
+// forgetBase clears a replica's keyBase, so that the replica looks as if an earlier release of this library had stored
+// it.
 func (c *cluster) forgetBase(id, group string) {
 	must(c, c.hosts[id].withReplica(group, func(r replica) error { return r.store.Set(keyBase, nil) }))
 }
 
-// losses holds functions that each delete part of a group's directory, as an interrupted Remove of an earlier release
-// would.
+// losses holds functions that each delete part of a group's directory. In earlier releases of this library, an
+// interrupted Remove could do the same damage.
 var losses = map[string]func(drive *crashtest.Disk, dir string) error{
 	"directory": (*crashtest.Disk).RemoveAll,
 	"snapshots": func(drive *crashtest.Disk, dir string) error {

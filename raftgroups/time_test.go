@@ -49,7 +49,7 @@ func TestHealthyFoundingAndJoinLogNoWarning(t *testing.T) {
 	})
 }
 
-// A node's warnings are lowered to the level Info only when they are routine. The same messages stay warnings if their
+// A node's routine warnings are logged at level Info instead. The same messages are still logged as warnings if their
 // attributes show a real problem.
 func TestOnlyRoutineIsLowered(t *testing.T) {
 	const notTakenIn = "this server has no state, and no cluster has taken it in"

@@ -47,8 +47,8 @@ func BenchmarkExchange(b *testing.B) {
 	}
 }
 
-// openPair opens two transports, of which the second answers every request. It returns the first, and the second's
-// address.
+// openPair opens a client transport, and a server transport that answers every request. It returns the client and the
+// server's address.
 func openPair(b *testing.B, kind string) (raft.Transport, raft.ServerAddress) {
 	openOne := func() raft.Transport {
 		if kind == "grpc" {

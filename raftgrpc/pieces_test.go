@@ -59,7 +59,7 @@ func TestPiecesStall(t *testing.T) {
 			t.Errorf("%s: %v", method.StreamName, err)
 		}
 	}
-	server.GracefulStop() // all calls have ended
+	server.GracefulStop() // returns once all calls have ended
 	if !trans.workers.wait(time.Minute) || trans.pieces.Load() != 0 {
 		t.Errorf("%d bytes are still counted", trans.pieces.Load())
 	}

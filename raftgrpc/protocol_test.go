@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The tests in this file act as another implementation of the gRPC service. They use only protoc's generated messages
-// and the method names.
+// The tests in this file play the role of a different implementation of the same gRPC service. They use only the method
+// names and the messages that protoc generates.
 
 var plainHeader = &pb.RPCHeader{ProtocolVersion: 3, Id: []byte("n1"), Addr: []byte("addr-1")}
 

@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 	leaks.Main(m)
 }
 
-// The transport dials other servers directly, ignoring HTTPS_PROXY, unless the service asks for a proxy.
+// The transport ignores HTTPS_PROXY and dials other servers directly, unless it has the option WithProxyFromEnvironment.
 func TestProxy(t *testing.T) {
 	to := open(t)
 	answer(t, to, func(rpc raft.RPC) { rpc.Respond(new(raft.AppendEntriesResponse), nil) })
@@ -78,8 +78,8 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// open returns a transport on a server of its own, which has gRPC's default limits. Without credentials among the
-// options it has no TLS.
+// open returns a transport that runs on its own gRPC server with the default limits. The transport uses TLS only if the
+// options include credentials.
 func open(t testing.TB, options ...grpc.DialOption) *raftgrpc.Transport {
 	t.Helper()
 	listener := listen(t)
@@ -112,7 +112,7 @@ func serve(t testing.TB, l net.Listener, trans *raftgrpc.Transport, options ...g
 	return server
 }
 
-// answer passes every incoming request of the transport to the function with, until the test ends.
+// answer calls the given function for every request that the transport receives, until the test ends.
 func answer(t testing.TB, trans raft.Transport, with func(raft.RPC)) {
 	go func() {
 		for {
@@ -159,7 +159,7 @@ func TestSlowSnapshot(t *testing.T) {
 	must(t, from.InstallSnapshot("n2", to.LocalAddr(), &raft.InstallSnapshotRequest{RPCHeader: header, Size: size}, new(raft.InstallSnapshotResponse), data))
 }
 
-// A server that was restarted is reached by the next call, although the connections to it are dead.
+// After a server restarts, the next call to it succeeds, even though the existing connections to it are dead.
 func TestServerIsRestarted(t *testing.T) {
 	listener := listen(t)
 	first := newTransport(listener)
@@ -216,8 +216,7 @@ func TestProcessEnds(t *testing.T) {
 	}
 }
 
-// Heartbeats reach a server even while entries and a snapshot for that server are blocked because it does not read
-// them.
+// Heartbeats reach a server even while that server is not reading the entries and the snapshot that are sent to it.
 func TestHeartbeatsDoNotWait(t *testing.T) {
 	from, to := open(t), open(t)
 	to.SetHeartbeatHandler(func(rpc raft.RPC) { rpc.Respond(&raft.AppendEntriesResponse{Term: 1}, nil) })
@@ -245,7 +244,8 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { return len(p), nil }
 
-// A node that was shut down looks to its peers like a dead process: they do not receive ErrRaftShutdown as a refusal.
+// To its peers, a node that was shut down looks like a dead process. Their calls do not return ErrRaftShutdown as if the
+// node had answered.
 func TestNodeIsShutDown(t *testing.T) {
 	from, to := open(t), open(t)
 	answer(t, to, func(rpc raft.RPC) { rpc.Respond(nil, raft.ErrRaftShutdown) })

@@ -46,8 +46,8 @@ func TestDamage(t *testing.T) {
 	})
 }
 
-// Close stores the seal, a checksum over term and vote. The next opening uses the seal to detect damage, unless another
-// program has written to the file since.
+// Close stores a checksum of the term and vote, called the seal. When the store is next opened, it uses the seal to
+// detect damage. It skips that check if another program has written to the file in the meantime.
 func TestSeal(t *testing.T) {
 	s := openNew(t)
 	must(t, s.Set([]byte("LastVoteCand"), []byte("127.0.0.1:7001")), s.Close())
@@ -149,8 +149,8 @@ func TestOtherFiles(t *testing.T) {
 	}
 }
 
-// A crash during the first transaction of raft-mdb leaves a file without databases, but perhaps with some of their pages.
-// No write was ever acknowledged, so the file opens as an empty store.
+// If raft-mdb crashes during its first transaction, the file has no databases, although it may contain pages that were
+// written for them. No write was ever acknowledged, so the file opens as an empty store.
 func TestFirstStartCutOff(t *testing.T) {
 	for _, more := range []int{0, 3 * pageSize} {
 		base := t.TempDir()

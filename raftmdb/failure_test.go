@@ -82,7 +82,7 @@ func TestOpenReadsTheDisk(t *testing.T) {
 func TestReadError(t *testing.T) {
 	crashtest.InChild(t, func(base string) { // an unhandled fault would end the process
 		s := openIn(t, base)
-		for i := range uint64(9) { // leaves free pages for all but the large entry
+		for i := range uint64(9) { // these writes leave free pages, so only the large entry needs new pages at the end of the file
 			must(t, s.StoreLogs(entries(i+1, i+1, 1)))
 		}
 		must(t, s.StoreLog(&raft.Log{Index: 10, Term: 1, Data: make([]byte, 1<<20)}), os.Truncate(s.dir.data(), 512<<10))
@@ -116,8 +116,8 @@ func (l *limitedFiles) Remove(name string) error {
 	return l.FS.Remove(name)
 }
 
-// On a full disk, stable values and deletions may use the reserved space, but entries may not. Entries are accepted again
-// once a deletion has freed pages in the file, even though the reserve cannot be recreated.
+// On a full disk, writes of stable values and deletions may use the reserved disk space, but new entries may not. Once a
+// deletion has freed pages in the file, the store accepts entries again, even though it cannot reserve the space again.
 func TestRoomForDeleting(t *testing.T) {
 	var none syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &none))
@@ -144,7 +144,7 @@ func TestRoomForDeleting(t *testing.T) {
 		t.Fatal("the entries have used the reserved space")
 	}
 	files.full = true
-	for i := uint64(0); s.reserve.IsKept() && i < 100; i++ { // write stable values until they need the reserve
+	for i := uint64(0); s.reserve.IsKept() && i < 100; i++ { // write stable values until the reserved space is used up
 		must(t, s.DeleteRange(i, i), s.Set(uint64Bytes(i+1), make([]byte, 64<<10)))
 	}
 	if err := store(); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "refusing to store entries") {

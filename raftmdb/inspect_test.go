@@ -118,8 +118,8 @@ func TestInspectHealthy(t *testing.T) {
 	}
 }
 
-// raftctl inspect accepts the files of raft-mdb. They lack the database "meta", and lack all databases if the first start
-// was interrupted.
+// raftctl inspect accepts files that raft-mdb wrote. Such files have no database "meta". If raft-mdb's first start was
+// interrupted, they have no databases at all.
 func TestInspectRaftMDB(t *testing.T) {
 	base := t.TempDir()
 	dir := filepath.Join(base, "mdb")

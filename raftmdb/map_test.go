@@ -84,8 +84,8 @@ func TestManyReaders(t *testing.T) {
 	ended.Wait()
 }
 
-// A fatal error of LMDB matches EIO in errors.Is. A node takes EIO for a broken disk and stops, so the store gets
-// reopened. The error for a full memory map does not match EIO.
+// A fatal LMDB error matches EIO in errors.Is. A node treats EIO as a broken disk and stops, and the store is reopened
+// when the node restarts. The error for a full memory map does not match EIO.
 func TestPanicOfLMDB(t *testing.T) {
 	if !errors.Is(errPanic, syscall.EIO) || errors.Is(errMapFull, syscall.EIO) {
 		t.Errorf("%v does not stop a node, or %v does", errPanic, errMapFull)
@@ -105,8 +105,8 @@ func TestLargeEntry(t *testing.T) {
 	}
 }
 
-// The store can read an entry that another writer, which ignores the store's lock, has put beyond the end of the store's
-// map.
+// Another writer may ignore the store's lock and write an entry beyond the end of the store's memory map. The store can
+// still read that entry.
 func TestMapOfAnotherProcess(t *testing.T) {
 	s, err := open(t.TempDir(), 1, false)
 	must(t, err)
@@ -148,7 +148,7 @@ func TestFullDisk(t *testing.T) {
 	before := contents(t, s)
 	var none syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &none))
-	const room = 4 << 20 // the limit also applies to the files of package testing, so it must exceed their size
+	const room = 4 << 20 // the limit also applies to the files that the test runner writes, so it must exceed their size
 	more := entries(101, 2000, 1)
 	for _, e := range more {
 		e.Data = make([]byte, 4<<10)

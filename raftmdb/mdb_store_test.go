@@ -74,8 +74,8 @@ func TestPanic(t *testing.T) {
 	}
 }
 
-// A store flushes its transactions, and syncs its directories when it opens. Otherwise a crash could lose the names of the
-// files, and with them all acknowledged writes.
+// A store flushes each transaction, and syncs its directories when it is opened. Without the directory sync, a crash
+// could lose the files' directory entries, and thus all acknowledged writes.
 func TestSyncs(t *testing.T) {
 	var synced []string
 	defer func(f func(string) error) { syncDir = f }(syncDir)

@@ -20,11 +20,11 @@ import (
 
 // This file tests the locks between processes, and a store whose process is killed.
 
-// childRole is the environment variable that makes the test binary a process with a store.
+// childRole is the environment variable that makes the test binary run as a child process that opens a store.
 const childRole = "RAFTMDB_CHILD"
 
-// beChild is the main function of a child process. It uses the store in a directory according to its role, and prints the
-// results.
+// beChild is the main function of a child process. It acts on the store in the directory base, and prints the results.
+// The argument role selects the action.
 func beChild(role, base string) {
 	switch role {
 	case "store": // write entries, and print the index of the last durable entry
@@ -111,8 +111,8 @@ func scan(t *testing.T, out *bufio.Scanner) string {
 	return out.Text()
 }
 
-// This store and raft-mdb lock each other out of a directory, although raft-mdb does not know this store's lock on the
-// folder.
+// This store and raft-mdb cannot have the same directory open at once, whichever comes first. That holds even though
+// raft-mdb ignores the lock that this store takes on the directory itself.
 func TestLockedByRaftMDB(t *testing.T) {
 	s := openNew(t)
 	expectLocked(t, s)
@@ -135,7 +135,7 @@ func expectLocked(t *testing.T, s *MDBStore) {
 	}
 }
 
-// A second opening of a directory in the same process fails with ErrLocked. Otherwise closing the second store would
+// Opening a directory a second time in the same process fails with ErrLocked. Otherwise closing the second store would
 // release the file locks that LMDB holds for the first store.
 func TestOpenTwice(t *testing.T) {
 	s := openNew(t)

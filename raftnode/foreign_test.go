@@ -86,8 +86,8 @@ func TestOpenRefusesForeignLogInItsPlace(t *testing.T) {
 	}
 }
 
-// Open does not mistake a service's own database files for a log. Once the default log has entries, a foreign log causes
-// only a warning.
+// Open does not mistake a service's own database files for a Raft log. If raftnode's own log already has entries, a log
+// in another format causes only a warning.
 func TestOpenBesideOtherFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"data.mdb", "state/data.mdb", "wal-staging/00000001.wal", "empty.db"} {

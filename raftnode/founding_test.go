@@ -156,7 +156,7 @@ func (w *world) propose(s *server, command string, within time.Duration) bool {
 	return true
 }
 
-// Servers that know only a list of their addresses found exactly one cluster, and lose no acknowledged write. The test
+// Servers that know only each other's addresses form exactly one cluster, and lose no acknowledged write. The test
 // starts them in random order, crashes them at random moments, and wipes the disks of a minority.
 func TestFounding(t *testing.T) {
 	for seed := range uint64(*runs) {
@@ -171,8 +171,9 @@ func TestFounding(t *testing.T) {
 	}
 }
 
-// A founded cluster accepts writes as soon as any majority of its voters is up with their disks. That holds even if the
-// founder is down and one of the running voters has received no entry since the founding.
+// Once a cluster has been formed, it accepts writes whenever a majority of its voters is running with intact disks. That
+// holds even if the server that formed the cluster is down, and one of the running voters has received no entry since
+// then.
 func TestFoundedMajority(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3)

@@ -90,8 +90,8 @@ func TestVotesOnFullBtrfs(t *testing.T) {
 	}
 }
 
-// On a full btrfs, when part of a reserve file (preallocated disk space) is released, other files can use that part at
-// once. They need not wait until the whole reserve is released.
+// A reserve file holds preallocated disk space. When part of that space is released on a full btrfs, other files can use
+// the part at once, without waiting for the rest to be released.
 func TestReserveOnFullBtrfs(t *testing.T) {
 	const part = 4 * reserve.Piece
 	dir := btrfsDisk(t)

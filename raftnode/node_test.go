@@ -87,8 +87,8 @@ func propose(t *testing.T, node *raftnode.Node, command string) {
 	}
 }
 
-// A server that has lost its disk rejoins the cluster to which most servers on its Join list belong. It does not join
-// another cluster whose server is on the list by mistake.
+// A server that has lost its disk rejoins the cluster to which most servers on its Join list belong. If the list
+// includes a server of another cluster by mistake, the server does not join that cluster.
 func TestStrayOnTheList(t *testing.T) {
 	addrs, dir := freeAddrs(t, 4), t.TempDir()
 	slices.Sort(addrs)
@@ -109,7 +109,7 @@ func TestStrayOnTheList(t *testing.T) {
 	}
 }
 
-// Three servers found a cluster over TCP with TLS and real files. One of them rejoins with an empty directory, a fourth
+// Three servers form a cluster, using TCP with TLS and real files. One of them rejoins with an empty directory, a fourth
 // server joins later, and all four become voters.
 func TestServers(t *testing.T) {
 	authority, err := certs.NewAuthority("test")

@@ -114,7 +114,7 @@ func (p *process) ask(line string) string {
 	return strings.TrimSpace(answer)
 }
 
-// Three processes with the same Join list found one cluster and lose no acknowledged write. The test starts them in
+// Three processes with the same Join list form one cluster and lose no acknowledged write. The test starts them in
 // random order, kills them at random moments, and deletes the directory of one.
 func TestProcesses(t *testing.T) {
 	for run := range *processRuns {

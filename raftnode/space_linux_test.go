@@ -131,7 +131,7 @@ func writeWhile(t *testing.T, phase string, all []*process, key func() int64, mo
 		clients.Go(func() {
 			var ok, full int
 			var longest time.Duration
-			var next int64 // a refused key is tried again
+			var next int64 // the key to write; it stays the same after a refused write
 			for tick := time.Tick(*writePause); more(ok, full) && !t.Failed(); <-tick {
 				if next == 0 {
 					next = key()
@@ -201,8 +201,8 @@ func TestSmallDisks(t *testing.T) {
 	_, refused := writeWhile(t, "overwriting", all, oldKey, func(ok, _ int) bool {
 		return len(all)*ok*valueSize < diskSize || time.Now().Before(end)
 	})
-	// Refused writes fail the test only with -space.duration. In a short run, a busy machine may take snapshots too
-	// slowly to free the space in time.
+	// Refused writes fail the test only if the flag -space.duration is set. In a short run, a busy machine may take
+	// snapshots too slowly to free the space in time.
 	if refused > 0 && *overwriteFor > 0 {
 		t.Fatal("writes were refused although the state fits")
 	}

@@ -36,8 +36,8 @@ func same(t *testing.T, got, want any) {
 	}
 }
 
-// ticketAt builds a ticket with the given log index, without asking a node. number tells tickets of the same index
-// apart.
+// ticketAt builds a ticket with the given log index, without asking a node. The argument number distinguishes tickets
+// that have the same index.
 func ticketAt(index, number uint64) (t raftonce.Ticket) {
 	binary.BigEndian.PutUint64(t[:], index)
 	binary.BigEndian.PutUint64(t[16:], number)
@@ -99,7 +99,7 @@ func TestKeptTicketIsAnsweredAtAnyAge(t *testing.T) {
 	same(t, do(t, s, ticketAt(2, 0), 12, ""), repeated("old"))
 	same(t, do(t, s, ticketAt(2, 0), 1, ""), repeated("old"))
 	do(t, s, ticketAt(12, 0), 13, "")
-	same(t, do(t, s, ticketAt(9, 0), 14, ""), forgotten) // still refused, although an older ticket was dropped later
+	same(t, do(t, s, ticketAt(9, 0), 14, ""), forgotten) // ticket 9 stays refused, although the most recently dropped ticket has the lower index 2
 }
 
 func TestLimit(t *testing.T) {
@@ -136,7 +136,7 @@ func TestNoTicketIsAppliedTwice(t *testing.T) {
 			same(t, result, applied(value))
 			first[ticket] = value
 		}
-		if index%10 == 0 { // a new ticket is still accepted after all the invented ones
+		if index%10 == 0 { // the tickets with random indexes do not cause a fresh ticket to be refused
 			same(t, do(t, s, ticketAt(index, 2), index+1, "new"), applied("new"))
 			index++
 		}
@@ -156,8 +156,8 @@ func TestFailedCommandRecordsNoTicket(t *testing.T) {
 	same(t, do(t, s, ticketAt(2, 0), 3, "b"), applied("b"))
 }
 
-// strictStore is a Store in which one call fails; the field fail gives that call's number. Like a database, strictStore
-// keeps the slices that are passed to Put, and reuses the memory of Get's result.
+// strictStore is a Store whose nth call fails, where n is the field fail. Like a database, strictStore keeps the slices
+// that are passed to Put, and reuses the memory of Get's result.
 type strictStore struct {
 	values      map[string][]byte
 	lent        []byte
@@ -279,7 +279,7 @@ func TestDamagedRecordsAreReported(t *testing.T) {
 	}
 }
 
-// openFast opens the counter without fsync: tests kill servers, not machines.
+// openFast opens a boltCounter without fsync. The tests kill only servers, not machines, so no unsynced write is lost.
 func openFast(dir string) (*boltCounter, error) {
 	c, err := openBoltCounter(dir)
 	if err == nil {

@@ -27,7 +27,7 @@ type boltCounter struct{ *bbolt.DB }
 
 var rowKey, ticketsKey = []byte("row"), []byte("tickets")
 
-// row is the total after the entry with this index and term.
+// row holds the counter's total, with the index and term of the last applied entry.
 type row struct {
 	Total       int
 	Index, Term uint64
@@ -60,7 +60,8 @@ func openBoltCounter(dir string) (*boltCounter, error) {
 	})
 }
 
-// Apply writes the total, the ticket and the entry's position in one transaction: a failure leaves all or none.
+// Apply writes the total, the ticket and the entry's index and term in one transaction, so they are stored together or
+// not at all.
 func (c *boltCounter) Apply(entry *raft.Log) any {
 	var cmd command
 	if err := json.Unmarshal(entry.Data, &cmd); err != nil {

@@ -91,7 +91,8 @@ func check(err error) {
 	}
 }
 
-// A counter in memory. A client that has missed the answer sends its ticket again, and gets the first result.
+// This example keeps a counter in memory. A client that has missed the answer resends its command with the same ticket,
+// and gets the result of the first attempt.
 func Example() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -53,7 +53,7 @@ type world struct {
 	mayForget bool
 	kills     int
 	dirs      map[raft.ServerID]string // each server's database directory; empty for counters in memory
-	starting  []raft.ServerID          // the servers whose FSMs are made next
+	starting  []raft.ServerID          // the servers that are waiting for a new FSM, in start order
 
 	killed                    sync.Map // the set of killed *raft.Raft
 	calls, unknown, snapshots atomic.Int64
@@ -160,15 +160,16 @@ func (w *world) run(limit uint64) {
 	}
 }
 
-// isExercised reports whether the kills have had every effect that the test is about.
+// isExercised reports whether the run has covered all cases of interest: unknown outcomes, snapshots, repeated tickets
+// and, if the test allows them, forgotten tickets.
 func (w *world) isExercised() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.unknown.Load() > 0 && w.snapshots.Load() > 0 && w.repeats > 0 && (w.forgotten > 0 || !w.mayForget)
 }
 
-// killLeader may first drop the leader's messages to one follower, so that the follower misses the last answers. It then
-// kills the leader, and restarts that server once the other servers have moved on.
+// killLeader kills the leader, and restarts it once the other servers have moved on. Sometimes it first drops the
+// leader's messages to one follower, so that the follower misses the leader's last answers.
 func (w *world) killLeader() {
 	leader := w.LeaderNode()
 	if deaf := w.Nodes()[rand.IntN(3)]; deaf != leader {
@@ -207,7 +208,8 @@ func (n countingNode) Propose(ctx context.Context, command []byte) (any, uint64,
 	return response, index, err
 }
 
-// onSurvivor calls f with random servers until f succeeds, or fails on a server that was not killed.
+// onSurvivor calls f with a random server. If f fails and that server has been killed, onSurvivor picks a server again
+// and retries.
 func (w *world) onSurvivor(f func(raftonce.Node) error) error {
 	for {
 		r := w.Nodes()[rand.IntN(3)].Raft()

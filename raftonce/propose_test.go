@@ -146,7 +146,7 @@ func TestFailedDatabaseHalts(t *testing.T) {
 		}
 		<-n.Raft().Done()
 		must(t, n.Start())
-		same(t, propose(t, n.Raft(), cmd), repeated("5")) // the restart has applied the entry
+		same(t, propose(t, n.Raft(), cmd), repeated("5")) // the server has applied the entry during its restart
 	})
 }
 

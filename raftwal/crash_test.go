@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file crashes a store at every file system call, and lets different parts of the unsynced data reach the disk.
+// The tests in this file crash a store at every file system call. For each crash they vary which unsynced data reaches
+// the disk.
 
 // disk is a simulated disk that counts the calls that change it, and can fail or crash at a chosen call.
 type disk struct {
@@ -25,7 +26,7 @@ type disk struct {
 	err   error // the error of that call
 }
 
-// newDisk returns a disk with the directory d.
+// newDisk returns a disk that contains a directory named "d".
 func newDisk() *disk {
 	files := crashtest.NewDisk()
 	if err := errors.Join(files.Mkdir(small.Dir), files.SyncDir("/")); err != nil {
@@ -67,7 +68,7 @@ func unless(err, want error) error {
 	return fmt.Errorf("error %v, want %v", err, want)
 }
 
-// restarted returns the disk that the next process finds after this process is killed.
+// restarted returns the disk as the next process would find it if the current process were killed.
 func (d *disk) restarted() *disk { return newDiskOf(d.Restart()) }
 
 // crash returns the disk that the next process finds after a power cut.
@@ -88,8 +89,8 @@ func (m model) clone() model {
 	return m
 }
 
-// at returns the expected content of a store whose log begins at index first. A crash may have brought back some or all
-// of the prefix that was deleted since the last durable write.
+// at returns the expected content of a store whose log begins at index first. The first index can vary, because a crash
+// may undo some or all of a prefix deletion that was not yet durable.
 func (m model) at(first uint64) model {
 	for i, e := range m.back {
 		if e.Index == first {
@@ -188,8 +189,8 @@ func act(s *Store, m model, rng *rand.Rand) (after model, err error) {
 
 var small = Options{Dir: "d", SegmentSize: 4 << 10}
 
-// life opens a store on a disk and makes random calls until the machine crashes. It returns every content that the
-// store may have afterwards. A failed call may still have taken effect, unless a later call succeeded.
+// life opens a store on a disk and makes random calls until the machine crashes. It returns a model for each state that
+// the store may be in afterwards. A failed call may still have taken effect, unless a later call succeeded.
 func life(d *disk, m model, rng *rand.Rand, actions int) (may []model, err error) {
 	s, err := openStore(small, d)
 	if err != nil {
@@ -290,7 +291,7 @@ func TestCrashes(t *testing.T) {
 	t.Logf("%d states after a crash", states)
 }
 
-// found returns the last model in may whose expected content the store has.
+// found compares the store with the candidate models in may, and returns the last model that matches.
 func found(s *Store, may []model) (model, error) {
 	first, _ := s.FirstIndex()
 	var errs []error

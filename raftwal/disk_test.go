@@ -30,7 +30,7 @@ func store(s *Store, size int) error {
 	return s.StoreLog(&raft.Log{Index: last + 1, Term: 1, Data: make([]byte, size)})
 }
 
-// checkEntries checks that the log ends with an index, and that its entries can be read.
+// checkEntries checks that the log ends at the index last, and that its entries can be read.
 func checkEntries(t *testing.T, s *Store, last uint64) {
 	t.Helper()
 	first, _ := s.FirstIndex()
@@ -103,8 +103,8 @@ func TestFailedFlush(t *testing.T) {
 	}
 }
 
-// An earlier version of this library that ignored a failed fsync may have acknowledged entries that exist only in the page
-// cache. Open writes those entries to the disk, even if the kernel still reports the old fsync error.
+// An earlier version of this library ignored failed fsyncs, so it may have acknowledged entries that exist only in the
+// page cache. Open writes those entries to the disk, even if the kernel still reports the old fsync error.
 func TestCacheAlone(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(middle, d)
@@ -149,7 +149,7 @@ func TestFullDiskOfOneSegment(t *testing.T) {
 			s, err = openStore(middle, d)
 			must(t, err)
 			last, _ := s.LastIndex()
-			for s.reserve.IsKept() { // elections use up the reserved space
+			for s.reserve.IsKept() { // store terms, as elections would, until the reserved space is used up
 				must(t, s.SetUint64([]byte("term"), 7))
 			}
 			must(t, s.StoreLog(&raft.Log{Index: last + 1, Term: 7, Type: raft.LogNoop}))
@@ -221,8 +221,8 @@ func TestManyStarts(t *testing.T) {
 	}
 }
 
-// Only the first Open of a long log reloads all segments, which makes sure that the cached data is on the disk. Later
-// starts reload just the last segment, because the older segments are known to be durable.
+// Reloading a segment makes sure that its cached data is on the disk. Only the first Open of a long log reloads all
+// segments. Later calls reload just the last segment, because the older segments are known to be durable.
 func TestSettledSegmentsAreNotReloaded(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)

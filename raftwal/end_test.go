@@ -17,7 +17,8 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// This file tests the mark, the file that records where the log ends, so that Open can detect a lost end.
+// This file tests the mark: a file that records where the log ends. Open uses the mark to detect that the log has lost
+// its last records.
 
 var markPath = filepath.Join("d", wal.MarkName)
 
@@ -35,8 +36,9 @@ func rewrite(t *testing.T, d *crashtest.Disk, name string, change func([]byte) [
 	return old
 }
 
-// checkEndIsKnown damages the last record in copies of the files of s, and checks that Open refuses each copy. The error
-// may suggest deleting the file that records where the log ends, but only if the store opens after that deletion.
+// checkEndIsKnown makes copies of the store's files, damages the last record in each copy, and checks that Open refuses
+// the copy. If the error suggests deleting the file that records where the log ends, the store must open after that file
+// is deleted.
 func checkEndIsKnown(t *testing.T, s *Store, d *crashtest.Disk) {
 	t.Helper()
 	g := s.active()
@@ -140,8 +142,8 @@ func TestEndIsKnownAfterCloseAndPowerCut(t *testing.T) {
 	checkEndIsKnown(t, s, d.Crash(crashtest.Nothing))
 }
 
-// No call fails because the file that records where the log ends can't be written. Once writing works again, the next
-// record brings that file up to date.
+// A separate file records where the log ends. If that file can't be written, the store's calls still succeed. Once it
+// can be written again, the store updates it after the next record.
 func TestMarkCannotBeWritten(t *testing.T) {
 	for _, failing := range []string{"create", "write"} {
 		for _, failure := range []syscall.Errno{syscall.ENOSPC, syscall.EIO, syscall.EMFILE} {
@@ -167,8 +169,8 @@ func TestMarkCannotBeWritten(t *testing.T) {
 	}
 }
 
-// Open fails if it runs out of file descriptors when it opens the file that records where the log ends. It must not
-// treat that file as missing and replace it.
+// A separate file records where the log ends. If Open runs out of file descriptors while opening that file, Open fails.
+// It must not treat the file as missing and replace it.
 func TestMarkCannotBeOpened(t *testing.T) {
 	d := newDisk()
 	d.Before = func(op, path string) error {
@@ -182,8 +184,8 @@ func TestMarkCannotBeOpened(t *testing.T) {
 	}
 }
 
-// Updating the file that records where the log ends costs one write after each record's fsync. With NoSync only Close
-// writes that file, because the update could reach the disk before the record.
+// A separate file records where the log ends. Keeping that file up to date costs one write after each record's fsync.
+// With NoSync only Close writes the file, because otherwise the update could reach the disk before the record.
 func TestCallsOfOneWrite(t *testing.T) {
 	for noSync, want := range map[bool]string{false: "write .wal, sync .wal, write closed", true: "write .wal"} {
 		d := newDisk()
@@ -223,7 +225,7 @@ func TestTornRecordDeletesNothing(t *testing.T) {
 	}
 }
 
-// Once this version has opened the log of a released version, damage to that log's last record is detected.
+// Once this version has opened a log that an earlier release wrote, it detects damage to that log's last record.
 func TestEndOfReleasedVersionsIsKnown(t *testing.T) {
 	versions, err := filepath.Glob(filepath.Join("testdata", "*"))
 	must(t, err)

@@ -11,8 +11,7 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// interrupted is a read-only file system with a hook, the field before. The hook runs ahead of each listing, open and
-// read.
+// interrupted is a read-only file system that calls a hook before each directory listing, open and read.
 type interrupted struct {
 	vfs.ReadOnly
 	before func()

@@ -178,8 +178,9 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// If the last segment is truncated within a record, Open drops that record, unless the file that records where the log
-// ends shows that the record was durable. In that case Open reports corruption, as it does for a missing segment.
+// If the last segment is cut off in the middle of a record, Open normally drops that record. But the file that records
+// where the log ends may show that the record was durable. In that case Open reports corruption, as it does for a
+// missing segment.
 func TestCut(t *testing.T) {
 	dir, ends := written(t)
 	name := wal.SegmentName(dir, 1)
@@ -467,7 +468,7 @@ func TestFullDiskCompacted(t *testing.T) {
 			must(t, s.SetUint64([]byte("term"), 2))
 		}
 		must(t, s.DeleteRange(1, s.segments[0].next()-1))
-		_ = store() // may still fail: the node tries again
+		_ = store() // the first attempt may still fail; a node would retry
 		if err := store(); err != nil {
 			t.Errorf("after a vote %t: the disk stays full: %v", voted, err)
 		}
@@ -578,12 +579,13 @@ func TestFailedRoll(t *testing.T) {
 	}
 }
 
-// A crash never leaves a mixture of a failed record and the record written in its place. Checksums would not reveal such a
-// mixture, because they cover single entries, and each entry of the mixture would be intact.
+// After a failed write, the store writes the next record at the same offset. A crash must never leave a mixture of the
+// two records. Checksums would not reveal such a mixture, because they cover single entries, and each entry would be
+// intact.
 func TestNoMixture(t *testing.T) {
 	write := func(s *Store, term uint64) error {
 		at := s.segments[0].End + wal.HeadSize
-		pad := func(to int64) []byte { // returns data that makes the first entry end at the offset to
+		pad := func(to int64) []byte { // pad returns data of the length that makes the first entry end at the given offset
 			empty, err := wal.AppendFrame(nil, &raft.Log{}, 0)
 			must(t, err)
 			return bytes.Repeat([]byte{byte(term)}, int(to-at)-len(empty))

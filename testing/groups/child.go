@@ -31,7 +31,8 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// This file is the process of one host. Its parent calls it by net/rpc over standard input and output.
+// This file implements the child process that runs one host. The parent process calls the child by net/rpc over standard
+// input and output.
 
 // childVariable names the environment variable that makes this program run as a host. Its value is a childConfig as JSON.
 const childVariable = "RAFT_GROUPS_CHILD"
@@ -45,7 +46,7 @@ type childConfig struct {
 // Child holds the methods that the parent calls.
 type Child struct {
 	childConfig
-	host     *raftgroups.Host // nil with options.Separate
+	host     *raftgroups.Host // nil if options.Separate is set
 	network  *blackhole.Stream
 	line     line
 	isFull   atomic.Bool
@@ -125,8 +126,8 @@ func (c *Child) sharedLog() (opener, error) {
 	return c.host.Open, err
 }
 
-// separateLogs gives each group a log of its own. The groups share the transport and the heartbeats as on a host, so
-// that a comparison measures only the logs.
+// separateLogs gives each group its own log. The groups still share the transport and the heartbeats, as they do in a
+// raftgroups.Host. A comparison with sharedLog therefore measures only the difference between the logs.
 func (c *Child) separateLogs() (opener, error) {
 	network := raft.NewNetworkTransport(c.network, 0, c.Silence, nil)
 	hosts, err := network.Group("")
@@ -146,7 +147,7 @@ func (c *Child) separateLogs() (opener, error) {
 	}, err
 }
 
-// forEach calls do for 0 to n-1, 64 at a time, until a call fails.
+// forEach calls do for each number from 0 to n-1, with up to 64 calls running at once. It stops when a call fails.
 func forEach(n int, do func(int) error) error {
 	ctx, fail := context.WithCancelCause(context.Background())
 	defer fail(nil)
@@ -241,7 +242,7 @@ func (c *Child) Write(_ bool, total *int64) error {
 // Idle waits, and reports the processor time, the descriptors and the memory that the idle process uses.
 func (c *Child) Idle(_ bool, report *string) error {
 	for range 4 {
-		debug.FreeOSMemory() // free now what the runtime would free within minutes; each garbage collection halves idle stacks
+		debug.FreeOSMemory() // release memory now instead of within minutes; repeat, because each collection only halves idle stacks
 	}
 	defer c.profile()()
 	var memory runtime.MemStats

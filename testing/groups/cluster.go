@@ -28,7 +28,7 @@ type cluster struct {
 	histories []history // one for each group
 }
 
-// process is the parent's handle on one host. Any goroutine may use call.
+// process is the parent's handle on one host. Its method call is safe for concurrent use.
 type process struct {
 	child.Server
 	config childConfig
@@ -76,7 +76,7 @@ func (c *cluster) heal() error {
 	})
 }
 
-// stuckAfter is how long a group may take to work again when all faults are over.
+// stuckAfter is the time within which a group must work again after all faults have ended.
 const stuckAfter = 2 * time.Minute
 
 // awaitGroups waits until each group has committed a write, and has served a read on every host.

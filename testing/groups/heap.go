@@ -34,7 +34,7 @@ func (c *cluster) heap() error {
 			if err := trouble.begin(); err != nil {
 				return err
 			}
-			time.Sleep(c.Silence) // the host's groups find other leaders
+			time.Sleep(c.Silence) // give the groups that the faulty host led time to elect other leaders
 			return errors.Join(c.writeBulk(), c.heal(), c.awaitGroups())
 		})
 		if err != nil {

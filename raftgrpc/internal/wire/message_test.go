@@ -110,8 +110,8 @@ func TestFields(t *testing.T) {
 	}
 }
 
-// Every exported field of raft's messages survives a round trip through the generated type. The test finds the
-// fields by reflection, so it fails for a new one that fields.go or messages.proto lacks.
+// Every exported field of package raft's messages survives a round trip through the generated protobuf type. The test
+// finds the fields by reflection, so it fails if a new field is missing from fields.go or messages.proto.
 func TestEveryField(t *testing.T) {
 	for _, s := range examples() {
 		if _, isPiece := s.message.(*Message[Data]); isPiece {
@@ -152,7 +152,8 @@ func marshal(t testing.TB, m proto.Message) []byte {
 	return b
 }
 
-// Through protobuf reflection, as interceptors use it, a message looks the same as the generated type.
+// gRPC interceptors inspect messages through protobuf reflection. Seen that way, each message looks the same as the
+// generated type.
 func TestReflection(t *testing.T) {
 	for _, s := range examples() {
 		got, err := protojson.Marshal(s.message)
