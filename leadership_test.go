@@ -38,8 +38,9 @@ func TestDeadPeerDoesNotPinTheLog(t *testing.T) {
 	}
 }
 
-// If a leader's lease has expired during a pause of its process, the leader checks the lease again before it steps down,
-// because the followers' answers may still be waiting in the socket. This holds for every pause.
+// If a leader's process is paused until its lease has expired, the followers' answers may still be waiting in the
+// socket. The leader therefore checks the lease a second time before it steps down. It does so after every pause, not
+// just the first.
 func TestLeaseLooksTwice(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -203,7 +204,8 @@ func TestNextSuccessor(t *testing.T) {
 	}
 }
 
-// Calls wait during an automatic leadership transfer, and succeed afterwards if the successor does not campaign.
+// Client calls wait while the leader tries to transfer its leadership on its own initiative. If the chosen successor
+// never campaigns, the waiting calls succeed.
 func TestCallsWaitOutOwnTransfer(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -285,8 +287,8 @@ func TestAvoidingServerCampaignsLast(t *testing.T) {
 	}
 }
 
-// Each time a server with AvoidLeadership is elected, it transfers the leadership away without backoff, provided that the
-// successor of its previous transfer stayed the leader for a long time.
+// A server with AvoidLeadership hands over the leadership each time it is elected. If the previous successor remained
+// the leader for a long time, the server starts the next transfer at once, without backoff.
 func TestHandingOverStaysPrompt(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -410,8 +412,9 @@ func (d *disks) live(long time.Duration) (moves int, pause time.Duration) {
 	return moves, pause
 }
 
-// A leader hands over its leadership promptly the first time that its disk hangs. If the disk recovers soon afterwards,
-// the leader waits longer the next time, up to two seconds, because a transfer costs more than a short stall (R25).
+// The first time that a leader's disk hangs, the leader transfers its leadership promptly. If the disk recovers soon
+// afterwards, the transfer was not worth it, because a transfer costs more than a short stall. The leader therefore
+// waits longer at the next hang, up to two seconds (R25).
 func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tt := range []struct {

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/ring"
 )
 
-// rangeStores returns stores that hold the same entries: with ReadLogs, without it, and with a LogCache above each
-// kind.
+// rangeStores returns several stores that hold the same entries. Some implement ReadLogs and some do not. Each of the
+// two kinds also appears wrapped in a LogCache.
 func rangeStores(t *testing.T, entries []*Log) map[string]LogStore {
 	t.Helper()
 	disk := newSimDisk()

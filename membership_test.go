@@ -62,9 +62,9 @@ func TestAdmissionIsOverruled(t *testing.T) {
 	}
 }
 
-// To show which log it has, a server sends a sample of its entries, and the size of that sample is bounded (R33). The
-// sample has the last entries, and earlier entries at growing distances. If entries are large, the sample has only the
-// last few.
+// A server sends a sample of its entries, so that another server can recognize its log. The sample's size is bounded
+// (R33). It consists of the last entries, plus earlier entries at increasing intervals. If the entries are large, the
+// sample has only the last few.
 func TestHistory(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -123,8 +123,8 @@ func TestLandmarkOfFirstEntry(t *testing.T) {
 	}
 }
 
-// A new server refuses all requests while it waits to be admitted to a cluster. If a sole voter has already added that
-// server as the second voter, it still admits the server.
+// A new server refuses all requests while it waits to be admitted to a cluster. The leader of a single-voter cluster
+// must still admit the server, even if the leader has already added it as the second voter and gets no answer from it.
 func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 1", "lead n1", "add n2 stopped", "change n1 add n2", "run"} {
@@ -224,8 +224,8 @@ func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 	}
 }
 
-// The leader of a single-server cluster validates a request from another leader of the same term before it joins that
-// leader's cluster, because anyone could send such a request.
+// The leader of a single-server cluster may get a request from another leader of the same term, and then join that
+// leader's cluster. Anyone could send such a request, so the receiver must validate the request first.
 func TestLoneLeaderIsCareful(t *testing.T) {
 	named := RPCHeader{3, []byte("nx"), []byte("addr-nx")}
 	for _, req := range []*AppendEntriesRequest{
@@ -254,7 +254,7 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 	}
 }
 
-// A voter that has lost its log keeps its vote as long as the other voters could not commit without it (R30).
+// A voter that has lost its log is not demoted while the other voters need it to commit entries (R30).
 func TestNeededVoterKeepsItsVote(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})

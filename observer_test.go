@@ -371,7 +371,8 @@ func TestNotifierKeepsOrder(t *testing.T) {
 	}
 }
 
-// The context of WatchLeader, which may live as long as the process, does not keep a stopped node in memory.
+// The context passed to WatchLeader may live as long as the process. That context must not keep a stopped node in
+// memory.
 func TestWatchedNodeIsForgotten(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -28,9 +28,9 @@ func (f *restored) Restore(rc io.ReadCloser) error {
 	return errors.Join(err, rc.Close())
 }
 
-// A starting node uses the newest snapshot that its FSM accepts. If the node crashed after receiving a snapshot but before
-// restoring it, the node restores that snapshot even with NoSnapshotRestoreOnStart. If the FSM refuses that snapshot, the
-// node still starts, because the log is not based on the snapshot yet.
+// A starting node uses the newest snapshot that its FSM accepts. A node may have crashed after receiving a snapshot but
+// before restoring it. The node then restores that snapshot at startup, even with NoSnapshotRestoreOnStart. If the FSM
+// refuses the received snapshot, the node still starts, because its log does not depend on that snapshot yet.
 func TestSnapshotAtStart(t *testing.T) {
 	for _, tt := range []struct {
 		name       string

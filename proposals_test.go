@@ -24,7 +24,7 @@ func proposalNames(fs []*logFuture) string {
 	return strings.Join(names, " ")
 }
 
-// testQueue is a proposalQueue together with the wakeups that it sets.
+// testQueue is a proposalQueue, together with the wakeups through which the queue signals the main loop.
 type testQueue struct {
 	*proposalQueue
 	wakeups *wakeups
@@ -61,8 +61,8 @@ func TestProposalQueueOrder(t *testing.T) {
 	}
 }
 
-// The queue wakes the main loop and hands out proposals only when it holds the requested number of proposals, or enough
-// bytes for a full batch. With the threshold "never" it does neither.
+// The queue has a threshold, which wakeAt sets. The queue wakes the main loop and hands out proposals only once it holds
+// that many proposals, or enough bytes for a full batch. With the threshold "never", the queue does neither.
 func TestProposalQueueEnough(t *testing.T) {
 	q := newTestQueue()
 	q.wakeAt(2)
@@ -299,8 +299,7 @@ func TestProposalQueueConcurrent(t *testing.T) {
 	wg.Wait()
 }
 
-// Proposals that wait in the queue of a saturated leader complete when it is deposed
-// (R15).
+// When an overloaded leader is deposed, the futures of the proposals that still wait in its queue complete (R15).
 func TestSaturatedLeaderDeposed(t *testing.T) {
 	w := newWorld(t, 1)
 	w.timers = true

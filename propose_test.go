@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft/internal/undecided"
 )
 
-// awaitedEntries determines the outcome of a forwarded command from the command's index and term. Each case is a list of
-// events: "3@2" applies entry 3 of term 2, "snapshot:3@2" restores a snapshot, and "await:3@2" waits for the command.
-// "owe" means that the command is forwarded, and "settle" that the leader answers.
+// awaitedEntries determines the outcome of a forwarded command from the command's index and term. Each test case is a
+// list of events. "3@2" applies entry 3 of term 2. "snapshot:3@2" restores a snapshot. "await:3@2" waits for the command
+// with that index and term. "owe" forwards the command to the leader, and "settle" delivers the leader's answer.
 func TestAwaitedEntries(t *testing.T) {
 	for _, tt := range []struct {
 		story string
@@ -135,7 +135,7 @@ func forwarded(from string, term, number uint64) *ForwardRequest {
 	}
 }
 
-// The leader keeps only one copy of a forwarded request that is repeated until it is answered.
+// If a follower resends a forwarded request while waiting for the answer, the leader keeps only one copy of the request.
 func TestRepeatedForwardIsNotKept(t *testing.T) {
 	s := staged(t, "cluster 2")
 	r := s.node("n1").raft

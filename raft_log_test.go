@@ -189,8 +189,8 @@ func TestRaftLogTrim(t *testing.T) {
 	}
 }
 
-// Large entries that are trimmed from the in-memory log are freed promptly, even if earlier small entries have left its
-// array with thousands of free slots.
+// Large entries that are trimmed from the in-memory log are freed promptly. This holds even if earlier, small entries
+// have grown the log's array so that it has thousands of free slots.
 func TestRaftLogForgetsLargeEntries(t *testing.T) {
 	const large = 64 << 10
 	for _, leads := range []bool{true, false} {
@@ -390,7 +390,7 @@ func TestOpenLogGapSaysWhatToDo(t *testing.T) {
 
 // openLog reports a read error instead of treating the entry as absent.
 func TestOpenLogReportsReadErrors(t *testing.T) {
-	for _, broken := range []uint64{1, 4, 8, 9, 12} { // These are the first entry, one that the bisection reads, the snapshot's entry, and two above it.
+	for _, broken := range []uint64{1, 4, 8, 9, 12} { // The first entry, one that the binary search reads, the snapshot's last entry, and two later ones.
 		s := storeWith(t, entriesOf([]uint64{1, 1, 2, 3, 3, 4, 5, 6, 6, 6, 6, 6}))
 		s.broken = broken
 		if l, err := openLog(s, entryID{8, 6}, addrTransport{}); !errors.Is(err, errBroken) {
@@ -484,8 +484,8 @@ func TestOpenLogFindsConfigurations(t *testing.T) {
 	}
 }
 
-// If the log contains the snapshot's last entry, a decreasing term after it is an error, and not a stale log that may
-// be dropped.
+// If the log contains the snapshot's last entry, the log continues the snapshot. A later entry with a lower term then
+// means corruption. openLog must return an error, and must not discard the log as stale.
 func TestOpenLogJoinedTermsGoingBack(t *testing.T) {
 	l, err := openLog(storeWith(t, parseEntries(t, "2@2 3@2 4@1 5@1")), entryID{3, 2}, addrTransport{})
 	if err == nil {
@@ -493,8 +493,8 @@ func TestOpenLogJoinedTermsGoingBack(t *testing.T) {
 	}
 }
 
-// raftLog.replace substitutes the entries that the LogStore has modified for their in-memory originals. Requests in
-// flight keep the originals.
+// A LogStore may modify the entries that it stores. raftLog.replace puts the modified entries into the in-memory log.
+// Requests in flight keep the original entries.
 func TestRaftLogReplace(t *testing.T) {
 	var l raftLog
 	l.append(entriesOf([]uint64{1, 1, 2}))

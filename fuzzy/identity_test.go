@@ -18,15 +18,15 @@ var (
 	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members, restores or hosts")
 )
 
-// TestIdentity plays short histories that test the cluster ID.
+// TestIdentity runs short random scenarios (histories) that test how servers handle cluster IDs.
 func TestIdentity(t *testing.T) {
 	for _, name := range []string{"groups", "members", "strangers"} {
 		t.Run(name, func(t *testing.T) { playKind(t, name, *histories/historyKinds[name].cost) })
 	}
 }
 
-// playKind runs histories of one kind. It fails if any history finds a violation, and also if
-// some event of that kind never occurred.
+// playKind runs random scenarios (histories) of the named kind. The test fails if a scenario finds a violation. The test
+// also fails if an event that these scenarios are meant to cover never occurs.
 func playKind(t *testing.T, name string, wanted int) {
 	missing := func(sum *total) []event {
 		return filter(historyKinds[name].events, func(e event) bool { return sum.events[e] == 0 })
@@ -48,7 +48,7 @@ func playKind(t *testing.T, name string, wanted int) {
 	}
 }
 
-// TestHistorySeed plays the history that -kind and -seed name.
+// TestHistorySeed replays the one random scenario that the flags -kind and -seed select.
 func TestHistorySeed(t *testing.T) {
 	if _, ok := historyKinds[*kind]; !ok || *seed == 0 {
 		t.Skip("needs -kind and -seed, to replay one history; TestIdentity and TestRestores run many")
@@ -62,8 +62,8 @@ func TestHistorySeed(t *testing.T) {
 	}
 }
 
-// The histories detect two planted faults: servers with ClusterIDDisabled, and a member whose
-// stored cluster ID has changed.
+// The random scenarios detect two deliberately injected faults: servers that run with ClusterIDDisabled, and a member
+// whose stored cluster ID has changed.
 func TestIdentityFinds(t *testing.T) {
 	for _, tt := range []struct {
 		kind     string

@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// This file has the transport that the servers use in the random scenarios (histories). The transport can route an
-// address to any server, and can drop the field Cluster from messages. It shows each request to the scenario's
-// checker (a judge), which may block the request.
+// This file has the transport that the servers use in the random scenarios. The transport can route an address to any
+// server, and can remove the Cluster field from messages. Each request first goes to the scenario's checker, which
+// implements the judge interface and may block the request.
 
 // judge watches the calls between servers. Its methods run on the servers' goroutines.
 type judge interface {
@@ -44,10 +44,10 @@ func (c *call) isAccepted() bool {
 		return resp.Success
 	case *raft.RequestVoteResponse:
 		return resp.Granted
-	case *raft.RequestPreVoteResponse: // AddServer's probe has no cluster ID and proposes no new term, so granting it is not a vote
+	case *raft.RequestPreVoteResponse: // AddServer probes with a pre-vote that has no cluster ID and no new term; that is not a vote
 		req := c.request.(*raft.RequestPreVoteRequest)
 		return resp.Granted && req.Term != req.LastLogTerm
-	case *raft.ForwardResponse: // a server reveals its identity to any caller
+	case *raft.ForwardResponse: // an identity request does not count, because a server answers it for any caller
 		return len(resp.Reason) == 0 && c.request.(*raft.ForwardRequest).Kind != raft.ForwardIdentity
 	}
 	return false
@@ -58,7 +58,7 @@ func (c *call) isAccepted() bool {
 func (c *call) isRefused() bool {
 	const refusal = "belongs to another cluster"
 	resp, isForwarded := c.response.(*raft.ForwardResponse)
-	if c.err != nil { // a forwarded request's error may be about a third server
+	if c.err != nil { // for a forwarded request, the error may mean that a third server was rejected
 		return !isForwarded && strings.Contains(c.err.Error(), refusal)
 	}
 	return isForwarded && strings.Contains(string(resp.Reason), refusal) || tagIn(c.request).Refuses(tagIn(c.response), false)
@@ -114,8 +114,8 @@ func (t *transport) resolve(addr raft.ServerAddress) *transport {
 // nowhere is an address of the rafttest.Network at which no server listens.
 const nowhere raft.ServerAddress = "nowhere"
 
-// exchange passes a request to the judge, and sends it by calling send. send is given the receiver's
-// address on the rafttest.Network.
+// exchange lets the judge check a request, and then calls send with the request and the receiver's address on the
+// rafttest.Network.
 func exchange[Request any](t *transport, addr raft.ServerAddress, req *Request, resp any, send func(raft.ServerAddress, *Request) error) error {
 	c := &call{from: t, to: t.resolve(addr), request: req, response: resp}
 	if c.to == nil || !t.site.judge.admits(c) {
@@ -168,7 +168,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, r
 	})
 }
 
-// TimeoutNow is not shown to the cluster ID checks (the judge), because its request has no field Cluster.
+// TimeoutNow bypasses the test's cluster ID checks, because a TimeoutNowRequest has no Cluster field.
 func (t *transport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	to := nowhere
 	if peer := t.resolve(addr); peer != nil {

@@ -17,13 +17,13 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file has the clients of the histories with restores, and checks what they have seen.
-// The linearizability search treats the whole state as one key.
+// This file has the clients of the random restore scenarios, and checks the results that those clients get. The
+// linearizability check treats the whole FSM state as the value of one key.
 
 const stateKey = "state"
 
-// perform runs call, a client's request to the replica at, and records it as an operation. call returns the
-// FSM state that the client saw, if any.
+// perform runs a client's request and records it for the linearizability check. The function call sends the request to
+// the given replica, and returns the FSM state that the client saw, if any.
 func (r *restores) perform(at *replica, op rafttest.Operation, call func(context.Context) (string, error)) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*electionTimeout)
 	defer cancel()
@@ -40,7 +40,7 @@ func (r *restores) perform(at *replica, op rafttest.Operation, call func(context
 
 func ledgerOf(r *replica) *ledger { return r.fsm.(*ledger) }
 
-// newWord returns a word that no other write or restore has.
+// newWord returns a unique string for a write or a restore to put into the FSM state.
 func (r *restores) newWord() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -52,7 +52,7 @@ func change(op, word string) rafttest.Operation {
 	return rafttest.Operation{Kind: rafttest.Write, Command: fmt.Appendf(nil, "%s %s %s", op, stateKey, word)}
 }
 
-// append proposes a command that appends a new word to the state. The replica at need not be the leader.
+// append proposes a command that appends a unique word to the FSM state. The given replica need not be the leader.
 func (r *restores) append(at *replica) error {
 	word := r.newWord()
 	return r.perform(at, change("append", word), func(ctx context.Context) (string, error) {
@@ -62,8 +62,8 @@ func (r *restores) append(at *replica) error {
 	})
 }
 
-// observe reads the state of the replica at. how selects the method: after ReadIndex, after WaitApplied, or
-// from a backup. The index for WaitApplied comes from a second replica, other.
+// observe reads the FSM state of the first replica. Depending on the argument how, it reads after ReadIndex, after
+// WaitApplied, or from a backup. For WaitApplied, it first gets the index from the second replica.
 func (r *restores) observe(at, other *replica, how event) error {
 	err := r.perform(at, rafttest.Operation{Kind: rafttest.Read, Query: stateKey, Via: string(how)}, func(ctx context.Context) (string, error) {
 		switch how {
@@ -113,7 +113,8 @@ func (u upload) Read(p []byte) (int, error) {
 	return u.Reader.Read(p)
 }
 
-// restoreAt replaces the state, by Restore or RestoreBackup. A truncated input lacks its second half.
+// restoreAt replaces the cluster's state. It calls RestoreBackup if isArchive is set, and Restore otherwise. If
+// isTruncated is set, the call gets only the first half of its input.
 func (r *restores) restoreAt(at *replica, state string, isArchive, isTruncated bool) {
 	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Size: int64(len(state))}
 	input := bytes.NewBufferString(state)
@@ -141,12 +142,12 @@ func (r *restores) restoreAt(at *replica, state string, isArchive, isTruncated b
 	}
 }
 
-// checkOperations fails the history unless its writes, restores and reads are linearizable.
+// checkOperations reports a failure unless the recorded writes, restores and reads are linearizable.
 //
-// Operations of unknown outcome would multiply the orderings that the check must try, so their outcome is
-// determined first. That is possible because each operation writes a unique word. If some read or write has
-// returned the word, the operation took effect before that call returned. Its response is then the state up to the
-// word. If no call has returned the word, the operation is left out.
+// Operations with an unknown outcome would multiply the orderings that the check must try, so checkOperations first
+// works out their outcome. Each operation writes a unique word. If any call has returned a state that contains the word,
+// the operation took effect before that call returned. The operation's response is then that state, cut off after the
+// word. If no call has returned the word, the operation is left out of the check.
 func (r *restores) checkOperations() {
 	ops := r.operations.Operations()
 	decided := filter(ops, func(op rafttest.Operation) bool { return op.Outcome == rafttest.Done })
@@ -167,7 +168,7 @@ func (r *restores) checkOperations() {
 			decided = append(decided, op)
 		}
 	}
-	if _, err := search(decided); err != nil { // virtual time stands still, so the search never gives up
+	if _, err := search(decided); err != nil { // virtual time does not advance during the check, so the check cannot time out
 		r.fail(notLinearizable, "%v", err)
 	}
 }

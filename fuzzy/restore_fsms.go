@@ -14,15 +14,15 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file has the FSMs of the histories with restores.
+// This file has the FSMs that the random restore scenarios use.
 
 const (
 	// foreignState is a prefix of a snapshot's data. Every FSM refuses to restore a snapshot that starts with it.
 	foreignState = "!"
 
-	// restoreTime is how long an FSM sleeps before and after it replaces its state. Virtual time must then advance
-	// during a restore. A client that reads at the very instant when ReadIndex or WaitApplied returns therefore cannot
-	// see a restore that began later.
+	// restoreTime is how long an FSM sleeps before and after it replaces its state. The sleep makes every restore take
+	// some virtual time. A client reads the state at the same virtual instant at which ReadIndex or WaitApplied returns,
+	// so the client cannot see the result of a restore that began later.
 	restoreTime = time.Millisecond
 )
 
@@ -131,7 +131,7 @@ func (l *ledger) Digest() (string, func(context.Context) ([]byte, error)) {
 	}
 }
 
-// Restore destroys the state if it fails.
+// Restore deliberately corrupts the FSM's state if the snapshot cannot be restored.
 func (l *ledger) Restore(r io.ReadCloser) error {
 	err := l.replace(r, false, raft.SnapshotMeta{})
 	if err != nil {

@@ -15,9 +15,10 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file plays histories in which restores succeed, fail, are refused by the FSM or lose their leader.
+// This file runs random scenarios in which a restore succeeds, fails, is refused by the FSM, or is interrupted by the
+// loss of the leader.
 
-// These constants name the further violations that histories with restores can report.
+// These constants name the violations that only the restore scenarios report.
 const (
 	notLinearizable = "writes, restores and reads are not linearizable"
 	disputed        = "a server disputes its leader's log"
@@ -156,8 +157,8 @@ func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, record
 	conf.CompareInterval = electionTimeout / 2
 	snaps := srv.disk.SnapshotStore()
 	if r.service == plainFiles || r.service == durableFiles {
-		// This store bypasses the simulated disk, whose wrapper would hide that the store can
-		// remove a refused snapshot.
+		// The simulated disk does not wrap this store. The wrapper would hide the store's ability to remove a snapshot
+		// that the FSM has refused.
 		snaps, err = raft.NewFileSnapshotStoreWithLogger(filepath.Join(r.dir, string(srv.id)), r.retained, conf.Logger)
 		r.succeeds(err, "NewFileSnapshotStore", srv)
 	}
@@ -176,8 +177,8 @@ func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, record
 	}
 }
 
-// admits lets every request pass. If a request carries the result of a comparison of the servers' FSM
-// states, admits checks that the states were equal.
+// admits lets every request through. Some requests carry the result of comparing the servers' FSM states. For those,
+// admits checks that the comparison found no difference.
 func (r *restores) admits(c *call) bool {
 	if req, ok := c.request.(*raft.ForwardRequest); ok && req.Kind == raft.ForwardVerdict {
 		var verdict raft.Comparison
@@ -262,9 +263,9 @@ func (r *restores) mend(up []*server) {
 	}
 }
 
-// needMajority leaves only a random majority of the servers running, and requires them to acknowledge a write. If
-// the snapshot store is like Vault's, it keeps all servers running instead. The reason is that a server with such
-// a store cannot discard the state of an uncommitted restore while the leader needs that server for a majority.
+// needMajority stops all servers except a random majority, and checks that this majority acknowledges a write. With a
+// snapshot store like Vault's, all servers keep running instead. A server with such a store cannot undo an uncommitted
+// restore as long as the leader needs that server to form a majority.
 func (r *restores) needMajority() {
 	up := slices.Clone(r.servers)
 	r.rng.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] })
@@ -330,7 +331,7 @@ func (r *restores) restore() {
 	}
 }
 
-// depose crashes the leader, or partitions it, together with at most one follower, from the other servers.
+// depose either crashes the leader or partitions the network. A partition leaves the leader with at most one follower.
 func (r *restores) depose(leader *server) {
 	if r.oneIn(3) {
 		r.note(crashed, leader)

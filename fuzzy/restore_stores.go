@@ -113,8 +113,9 @@ func (v *vault) ApplyBatch(entries []*raft.Log) (responses []any) {
 	return responses
 }
 
-// Snapshot copies no state, because the state file already is the snapshot. It only advances the index and term in
-// that file. They may lag behind the log, because the FSM is not given every type of entry.
+// Snapshot copies no state, because the state file already is the snapshot. Persisting the snapshot only updates the
+// index and term in that file. These two values may be out of date, because Raft does not pass every type of entry to
+// the FSM.
 func (v *vault) Snapshot() (raft.FSMSnapshot, error) {
 	return persister(func(sink raft.SnapshotSink) error {
 		own := sink.(*shelfSink)
@@ -163,10 +164,10 @@ func (v *vault) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return &now.Meta, io.NopCloser(strings.NewReader(now.State)), nil
 }
 
-// journal is an FSM and a SnapshotStore with incremental snapshots, like rqlite's. Each command adds a word to the
-// state. Snapshot returns only the words added since the last Snapshot or Restore, and never returns them again.
-// Persisting these words requires a sink from the journal's own Create, which appends them to the previous
-// snapshot.
+// journal is both an FSM and a SnapshotStore with incremental snapshots, as in rqlite. Each command adds a word to the
+// state. Snapshot returns only the words that were added since the last Snapshot or Restore, so each word is returned
+// once. The words must be persisted to a sink from the journal's own Create method, because that sink appends them to
+// the previous snapshot.
 type journal struct {
 	*ledger
 	raft.SnapshotStore // shelf, wrapped by the server's simulated disk

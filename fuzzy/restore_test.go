@@ -7,5 +7,6 @@ import (
 
 var restoreHistories = flag.Int("restores", 100, "how many histories TestRestores plays")
 
-// TestRestores plays short histories in which restores succeed, fail, are refused or lose their leader.
+// TestRestores runs short random scenarios in which a restore succeeds, fails, is refused by the FSM, or is interrupted
+// by the loss of the leader.
 func TestRestores(t *testing.T) { playKind(t, "restores", *restoreHistories) }

@@ -20,7 +20,7 @@ type outcome struct {
 	Virtual  time.Duration
 	Counts   rafttest.SimulateCounts
 	Searches searches
-	Events   map[event]int // the events of a short history
+	Events   map[event]int // how often each event occurred in a random scenario
 	Failures []failure     // empty if the seed passed
 	Story    string        // the trace, if the seed failed
 }
@@ -31,11 +31,11 @@ type settings struct {
 	nodes   int           // 0 means mostly five, sometimes three or seven
 	trace   io.Writer
 	logger  hclog.Logger
-	groups  bool // every seed batches heartbeats, not only every fourth
+	groups  bool // batch heartbeats for every seed; by default only every fourth seed does
 	light   bool // clients are ten times slower, faults rarer and timeouts longer
 }
 
-// run plays one seed.
+// run simulates a cluster with the given random seed, and returns the result.
 func run(t *testing.T, seed uint64, set settings) outcome {
 	rng := rand.New(rand.NewPCG(seed, 7))
 	w, batches, restores := newWatch(), rng.IntN(2) == 0, rng.IntN(4) == 0

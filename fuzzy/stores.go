@@ -48,7 +48,7 @@ func (w *watch) stored(d *disk, e *raft.Log) {
 	if e.Term > d.term {
 		w.fail(entryBeforeTerm, "%s stores %d@%d in term %d", d.server, e.Index, e.Term, d.term)
 	}
-	base, isBased := d.bases[e.Index-1] // any stored snapshot may precede e, since a newer snapshot may have overtaken this write
+	base, isBased := d.bases[e.Index-1] // check all stored snapshots: e may follow an older one if a newer one was stored first
 	if d.last != 0 && e.Index > d.last+1 && !isBased {
 		w.fail(gap, "%s stores %d@%d, its log ends at %d and its snapshot is %v", d.server, e.Index, e.Term, d.last, d.snapshot)
 	}
@@ -64,9 +64,9 @@ func (w *watch) stored(d *disk, e *raft.Log) {
 	d.log[e.Index], d.last = f, e.Index
 }
 
-// dropped records that an entry was deleted from a server's disk. Even a committed entry may be deleted, because
-// the server may have stored it without acknowledging it, and so not have counted towards the commit. A majority
-// must then still have the entry on other disks.
+// dropped records that an entry was deleted from a server's disk. If the entry is committed, dropped checks that a
+// majority still has it. Deleting a committed entry is not an error in itself: the server may never have acknowledged
+// the entry, in which case its copy did not count towards the commit.
 func (w *watch) dropped(d *disk, f *fact) {
 	if f.index <= d.snapshot.index {
 		return
@@ -179,7 +179,7 @@ func (s *snapshotSink) Close() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil {
-		d.bases[s.at.index] = s.at // also records an older snapshot, because the node may have discarded a newer one
+		d.bases[s.at.index] = s.at // record even an older snapshot: the node may have discarded the newer one
 	}
 	if err == nil && s.at.index >= d.snapshot.index {
 		w.happened(d, "snapshot", s.at, s.at)

@@ -68,8 +68,8 @@ func (t *total) summary(real, cpu time.Duration) string {
 	return b.String()
 }
 
-// missing returns the kinds of faults and events that never occurred in the run. A run without
-// them proves too little.
+// missing returns the kinds of faults and events that never occurred in the run. If there are any, the run has not
+// covered everything that it is meant to test.
 func (t *total) missing() (names []string) {
 	c := &t.counts
 	for _, f := range rafttest.AllFaults() {

@@ -70,7 +70,7 @@ type watch struct {
 	disks     map[raft.ServerID]*disk
 	votes     map[ballot]raft.ServerAddress
 	lives     map[raft.ServerID]*life
-	asked     map[link]bool // the sender has asked for the receiver's capabilities
+	asked     map[link]bool // the links on which the sender has asked for the receiver's capabilities
 }
 
 // ballot is a voter and a term. At most one vote may be cast for each ballot.
@@ -250,10 +250,10 @@ func (w *watch) applied(e *raft.Log) {
 	w.isKept(f)
 }
 
-// isKept checks that a majority of the voters has the committed entry f on disk (rule R4 in docs/architecture.md).
-// The voters may be those of the configuration in force at f, or those of any later configuration. Exactly half of
-// the voters is also accepted: the leader may have counted with a new configuration that has one voter less, and
-// that this checker has not yet seen on any disk.
+// isKept checks that a majority of the voters has the committed entry f on disk (R4). The majority may be of the
+// configuration in force at f, or of any later configuration. Exactly half of the voters is also enough, because the
+// leader may already use a new configuration with one voter fewer. The checker does not know that configuration until it
+// reaches a disk.
 func (w *watch) isKept(f *fact) {
 	enough := func(c *fact) bool {
 		return 2*w.count(c.voters, func(s raft.Server) bool { return w.has(s.ID, f) }) >= len(c.voters)

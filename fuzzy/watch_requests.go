@@ -22,9 +22,9 @@ func (w *watch) request(m rafttest.Message) error {
 	return w.found()
 }
 
-// sent checks a leader's AppendEntries request. Normally the request's commit index must not exceed the index of
-// its last entry. A follower with the capability ChecksCommit is exempt. sent therefore allows a higher commit
-// index once the leader has asked the follower for that capability.
+// sent checks a leader's AppendEntries request. The request's commit index must not exceed the index of the request's
+// last entry, unless the follower has the capability ChecksCommit. sent allows the higher commit index as soon as the
+// leader has asked whether the follower has that capability.
 func (w *watch) sent(m rafttest.Message, req *raft.AppendEntriesRequest) {
 	prev := w.facts[id{req.PrevLogEntry, req.PrevLogTerm}]
 	for _, e := range req.Entries {
@@ -38,7 +38,7 @@ func (w *watch) sent(m rafttest.Message, req *raft.AppendEntriesRequest) {
 	}
 }
 
-// link is the direction from one server to another.
+// link is an ordered pair of servers: a sender and a receiver.
 type link struct{ from, to raft.ServerAddress }
 
 // isTrue checks that a snapshot's term equals the term of the committed entry at the snapshot's index.
@@ -84,7 +84,7 @@ func (w *watch) elected(server raft.ServerID, addr raft.ServerAddress, term uint
 // voters returns the voters of the latest configuration on a disk, or nil if that is unknown.
 func (d *disk) voters() []raft.Server {
 	switch f := d.log[d.last]; {
-	case f == nil || f.index < d.snapshot.index: // the log is empty, or older than the snapshot and not deleted yet
+	case f == nil || f.index < d.snapshot.index: // the log is empty, or holds only entries from before the snapshot
 		return voters(d.members)
 	case f.config != nil:
 		return f.config.voters

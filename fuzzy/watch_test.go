@@ -62,7 +62,7 @@ func (s *stage) append(leader string, term, prev, prevTerm, commit uint64, entri
 		PrevLogEntry: prev, PrevLogTerm: prevTerm, Entries: entries, LeaderCommitIndex: commit})
 }
 
-// send shows a request to the watch, and keeps any violation for the check at the end.
+// send passes a request to the safety checker. Any violation is saved until the end of the test.
 func (s *stage) send(from string, request any) {
 	var v *rafttest.Violation
 	if err := s.request(rafttest.Message{From: raft.ServerAddress("addr-" + from), Request: request}); errors.As(err, &v) {

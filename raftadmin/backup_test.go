@@ -94,8 +94,8 @@ func (s *clusterSite) follower() string {
 	return map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[leaderOf(s.t, s.nodes)]
 }
 
-// largeCommand returns a command so large that its backup needs several chunks on the Raft port, and more blocks than
-// the archive writer buffers.
+// largeCommand returns a command whose backup is large in two ways. The backup takes several chunks to send over the
+// Raft port, and it has more blocks than the archive writer can buffer.
 func largeCommand() string {
 	b := make([]byte, (min(runtime.GOMAXPROCS(0), 7)+3)*256<<10)
 	rand.Read(b)

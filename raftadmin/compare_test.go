@@ -112,7 +112,8 @@ func TestGuardsOnHosts(t *testing.T) {
 	}
 }
 
-// A member that returns with an old binary on a new disk is reported as too old by raftctl status, and is not ready.
+// A member restarts on a new disk with a binary that is older than the cluster requires. raftctl status reports that the
+// member is too old, and the member's /ready route reports that it is not ready.
 func TestGuardsOnOneCluster(t *testing.T) {
 	t.Parallel()
 	s := &hostSite{site: site{t: t, addresses: freeAddresses(t, 3)}}

@@ -45,7 +45,7 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// The charts' time axis begins at the server's first sample, or at the first sample of the last hour.
+// The time axis of the charts begins at the server's first sample, but goes back at most one hour.
 func TestTimeAxisFitsUptime(t *testing.T) {
 	for uptime, labels := range map[time.Duration][]string{
 		30 * time.Second: {"since 03:03:35 UTC", ">30 s ago<"},

@@ -36,7 +36,8 @@ type hostSite struct {
 	fsms  sync.Map // from an ID and a group to the *rafttest.MockFSM
 }
 
-// newHostSite starts the hosts that found the groups, and waits until raftctl status reports no problem.
+// newHostSite starts the hosts that are the initial members of the groups, and waits until raftctl status reports no
+// problem.
 func newHostSite(t *testing.T, groups map[string][]string, options ...func(*hostSite)) *hostSite {
 	mux := http.NewServeMux()
 	web := httptest.NewServer(mux)
@@ -104,9 +105,9 @@ func (s *hostSite) host(id string) *raftgroups.Host {
 	return h
 }
 
-// start starts a host as a service would. For each group, the host does the first of these that applies. If it has a
-// stored replica, it opens the replica. If it is listed as a member, it joins the group. If it is one of the founders, it
-// founds the group.
+// start starts a host as a service would. If the host has a stored replica of a group, it opens that replica. Otherwise,
+// if the other hosts list it as a member, it joins the group. Otherwise, if it is one of the group's initial members, it
+// bootstraps the group.
 func (s *hostSite) start(id string) error {
 	config := raftgroups.Config{ID: id, Dir: s.dirOf(id), Advertise: s.address(id), Silence: time.Second, Logger: slog.New(slog.DiscardHandler)}
 	config.Tune = s.tune

@@ -133,8 +133,8 @@ func TestBackupOfHosts(t *testing.T) {
 	s.expectState("n3", "[kept]", "far")
 }
 
-// raftctl recover treats each group separately. Only n1 and n2 survive: each has the most complete copy of one group,
-// and together they are a majority of a third group, which needs no recovery.
+// raftctl recover treats each group separately. In this test only the hosts n1 and n2 survive. n1 has the most complete
+// copy of one group, and n2 of another. A third group needs no recovery, because n1 and n2 are a majority of its voters.
 func TestRecoverHosts(t *testing.T) {
 	t.Parallel()
 	four := []string{"n1", "n2", "n3", "n4"}
@@ -164,8 +164,8 @@ func TestRecoverHosts(t *testing.T) {
 	s.propose("n1", "x", "whole")
 }
 
-// If a raftctl command addresses a whole host that runs an earlier release, raftctl reports that the host is too old. Such
-// a host has a Coordinator and serves a status, but accepts no requests for the whole host.
+// A host of an earlier release has a Coordinator and serves a status, but accepts no requests that concern the whole
+// host. If a raftctl command needs such a request, raftctl reports that the host is too old.
 func TestHostsOfEarlierReleases(t *testing.T) {
 	t.Parallel()
 	network, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, time.Second, io.Discard)

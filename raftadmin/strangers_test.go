@@ -40,7 +40,8 @@ func (c cluster) inNetwork(n int) cluster {
 	return c
 }
 
-// named marks the answers at the given positions, counted from 1, as coming from addresses on the command line.
+// named marks the given servers as those whose addresses the operator typed on the command line. Servers are numbered
+// from 1.
 func (c cluster) named(positions ...int) cluster {
 	for _, i := range positions {
 		c[i-1].isNamed = true

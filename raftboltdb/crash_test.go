@@ -69,8 +69,8 @@ func checkPages(s *BoltStore) error {
 	})
 }
 
-// newExplorer returns an explorer that also simulates a second crash, while the store is being opened after the first.
-// The store must then still have the state that it had after the first crash.
+// newExplorer returns a storetest.Explorer that also simulates a second crash, while the store is being reopened after
+// the first crash. The second crash must not change the store's state.
 func newExplorer(t *testing.T) *storetest.Explorer {
 	x, path := &storetest.Explorer{Tally: crashtest.Tally{}}, filepath.Join(t.TempDir(), "crashed.db")
 	x.Load = func(image crashtest.Image) (state string, err error) {
@@ -151,7 +151,8 @@ func TestCrashInGrowth(t *testing.T) {
 	t.Log("crash states:", x.Tally)
 }
 
-// The explorer reports lost data and damaged files when a store does not sync its writes.
+// The simulated crashes are able to find bugs: if a store does not sync its writes, the test reports lost data and
+// damaged files.
 func TestCrashFindsMissingFlush(t *testing.T) {
 	s := open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), NoSync: true, BoltOptions: &bbolt.Options{}})
 	must(t, s.Sync())
@@ -172,7 +173,8 @@ func TestCrashFindsMissingFlush(t *testing.T) {
 	}
 }
 
-// The explorer reports a file whose meta page has reached the disk before the pages to which it points.
+// The simulated crashes are able to find bugs: if a meta page reaches the disk before the pages that it points to, the
+// test reports the file as damaged.
 func TestCrashFindsMetaFirst(t *testing.T) {
 	s := open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), BoltOptions: &bbolt.Options{}})
 	w := &storetest.Workload{Rand: rand.New(rand.NewPCG(2, 2)), Store: s, Term: 1}

@@ -204,8 +204,8 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// tempDisk makes a new directory the process's temporary directory. The function free supplies the directory's free space.
-// The test fails if a file is left there.
+// tempDisk creates a directory and makes it the process's temporary directory. The function free simulates the free
+// space in that directory. The test fails if it leaves a file in the directory.
 func tempDisk(t *testing.T, free func() int64) (dir string) {
 	dir = t.TempDir()
 	for _, name := range []string{"TMPDIR", "TMP"} {

@@ -126,8 +126,8 @@ func TestBadRenewals(t *testing.T) {
 	})
 }
 
-// A certificate that the server's own authority did not sign is no error, because servers may trust only each other's
-// self-signed certificates.
+// A server accepts its own certificate even if none of the authorities that it trusts has signed that certificate.
+// Servers may have self-signed certificates, and trust only those of the other servers.
 func TestServerNeedNotTrustItself(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		s := newServer(t)

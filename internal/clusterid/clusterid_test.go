@@ -35,8 +35,8 @@ func TestNewIsNeverTakenForNoID(t *testing.T) {
 	}
 }
 
-// Advance chooses the right tag for the leader of five voters. In each case the other voters have acknowledged an entry
-// with the given tags, or have not answered.
+// Advance chooses the cluster ID tag that the leader of five voters sends next. Each case gives the tags with which the
+// other voters have acknowledged an entry. Some voters may not have answered.
 func TestAdvance(t *testing.T) {
 	asking := func(own ID) Agreement { return Begin(own.Offer(), false, draw) }
 	for _, tt := range []struct {

@@ -7,23 +7,23 @@ import (
 	"testing"
 )
 
-// This file model-checks the rules for cluster IDs over every history of three voters. A log is reduced to the term of its
-// last entry. Requests are lost, repeated and delayed without limit, and a server may crash between storing its cluster
-// tag and its entries. Servers are upgraded or downgraded, and get new disks. The model has no membership changes; the
-// fuzzy tests cover membership changes.
+// This file model-checks the rules for cluster IDs, by exploring every sequence of events in a cluster of three voters.
+// The model represents a log by the term of its last entry. Requests can be lost, repeated and delayed without limit. A
+// server may crash after storing its cluster ID tag but before storing its entries. Servers can be upgraded, be
+// downgraded, and get new disks. Membership changes are not modelled; the tests in package fuzzy cover them.
 
 var elections = flag.Int("model.elections", 2, "the number of elections in each history of TestModel, at most 3")
 
 const (
 	voters       = 3
-	maxElections = 4 // includes the election that ends each history
+	maxElections = 4 // includes the final election, which cluster.fault runs
 )
 
 type server struct {
 	term, lastTerm uint8 // lastTerm is 0 for the bootstrap entry
 	tag            Tag
 	isOld          bool // the server runs a version without cluster IDs
-	missedTerm     bool // a version without cluster IDs has begun a term since the tag was stored
+	missedTerm     bool // since storing its tag, the server has begun a term on a version without cluster IDs
 }
 
 type leader struct {
@@ -41,7 +41,7 @@ type cluster struct {
 	servers         [voters]server
 	leaders         [maxElections + 1]leader // by term
 	term            uint8
-	restarts, disks uint8 // how many changes of version, and new disks, the history may still have
+	restarts, disks uint8 // how many more version changes and disk replacements are allowed
 }
 
 func drawFor(term uint8) func() ID { return func() ID { return ID(2 * (term + 1)) } }
@@ -126,7 +126,8 @@ func (c cluster) deliver(term uint8, sent Tag, i, reach int) (next cluster, ok b
 	return c, true
 }
 
-// advance lets the leader of a term take its next step at once, without waiting for members that have not answered.
+// advance moves the leader of the given term to the next step of agreeing on a cluster ID. The leader does not wait for
+// members that have not answered.
 func (c cluster) advance(term uint8) cluster {
 	l := &c.leaders[term]
 	var census Census
@@ -227,9 +228,9 @@ func (c *cluster) key() string {
 	return string(b)
 }
 
-// fault returns an error if a member rejects the newest leader's cluster ID, or would do so after an upgrade. If no member
-// does, fault upgrades and connects all servers. It then returns an error unless they all adopt the same cluster ID for
-// good.
+// fault checks two properties of a state, and returns an error if either is violated. First, no member may reject the
+// newest leader's cluster ID, even after an upgrade. Second, once all servers are upgraded and connected, they must all
+// permanently adopt the same cluster ID.
 func (c cluster) fault() error {
 	best := 0
 	for i := range voters {
@@ -243,7 +244,7 @@ func (c cluster) fault() error {
 		}
 	}
 	c = c.elect(best, (best+1)%voters)
-	for range 3 { // ask, offer, bind
+	for range 3 { // three rounds: ask for the members' IDs, offer an ID, make that ID binding
 		for i := range voters {
 			c, _ = c.deliver(c.term, c.leaders[c.term].Tag, i, answers)
 		}
@@ -255,7 +256,8 @@ func (c cluster) fault() error {
 	return nil
 }
 
-// explore visits every state that can follow c, depth first. It returns the first fault, with its history.
+// explore visits every state that is reachable from c, depth first. It returns the first violation that it finds, and
+// the steps that led to that violation.
 func explore(c cluster, seen map[string]bool) (history []string, err error) {
 	if err := c.fault(); err != nil {
 		return nil, err

@@ -80,8 +80,8 @@ func TestFoundingStep(t *testing.T) {
 		{12, "Fwx", "Fwx", 0, "ask a1"},     // a founder has lost its disk
 		{2, "Ff.", "Ff.", 0, "wait for the leader"},
 		{2, "LL.", "L..", 7, "wait for the leader"},
-		{1, "f..", "f..", 0, "found"},               // the server crashed while it founded the cluster
-		{1, "ff.", "f.F", 0, "wait for the leader"}, // another server has the log despite that crash
+		{1, "f..", "f..", 0, "found"},               // the server crashed while bootstrapping the cluster
+		{1, "ff.", "f.F", 0, "wait for the leader"}, // same crash, but another server already has the log
 	} {
 		servers := list[:len(tt.now)]
 		a := &Admission{Number: uint64(tt.self), Servers: servers, Since: tt.since}

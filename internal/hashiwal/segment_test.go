@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Files that hashicorp/raft-wal has written are read in testing/suites/compat, which may import it.
+// The tests that read files written by hashicorp/raft-wal are in testing/suites/compat, because that module may import
+// hashicorp/raft-wal.
 
 // Reading a segment with arbitrary content never panics, and never returns an entry from beyond the intact batches.
 func FuzzSegment(f *testing.F) {

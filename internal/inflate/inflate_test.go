@@ -16,7 +16,8 @@ func deflated(plain []byte, level int) []byte {
 	return b.Bytes()
 }
 
-// sample returns bytes with rare values, which get long code words, and with repetitions of all lengths and distances.
+// sample returns test data for compression. Some byte values are rare, so they get long Huffman codes. The data also has
+// repeated sequences of all lengths, at all distances.
 func sample(random *rand.Rand, size int) (b []byte) {
 	for len(b) < size {
 		if b = append(b, byte(random.ExpFloat64()*8)); random.IntN(16) == 0 {
@@ -60,7 +61,7 @@ func TestAgainstFlate(t *testing.T) {
 }
 
 func FuzzExpand(f *testing.F) {
-	f.Add([]byte("\x4b\x4c\x44\x00\x00")) // with the fixed codes, which package flate seldom writes
+	f.Add([]byte("\x4b\x4c\x44\x00\x00")) // uses the fixed Huffman codes, which package flate seldom writes
 	for level := flate.HuffmanOnly; level <= flate.BestSpeed; level++ {
 		f.Add(deflated(sample(rand.New(rand.NewPCG(2, 2)), 500), level))
 	}

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Another server's log is recognized as this cluster's if it shares an entry with the local log. It is rejected if one of
-// its entries has the index and term of a local entry, but other data (R33).
+// Another server's log belongs to this cluster if the two logs share an entry. The other log is rejected if it has an
+// entry with the same index and term as a local entry, but with different data (R33).
 func TestRecognize(t *testing.T) {
 	marks := func(text string) (all []Mark) { // each word is INDEX@TERM:DATA for an entry, or INDEX:DATA for a configuration
 		for word := range strings.FieldsSeq(text) {

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// The first sender to an idle mailbox is told to process the mailbox's events. Later senders are not told to, until the
-// mailbox is empty again.
+// The first sender to an idle mailbox is asked to process the mailbox's events. No other sender is asked until the
+// mailbox has been emptied.
 func TestFirstSenderServes(t *testing.T) {
 	summons := 0
 	b := Box{Summon: func() { summons++ }}
@@ -76,7 +76,8 @@ func TestBoxThatIsNeverEmptyStaysSmall(t *testing.T) {
 	}
 }
 
-// A waiting sender learns whether its event was taken, and an event that has expired or was refused is never delivered.
+// A sender that waits in Hand learns whether its event was taken, has expired or was refused. An expired or refused
+// event is never delivered.
 func TestHand(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		b := Box{Summon: func() {}}

@@ -72,8 +72,9 @@ func TestPaceNotDiskBound(t *testing.T) {
 	}
 }
 
-// The leader may delay a batch so that clients can propose again. If the clients don't do so in time, the leader delays
-// batches less and less often. After one delay that pays off, it delays every batch again.
+// The leader may delay a batch to give clients time to send more proposals. If no proposals arrive in time, the leader
+// delays batches less and less often. As soon as one delay does collect the proposals, the leader goes back to delaying
+// every batch.
 func TestPaceFutileWaits(t *testing.T) {
 	now := time.Now()
 	p := Pace{flush: ms}

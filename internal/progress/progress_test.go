@@ -22,14 +22,14 @@ func (p *Progress) do(t *testing.T, event string) {
 	switch fmt.Sprint(word, n) {
 	case "sent1": // the argument is the number of entries, of 10 bytes each
 		p.Sent(int(a), 10*int(a), 0)
-	case "reading0": // a request whose entries a replicator has to read
+	case "reading0": // a request whose entries must first be read from the log store
 		p.Fetching = true
 		p.Sent(0, 0, 0)
 	case "read1":
 		p.Fetched(int(a), 10*int(a), 0)
 	case "acked2": // the arguments are the match index and the request's number of entries
 		p.Acked(a, 10*int(b), epoch)
-	case "rejected2": // the arguments are prev and hint; the leader's log is 2 to 1,000,000
+	case "rejected2": // the arguments are prev and hint; the leader's log spans indexes 2 to 1,000,000
 		if p.Rejected(a, b, 0, epoch, 2, 1_000_000) {
 			p.Install()
 		}
@@ -372,8 +372,8 @@ func TestProgressSearch(t *testing.T) {
 	}
 }
 
-// If a follower only lags behind, the leader finds its position in two round trips, from the last index in the
-// rejection.
+// If a follower merely lags behind, the leader finds the end of the follower's log in two round trips. The leader uses
+// the last index that the follower reports in its rejection.
 func TestProgressSearchBehind(t *testing.T) {
 	for _, follower := range []uint64{0, 1, 500, 999_999} {
 		trips, prev := search(t, 1_000_000, 0, follower, func() uint64 { return follower })

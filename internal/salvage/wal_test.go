@@ -21,8 +21,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// write runs a script against a new store: "3.2" appends entry 3 of term 2, and "-3" deletes the entries from 3 on. It
-// returns the store's directory, and each log that the store has had, as by describe.
+// write runs a script against a new store. In the script, "3.2" appends entry 3 of term 2, and "-3" deletes entry 3 and
+// all later entries. write returns the store's directory, and the log after each step, formatted by describe.
 func write(t *testing.T, segmentSize int64, script string) (dir string, logs []string) {
 	t.Helper()
 	dir = t.TempDir()

@@ -127,7 +127,8 @@ func (h *history) check(l *Log, may [6][]content) (found [6]content) {
 	return found
 }
 
-// checkCrashes opens and checks the log on each disk state that was recorded since its last call.
+// checkCrashes opens and checks the log in each simulated crash state that was recorded since the previous call of
+// checkCrashes.
 func (h *history) checkCrashes() {
 	for _, d := range h.crashes {
 		l, err := Open("d", small(d))
@@ -140,12 +141,12 @@ func (h *history) checkCrashes() {
 
 func (h *history) some() crashtest.Choose { return crashtest.Some(h.rng.Uint64(), h.rng.Uint64()) }
 
-// live simulates one process that uses the log on d while one disk operation in failEvery fails. It returns the state of
-// the disk after that process has ended.
+// live simulates one process that uses the log on the disk d. About one in every failEvery disk operations fails. live
+// returns the state of the disk after the process has ended.
 func (h *history) live(d *crashtest.Disk, failEvery int) *crashtest.Disk {
 	l, err := Open("d", small(d))
 	must(h.t, err)
-	h.now, h.may = h.check(l, h.may), [6][]content{} // content that was read once must never be lost
+	h.now, h.may = h.check(l, h.may), [6][]content{} // the content found after this restart must survive later crashes
 	broken := false
 	d.Reached = h.some()
 	d.Before = func(op, path string) error {

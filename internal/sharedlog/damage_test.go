@@ -12,9 +12,9 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// eventful returns the disk of a closed log with every kind of change that a damaged record could undo: a replaced
-// vote, a truncation, a removed group, a recreated group and moved data. Data that a group still needs is "LIVE"
-// followed by the group's name; obsolete data is "DEAD".
+// eventful returns a disk with a closed log. The log has been through every kind of change that a damaged record could
+// undo: a replaced vote, a truncation, a removed group, a recreated group and moved data. Data that a group still needs
+// has the text "LIVE", followed by the group's name. Obsolete data has the text "DEAD".
 func eventful(t *testing.T) *crashtest.Disk {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -74,8 +74,8 @@ func contents(t *testing.T, d *crashtest.Disk) (all map[string]content, files []
 	return all, files
 }
 
-// A flipped bit at any position revives no deleted vote, entry or group, and damages at most the group whose data
-// contains the bit. That group cannot be opened, even after restarts and cleaning, until it is removed.
+// Flipping any one bit never brings back a deleted vote, entry or group. At most one group is damaged: the group whose
+// data contains the bit. Until that group is removed, opening it fails, even after restarts and cleaning.
 func TestFlippedBit(t *testing.T) {
 	good := eventful(t)
 	want, files := contents(t, good)
@@ -99,8 +99,8 @@ func TestFlippedBit(t *testing.T) {
 	}
 }
 
-// checkLasts checks that the same groups are damaged after each step of cleaning and a power cut, and that Remove
-// clears the damage.
+// checkLasts checks that damage persists. It repeatedly cleans the oldest segment and simulates a power cut, and expects
+// the same damaged groups each time. It then checks that Remove clears the damage.
 func checkLasts(t *testing.T, l *Log, d *crashtest.Disk, want map[string]content, damaged []string) {
 	t.Helper()
 	for range 3 {
@@ -119,8 +119,8 @@ func checkLasts(t *testing.T, l *Log, d *crashtest.Disk, want map[string]content
 	}
 }
 
-// Damage of more than one bit is limited to one group only if it lies within an entry. Anywhere else it could hide
-// which group was changed, so Open refuses the whole log.
+// If several bits are damaged inside an entry, only that entry's group is affected. Such damage anywhere else could make
+// it impossible to tell which group a record belongs to, so Open refuses the whole log.
 func TestLargerDamage(t *testing.T) {
 	good := eventful(t)
 	want, files := contents(t, good)
@@ -129,7 +129,7 @@ func TestLargerDamage(t *testing.T) {
 		damaged []string // nil: the log is refused
 	}{{"LIVEc", []string{"c"}}, {"LIVEv", nil}, {"\x01\x01c", nil}} {
 		d := good.Crash(crashtest.Everything)
-		overwrite(t, d, files[0], bytes.Index(readFile(t, d, files[0]), []byte(c.find)), 1, 1, 'm') // the last case changes the group of a truncation to m
+		overwrite(t, d, files[0], bytes.Index(readFile(t, d, files[0]), []byte(c.find)), 1, 1, 'm') // in the last case, this renames the group in a truncation record to m
 		if c.damaged == nil {
 			wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
 		} else if _, damaged := survivors(t, d, want); !slices.Equal(damaged, c.damaged) {
@@ -138,7 +138,8 @@ func TestLargerDamage(t *testing.T) {
 	}
 }
 
-// Damage to the old copy of an entry that cleaning has moved is harmless, even if a crash has kept the old segment.
+// Cleaning copies an entry to a new segment. Damage to the old copy is then harmless, even if a crash has prevented the
+// removal of the old segment.
 func TestDamageOfMovedOriginal(t *testing.T) {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))

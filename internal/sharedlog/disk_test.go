@@ -65,15 +65,16 @@ func TestDamage(t *testing.T) {
 		must(t, d.Remove(name))
 		wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
 	}
-	// Even without the file that records the log's durable end, a later record shows that the damaged record was
-	// acknowledged.
+	// The file that records the log's durable end is removed here. Open must still detect the damage, because a later
+	// record proves that the damaged record was acknowledged.
 	must(t, good.Remove(filepath.Join("d", wal.MarkName)))
 	last := wal.SegmentName("d", 3)
 	overwrite(t, good, last, bytes.Index(readFile(t, good, last), []byte("b/2.")), 0)
 	wantErr(t, errOf(open(t, "d", small(good)).Store("b")), ErrDamaged)
 }
 
-// After the process is killed, Open detects the loss of the last record, whether a group or the cleaning wrote it.
+// If the last record is lost after the process was killed, Open detects the loss. It makes no difference whether the
+// record came from a group's write or from the cleaning of old segments.
 func TestEndIsKnownAfterKill(t *testing.T) {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -108,8 +109,8 @@ func TestDamagedEntryIsMoved(t *testing.T) {
 	checkLog(t, storeOf(t, l, "busy"), 40)
 }
 
-// On a full disk the log still stores votes and no-ops. After compaction it stores commands again, even though every
-// segment has live data and the votes have used up the disk space reserved for them.
+// On a full disk the log still stores votes and no-op entries. After compaction the log stores commands again. That must
+// work even though every segment has live data, and even though the votes have used up their reserved disk space.
 func TestFullDisk(t *testing.T) {
 	for room := 20 << 10; room < 100<<10; room += 19001 {
 		t.Run(fmt.Sprint(room), func(t *testing.T) {

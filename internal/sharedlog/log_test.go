@@ -68,7 +68,7 @@ func TestReadOnly(t *testing.T) {
 	must(t, compact(s))
 	s.log.waitIdle()
 	checkLog(t, r, 2)
-	must(t, add(s, 3000)) // reuses the first file
+	must(t, add(s, 3000)) // this write reuses the file of the first segment
 	wantErr(t, r.GetLog(1, new(raft.Log)), wal.ErrChanged)
 	must(t, reader.Close())
 	checkLog(t, s, 3)
@@ -119,7 +119,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// start runs a call until it is done or waits for a flush, and returns a function that reports whether it is done.
+// start runs call in a goroutine, and returns once the call has finished or is blocked on a flush. The returned function
+// reports whether the call has finished.
 func start(t *testing.T, call func() error) (isDone func() bool) {
 	done := make(chan struct{}, 1)
 	go func() {
@@ -215,7 +216,7 @@ func TestTenThousandGroups(t *testing.T) {
 	heap := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()
-		runtime.GC() // empties the pool
+		runtime.GC() // the second collection empties every sync.Pool
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
@@ -246,8 +247,8 @@ func TestTenThousandGroups(t *testing.T) {
 	}
 }
 
-// BeginStoreLogs reports a write only when it is durable. It accepts only a few entries that continue the log of an idle
-// store, and declines all other writes, which need StoreLogs.
+// BeginStoreLogs reports the result of a write only once the write is durable. It accepts a write only if the write is
+// small, continues the log without a gap, and finds no other write in progress. All other writes must use StoreLogs.
 func TestBeginStoreLogs(t *testing.T) {
 	disk := &quickFS{FS: crashtest.NewDisk()}
 	s := storeOf(t, open(t, "/log", Options{FS: disk}), "g")

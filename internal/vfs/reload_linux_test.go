@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openBoth simulates a file whose page cache differs from the disk, with two files: f has the content of the page cache,
-// and disk has the content of the disk.
+// openBoth uses two files to simulate one file whose page cache differs from the disk. The result f has the content of
+// the page cache, and the result disk has the content of the disk.
 func openBoth(t *testing.T, read, stored []byte, flags int) (f *os.File, disk directFile) {
 	t.Helper()
 	dir := t.TempDir()
@@ -131,7 +131,7 @@ func TestReloadKeeps(t *testing.T) {
 	}
 }
 
-// create returns a new file with a durable content.
+// create returns a new file that has the given content and has been synced.
 func create(t *testing.T, content []byte) *os.File {
 	t.Helper()
 	f, err := os.Create(filepath.Join(t.TempDir(), "file"))

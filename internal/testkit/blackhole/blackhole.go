@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stream is a raft.StreamLayer on which a test can simulate a network outage. During the outage dialing times
-// out, and any connection that is used fails silently and permanently: it drops all data, and the other end
-// does not see it close.
+// Stream is a raft.StreamLayer on which a test can simulate a network outage. During the outage, dials time out. A
+// connection that is used during the outage dies silently and permanently: it drops all data, and the other end does not
+// see it close.
 type Stream struct {
 	raft.StreamLayer
 	isCut atomic.Bool

@@ -1,9 +1,9 @@
 //go:build unix
 
 // Package child supervises the child processes of tests. A [Server] lets a test start, call, signal, stop and kill a
-// process, and keeps its log; a [Monitor] polls servers and waits for conditions; [FreeAddr] reserves ports. The
-// driver is the test or program that starts the processes. Every process ends with its driver, however the driver
-// ends.
+// process, and keeps the log of that process. A [Monitor] polls servers and waits for conditions. [FreeAddr] reserves
+// ports. The test or program that starts the processes is called the driver. When the driver exits for any reason, all
+// of its child processes exit too.
 package child
 
 import (
@@ -22,10 +22,10 @@ type Child struct {
 	exited chan struct{} // closed when the process is gone and cmd.ProcessState is set
 }
 
-// Start starts cmd in a process group of its own, so that a signal from the terminal reaches only the calling process. The
-// child ends when the calling process ends: the child's standard input is a pipe that closes then, and cmd must exit at
-// the end of its input. A child that a signal has stopped ends too, because the system sends SIGHUP and SIGCONT to stopped
-// process groups that have lost their parent.
+// Start starts cmd in its own process group, so that a signal from the terminal reaches only the parent. The child exits
+// when the parent does. For that to work, cmd must exit at the end of its standard input, which is a pipe that closes
+// when the parent exits. Even a child that was suspended by a signal exits, because the system sends SIGHUP and SIGCONT
+// to a stopped process group that has lost its parent.
 func Start(cmd *exec.Cmd) (*Child, error) {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = new(syscall.SysProcAttr)

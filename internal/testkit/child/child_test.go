@@ -105,7 +105,7 @@ func TestDiesWithDriver(t *testing.T) {
 				t.Fatalf("the driver printed %q, %v; want the word ready", said[:n], err)
 			}
 			c.Kill()
-			// The grandchild holds the other end of the pipe for as long as it lives.
+			// The driver's child keeps the other end of the pipe open, so the read ends only when that child has exited.
 			_ = r.SetReadDeadline(time.Now().Add(patience))
 			if _, err := io.ReadAll(r); err != nil {
 				t.Errorf("a process outlived its driver: %v", err)
@@ -129,7 +129,8 @@ func driver(t *testing.T, signal string) {
 		t.Fatal(err)
 	}
 	if s == syscall.SIGSTOP {
-		// Wait until the process has stopped: the system would not resume a process that stops after its driver's death.
+		// Wait until the child has stopped. If it stopped only after this process was killed, the system would never
+		// resume it.
 		var status syscall.WaitStatus
 		for !status.Stopped() {
 			if _, err := syscall.Wait4(c.Pid(), &status, syscall.WUNTRACED, nil); err != nil && err != syscall.EINTR {

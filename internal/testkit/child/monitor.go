@@ -11,8 +11,8 @@ import (
 // PollInterval is the pause between two requests for a server's status.
 const PollInterval = 50 * time.Millisecond
 
-// A Monitor polls the servers of a cluster, waits for conditions, and keeps the first failure, which ends every wait.
-// Its methods may be called from any goroutine.
+// A Monitor polls the servers of a cluster and waits for conditions. It records the first failure, and every wait then
+// returns an error. A Monitor's methods may be called from any goroutine.
 type Monitor struct {
 	epoch    time.Time
 	describe func() string

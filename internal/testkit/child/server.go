@@ -47,8 +47,8 @@ func (s *Server) Start(name string, cmd *exec.Cmd) error {
 	s.name = name
 	s.runs++
 	fmt.Fprintf(log, "=== run %d of %s\n", s.runs, name)
-	// Wrapping the file makes exec pass a pipe to the child, so this process writes the log. A limit on the size of the
-	// child's files then does not affect the log.
+	// Wrapping the file makes package exec give the child a pipe instead of the file. The parent then writes the log
+	// file, so a file size limit on the child does not affect the log.
 	cmd.Stderr = struct{ *os.File }{log}
 	cmd.Env = append(cmd.Environ(), "GORACE=halt_on_error=1")
 	if s.live, err = Start(cmd); err != nil {

@@ -11,13 +11,13 @@ type Crash struct {
 	Image Image
 }
 
-// BoltCrashes returns the states that a crash during one write transaction of bbolt may leave, given the file
-// before and after. bbolt grows the file, writes the data pages and writes one of the two meta pages, with an
-// fsync after each step. Until the last step the other meta page describes the old state, whose pages are
-// untouched.
+// BoltCrashes returns the states in which a crash during one bbolt write transaction may leave the file. The arguments
+// before and after are the file's content before and after the transaction. bbolt grows the file, writes the data pages,
+// and writes one of the two meta pages, with an fsync after each step. Until the last step, the other meta page
+// describes the old state, whose pages are untouched.
 //
-// The result has up to limit states in which each page is either written or missing, up to limit states with torn
-// (partly written) pages, and the states in which just one page is written, missing or torn.
+// The result has three sets of states. In up to limit states, each page is either written or missing. In up to limit
+// more, pages are torn (partly written). In the remaining states, just one page is written, missing or torn.
 func BoltCrashes(before, after Image, limit int, seed uint64) []Crash {
 	pages := before.changed(after)
 	var metas []int64
@@ -79,8 +79,8 @@ func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Cra
 	return crashes
 }
 
-// maxSingled limits, roughly, for how many pages of a write the tests generate extra crash states, in which just that
-// page is written, missing or torn.
+// maxSingled is the approximate maximum number of pages per write that get crash states of their own. In those states,
+// just that one page is written, missing or torn.
 const maxSingled = 16
 
 // singled returns simulated crash states of a file in which pages[i] is the only page written, the only one
@@ -101,8 +101,8 @@ func singled(before, after Image, pages []int64, i, limit int) []Crash {
 	return crashes
 }
 
-// tornMeta returns simulated crash states of a bbolt file in which meta page n is partly written. The metadata
-// fits in one sector, but bbolt protects it with a checksum against disks that tear sectors.
+// tornMeta returns simulated crash states of a bbolt file in which meta page n is partly written. The metadata fits in
+// one sector, so most disks write it atomically. bbolt's checksum is meant to protect against the disks that do not.
 func tornMeta(before, after Image, n int64) (crashes []Crash) {
 	const word = 8
 	old, new := before.page(n), after.page(n)

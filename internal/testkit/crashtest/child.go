@@ -17,9 +17,10 @@ const childDir = "RAFT_CRASHTEST_CHILD_DIR"
 // skipped is the exit code by which a child process tells the parent test that it has called t.Skip.
 const skipped = 77
 
-// InChild runs the function part in a child process with an empty directory, and returns the directory once the child has
-// exited. If part fails or skips, the calling test fails or skips too. The child reruns this test from its start,
-// including the code before InChild, and exits as if killed, without cleanups.
+// InChild runs the function part in a child process, and passes it an empty directory. InChild returns that directory
+// once the child has exited. If part fails or skips, the calling test fails or skips too. The child reruns the calling
+// test from the start, including the code before InChild. After part, the child exits without running cleanups, as if it
+// had been killed.
 func InChild(t *testing.T, part func(dir string)) (dir string) {
 	t.Helper()
 	if dir := os.Getenv(childDir); dir != "" {

@@ -24,8 +24,8 @@ func Limit(few int) int {
 	return few
 }
 
-// Choose picks one of n possible outcomes of a crash: 0 if nothing has reached the disk, up to n-1 if everything
-// has.
+// Choose picks one of n possible outcomes of a crash. The result 0 means that nothing has reached the disk, and n-1
+// means that everything has.
 type Choose func(n int) int
 
 // States enumerates the possible results of a crash by calling build, which must be deterministic, with different
@@ -53,9 +53,9 @@ func Nothing(int) int { return 0 }
 // Everything picks the outcome of a simulated crash in which every unsynced write survives.
 func Everything(n int) int { return n - 1 }
 
-// Some returns a pseudo-random Choose that decides which unsynced writes survive a simulated crash. Depending on seed and
-// i, it may keep nearly no writes or nearly all. These extremes matter because a missing sync often causes harm when just
-// one write is lost, or just one survives.
+// Some returns a pseudo-random Choose that decides which unsynced writes survive a simulated crash. Depending on seed
+// and i, anything from almost none to almost all of the writes survive. The extremes matter: a missing sync often causes
+// harm when just one write is lost, or when just one survives.
 func Some(seed, i uint64) Choose {
 	r := rand.New(rand.NewPCG(seed, i))
 	keep := []float64{0.1, 0.5, 0.9}[i%3]

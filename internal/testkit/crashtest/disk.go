@@ -28,10 +28,10 @@ import (
 //
 // As on Windows, nothing is renamed or removed while it is open.
 type Disk struct {
-	// Before is a test's hook for injecting faults. It is called before each operation with the operation's name and
-	// path, and again after a write, with the name "written". The hook may call Crash or Damage, but must not use the
-	// disk otherwise. If it returns an error the operation fails without effect, except that Close still closes; for
-	// Sync see [ErrCrashed].
+	// Before is a hook with which a test injects faults. It is called before each operation, with the operation's name
+	// and path. It is also called after a write, with the name "written". The hook may call Crash or Damage, but no
+	// other method of the disk. If the hook returns an error, the operation fails and has no effect. There are two
+	// exceptions: Close still closes the file, and Sync behaves as described at [ErrCrashed].
 	Before func(op, path string) error
 
 	// Room is the free space in bytes; 0 means unlimited. Writes never use the last byte, so a full disk has a Room of 1
@@ -68,7 +68,8 @@ type diskNode struct {
 	renames       []func(names map[string]*diskNode)
 }
 
-// leftPage is a page that a failed sync has left in the cache, marked clean although the disk differs.
+// leftPage is a cached page that a failed sync did not store. The page is marked clean, although the disk has different
+// content.
 type leftPage struct {
 	unwritten bool // later writes to the page do not reach the disk either
 }
@@ -158,8 +159,8 @@ func (n *diskNode) print(b *strings.Builder, path string) {
 	}
 }
 
-// crash returns the state of a file or directory after a crash. The map left caches the result for each file, because
-// after a crash the same file may appear under two names.
+// crash returns the state of a file or directory after a crash. The argument "left" caches the result for each file,
+// because after a crash the same file may appear under two names.
 func (n *diskNode) crash(choose Choose, left map[*diskNode]*diskNode) *diskNode {
 	if left[n] != nil {
 		return left[n]

@@ -84,14 +84,14 @@ func useFiles(fsys vfs.FS, dir string) string {
 }
 
 // Data that was written before a failed Sync is lost, even if a later Sync succeeds. Reads still return the data until
-// it is evicted from the page cache. In newly allocated blocks later writes are lost too, unless the page was evicted
-// or the file was reloaded.
+// it is evicted from the page cache. If the data went to a newly allocated block, later writes to that block are lost
+// too, unless the page was first evicted or the file was reloaded.
 func TestDiskFailedSync(t *testing.T) {
 	const page = cachePage
 	for name, tt := range map[string]struct {
 		at     int64 // the offset of the write whose Sync fails
 		before func(d *Disk) error
-		cached string // the two bytes that a read at that offset returns, after the second byte was written later
+		cached string // the two bytes read at that offset, after a later write has set the second byte
 		stored string // the same two bytes after a crash
 	}{
 		"rewritten":           {at: 1, cached: "bc", stored: "\x00c"},

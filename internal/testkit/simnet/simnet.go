@@ -1,5 +1,5 @@
-// Package simnet is a network between processes in virtual time. Like TCP it keeps the bytes of a connection in order,
-// and delivers them late if their path was cut for a while. Writes never block.
+// Package simnet simulates a network between processes, in virtual time. Like TCP, it keeps the bytes of a connection in
+// order. Bytes that are sent during a partition are delivered when the partition ends. Writes never block.
 package simnet
 
 import (
@@ -28,7 +28,7 @@ type Network struct {
 type path struct {
 	cuts   int       // how many calls of Cut currently block this direction
 	rate   int       // bytes a second; 0 is unlimited
-	freeAt time.Time // when the rate limit will have let out all bytes written so far
+	freeAt time.Time // the time at which all bytes written so far will have been sent at that rate
 }
 
 // New returns a network without faults.
@@ -62,8 +62,8 @@ func (n *Network) Cut(from, to string) (mend func()) {
 	}
 }
 
-// SetRate limits all connections from one address to another to a total of rate bytes per second. A rate of 0 ends
-// the limit for further writes.
+// SetRate limits all connections from one address to another to a total of rate bytes per second. A rate of 0 removes
+// the limit for later writes.
 func (n *Network) SetRate(from, to string, rate int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -54,7 +54,7 @@ func BenchGetLog(b *testing.B, open Open) {
 	}
 }
 
-// BenchReadLogs measures reads of a range of entries. One operation is one entry.
+// BenchReadLogs measures reads of a range of entries. The results are per entry.
 func BenchReadLogs(b *testing.B, open Open) {
 	const n = 10_000
 	s := open(b)

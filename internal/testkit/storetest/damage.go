@@ -56,7 +56,7 @@ func Fill(t *testing.T, s Store) {
 // A ClosedFile is the file of a store that was closed cleanly.
 type ClosedFile struct {
 	Bytes     []byte
-	MetaBytes int    // the argument for [Damage]
+	MetaBytes int    // the metaBytes argument to pass to [Damage]
 	State     string // the store's state before it was closed, as text
 	Remedy    string // the advice that an error about a damaged file must contain
 }

@@ -143,8 +143,8 @@ func CheckDeleteRangeOfManyPages(t *testing.T, s Store, indexes func() []uint64)
 	}
 }
 
-// CheckGetLogAllocates checks that GetLog does not overwrite the bytes of an entry that was read into the same
-// Log before.
+// CheckGetLogAllocates calls GetLog twice with the same Log. It checks that the second call does not overwrite the bytes
+// that the first call returned.
 func CheckGetLogAllocates(t *testing.T, open Open) {
 	s := open(t)
 	Must(t, s.StoreLogs([]*raft.Log{
