@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
-// offline holds the stores of a node that is not running. Each store operation first calls a hook, which may make it
-// fail.
+// offline holds the stores of a node that is not running. Each store operation first calls a hook, which can make the
+// operation fail.
 type offline struct {
 	*InmemStore
 	files  *crashtest.Disk
@@ -486,7 +486,7 @@ func TestGetConfigurationOfUnreadSnapshot(t *testing.T) {
 	}
 }
 
-// RecoverCluster turns the state that PlanRecovery describes into a snapshot and empties the log. Where PlanRecovery
+// RecoverCluster turns the state that PlanRecovery describes into a snapshot and empties the log. If PlanRecovery
 // fails, RecoverCluster fails too and changes nothing.
 func TestRecoverCluster(t *testing.T) {
 	for _, tt := range histories {
@@ -548,8 +548,8 @@ func TestRecoverClusterOfATerm(t *testing.T) {
 	}
 }
 
-// Recovery refuses to run if a damaged snapshot is newer than all other state, because the server would not start until
-// that snapshot is removed.
+// Recovery refuses to run if a damaged snapshot is newer than all other state. Even after a recovery, the server would
+// not start until that snapshot is removed.
 func TestRecoverClusterBesideADamagedSnapshot(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1)
@@ -603,8 +603,8 @@ func TestRecoverClusterFSMFails(t *testing.T) {
 	}
 }
 
-// A recovery that an error or a crash interrupts at any operation leaves either the complete old state or the complete
-// recovered state. Repeating the recovery then succeeds.
+// An error or a crash may interrupt a recovery at any operation. The stores then hold either the complete old state or
+// the complete recovered state, and repeating the recovery succeeds.
 func TestRecoverClusterCrash(t *testing.T) {
 	const lines = "x y"
 	old := "term 3, last 9@3, snapshot 7, 2 entries, (a c) of 9"

@@ -137,9 +137,10 @@ func TestLeaderThatRemovesItselfStillCampaigns(t *testing.T) {
 	t.Error("no leader was elected in a hundred elections")
 }
 
-// A server of a version without pre-vote closes the connection on a pre-vote request, and candidates count that as a
-// granted pre-vote. If a server that supported pre-vote is seen to campaign without one, it has been downgraded, and
-// candidates must count its closed connections in that way again. Otherwise no candidate that needs its vote could win.
+// A server whose version lacks pre-vote closes the connection when it gets a pre-vote request. Candidates count the
+// closed connection as a granted pre-vote. If a server that used to support pre-vote campaigns without a pre-vote, that
+// server has been downgraded. Candidates must then count its closed connections as granted pre-votes again. Otherwise
+// no candidate that needs that server's vote could win.
 func TestServerForgetsPreVote(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -180,7 +181,7 @@ func TestAnswerShowsPreVote(t *testing.T) {
 	}
 }
 
-// A message with an absurdly high term does not raise a node's term to where it could overflow (R17).
+// A message with an absurdly high term does not raise a node's term so far that the term could overflow (R17).
 func TestTermOverflow(t *testing.T) {
 	for _, msg := range [][]string{
 		{"beat", "term=18446744073709551615"},
@@ -341,8 +342,8 @@ func (w *world) pass(d time.Duration) {
 	}
 }
 
-// If a voter refuses a pre-vote because it still follows the dead leader, the candidate does not ask it again (R21). A
-// hashicorp/raft voter would keep refusing until its own timer fires, and would log each refusal.
+// If a voter refuses a pre-vote because it still follows the dead leader, the candidate does not ask that voter again
+// (R21). A hashicorp/raft voter would keep refusing until its own timer fires, and would log each refusal.
 func TestLoyalVoterIsAskedOnce(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1"} {
@@ -413,9 +414,9 @@ func (o *staleConnection) preVote(to Server, req *RequestPreVoteRequest, c *camp
 	o.n.w.in(0, func() { o.n.step(preVoteAnsweredEvent{c, to.ID, req.Term, nil, syscall.ECONNRESET}) })
 }
 
-// n3 has refused n2's pre-vote because n3 still followed the dead leader. n2 does not ask such a voter again, since it may
-// run hashicorp/raft, so n2 cannot count on n3's support. When n3 later campaigns, n2 must therefore not refuse n3 in
-// favour of its own campaign.
+// n3 has refused n2's pre-vote request, because n3 still followed the dead leader. n2 does not ask n3 again, because n3
+// may run hashicorp/raft and keep refusing. n2's campaign therefore lacks n3's support. So when n3 later campaigns, n2
+// must not refuse n3 in favour of that campaign.
 func TestLoyalVoterMayCampaign(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1", "lost n2 n1"} {
@@ -482,8 +483,9 @@ func TestDistantServers(t *testing.T) {
 	}
 }
 
-// If a pre-vote request shows that a server with a shorter log has lost its leader, only the former leader campaigns
-// early. Any other voter may just have voted for a candidate that is about to win, and would depose that winner (R21).
+// A pre-vote request from a server with a shorter log shows that the sender has lost its leader. The receiver reacts by
+// campaigning early only if it is the former leader. Any other voter may just have voted for a candidate that is about
+// to win, and an early campaign would depose that winner (R21).
 func TestOnlyAFormerLeaderHurries(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 3", "lead n1"} {
@@ -501,8 +503,9 @@ func TestOnlyAFormerLeaderHurries(t *testing.T) {
 	}
 }
 
-// Pre-vote requests that never lead to an election delay a server's own campaign only once (R34). A member that has
-// moved sends such requests, and so does a candidate that receives no answers.
+// A server may get an endless series of pre-vote requests that never lead to an election. They delay the server's own
+// campaign only once (R34). Such requests come from a member whose address has changed, or from a candidate that
+// receives no answers.
 func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 	w := newWorld(t, 1)
 	w.timers = true
@@ -526,8 +529,9 @@ func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 	}
 }
 
-// A voter picks a new random election timeout each time it votes. So if a candidate that receives no answers keeps
-// requesting votes, some voter soon times out before that candidate, even if all voters began with long timeouts.
+// A voter picks a new random election timeout each time it votes. This matters when a candidate receives no answers and
+// keeps requesting votes. Even if all voters began with long timeouts, one of them soon picks a shorter timeout than
+// the candidate's, and campaigns first.
 func TestVoteDrawsANewTimeout(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})

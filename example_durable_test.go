@@ -105,7 +105,7 @@ func (s tableSnapshot) Persist(sink raft.SnapshotSink) error {
 	}).Persist(sink)
 }
 
-func (s tableSnapshot) Release() { _ = s.Rollback() } // A read-only transaction has nothing to lose.
+func (s tableSnapshot) Release() { _ = s.Rollback() } // Rolling back a read-only transaction loses no data, so the error is ignored.
 
 // RestoreAt replaces the table in one transaction.
 func (t *table) RestoreAt(snapshot io.ReadCloser, index, term uint64) error {

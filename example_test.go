@@ -238,8 +238,8 @@ func ExampleBatchingFSM() {
 	// Output: [2 5]
 }
 
-// tracedLog wraps a log store and reports each entry that is read. Without the method ReadsLogsOf, Raft would ignore
-// its ReadLogs and use only GetLog.
+// tracedLog wraps a log store and reports each entry that is read. If tracedLog lacked the method ReadsLogsOf, Raft
+// would ignore tracedLog.ReadLogs and call only GetLog.
 type tracedLog struct {
 	raft.LogStore
 	read func(index uint64)

@@ -51,8 +51,8 @@ func (m *message) isAnswer() bool { return m.resp != nil || m.err != nil }
 // nodeTable holds all states that one server has reached, and the steps from each state.
 type nodeTable struct {
 	states  []*nodeState
-	numbers map[string]int32        // the number that identifies each state, keyed by the state's hash
-	live    map[int32]*exploredNode // cached nodes by state number, which save replaying a state's history
+	numbers map[string]int32        // the number of each state, keyed by the state's hash
+	live    map[int32]*exploredNode // nodes kept in memory, by state number, so that their histories need not be replayed
 }
 
 // nodeState is one state of a node. It records the last move of a shortest history that reaches this state.
@@ -144,8 +144,9 @@ func (x *explorer) enter(n *exploredNode, parent int32, via move) int32 {
 	return at
 }
 
-// audit checks that states with the same hash are really equivalent. It brings nodes into known states by other sequences
-// of events than the search used, and checks that the nodes then behave as the search recorded.
+// audit checks that states with the same hash are really equivalent. It drives a node into a known state along a
+// different sequence of events than the search took. It then checks that the node's next steps match those that the
+// search recorded.
 func (x *explorer) audit(count int) error {
 	rng := rand.New(rand.NewPCG(1, 1))
 	draw := func(s *nodeState) (move, *nodeStep) {
@@ -233,7 +234,8 @@ func (n *numbering[T]) number(v *T) int32 {
 	return id
 }
 
-// exploredNode is a node that runs alone in its world. Other servers exist only as the messages that the node receives.
+// exploredNode is the only node in its simulated world. The other servers exist only as the messages that the node
+// receives.
 type exploredNode struct {
 	*simNode
 	x     *explorer
@@ -245,7 +247,7 @@ type exploredNode struct {
 	expected map[int32]interface{} // for each unanswered request, the event that will carry its answer
 	calls    []*logFuture          // the clients' calls that have not completed
 	known    entryID               // the last entry that the node ever knew to be committed
-	replies  map[*batch][]move     // the moves that queued each batch's replies; the replies are closures and cannot be compared
+	replies  map[*batch][]move     // for each write batch, the moves that queued its replies; compared in place of the replies, which are closures
 
 	// The remaining fields describe the current move.
 	move      move
@@ -255,8 +257,8 @@ type exploredNode struct {
 
 func nodeID(i int) ServerID { return ServerID(fmt.Sprintf("n%d", i+1)) }
 
-// unhurried lets all of a node's short waits expire, so that the node's decisions do not depend on time. It is called
-// before each step.
+// unhurried lets a node's short timers, such as CommitTimeout, expire, so that the node's decisions do not depend on
+// time. unhurried is called before each step.
 func unhurried(n *simNode) {
 	n.w.now = n.w.now.Add(time.Millisecond)
 	if c := *n.raft.config.Load(); c.CommitTimeout > 0 {
@@ -269,7 +271,8 @@ func unhurried(n *simNode) {
 	}
 }
 
-// settle runs the events that involve no choice, namely the FSM's work and delayed retries, until none is left.
+// settle runs the FSM's work and the delayed retries until none are left. The search does not vary the order of these
+// events.
 func (n *simNode) settle() {
 	for n.w.tick() {
 	}
@@ -466,7 +469,8 @@ func (n *exploredNode) look() {
 	if term, _ := v.log.term(v.commit); v.commit > n.known.index {
 		n.known = entryID{v.commit, term}
 	}
-	// Votes of past terms can no longer conflict, so they are dropped to keep equivalent states equal.
+	// Votes of past terms can no longer conflict. Drop them, so that states that differ only in such votes compare
+	// equal.
 	maps.DeleteFunc(b.votes, func(term uint64, _ serverRef) bool { return term < b.term })
 	maps.DeleteFunc(b.decided, func(h hardState, _ bool) bool { return h.term < b.term || h.vote == (serverRef{}) })
 }
@@ -488,11 +492,12 @@ type walker struct {
 	b       []byte
 	met     map[unsafe.Pointer]int
 	replies map[*batch][]move
-	hidden  string // the name of a field to leave out, which TestExploreAudit uses to test the audit
+	hidden  string // the name of a field to skip; TestExploreAudit sets it to check that explorer.audit notices the omission
 }
 
-// immaterial lists the types that the walker skips, because no decision in a search depends on them: times, monitoring,
-// optimizations, the test's own harness, and forwarding, which searches do not use.
+// immaterial lists the types that the walker skips, because they affect no decision that a node makes during a search.
+// They are the types for time, monitoring, optimizations, the test harness and forwarding. Searches do not use
+// forwarding.
 var immaterial = func() map[reflect.Type]bool {
 	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true}
 	for _, v := range []interface{}{

@@ -34,12 +34,12 @@ func TestExploreRestore(t *testing.T) {
 
 // restoreHistory describes one run of TestExploreRestore. The restore is always called on n1.
 type restoreHistory struct {
-	kind      string // the kind of FSM on all servers
+	kind      string // the kind of FSM that every server uses
 	isRefused bool
 	step      int    // The fault strikes after this many steps of the restore.
 	fault     string // a key of restoreFaults
 	absent    int    // the server that is down afterwards
-	crashAt   int    // A server that is undoing the restore crashes after this many steps of doing so; 0 means never.
+	crashAt   int    // A server that undoes the restore crashes this many steps into the undoing; 0 means no crash.
 }
 
 var restoreFaults = map[string]func(s *sim){
@@ -103,7 +103,8 @@ func exploreRestore(t *testing.T, h restoreHistory, counts map[string]int) {
 	}
 }
 
-// restoreOutcome counts the simulation steps of a restore, and of the switchover by which a server undid that restore.
+// restoreOutcome holds two counts of simulation steps. steps is the length of the restore. switchoverSteps is how long
+// a server took to undo the restore by installing the leader's older snapshot.
 type restoreOutcome struct{ steps, switchoverSteps int }
 
 func (h restoreHistory) play(t *testing.T) (out restoreOutcome, err error) {

@@ -146,9 +146,9 @@ type explorer struct {
 
 	// These fields hold the graph of the cluster's states.
 	seed    maphash.Seed
-	numbers map[uint64]int32 // state numbers by hash; among 100 million states a collision has a chance of 1 in 3000
+	numbers map[uint64]int32 // state numbers by hash; with 100 million states, the chance of a hash collision is 1 in 3000
 	parents []int32
-	graph   []int32 // for each state its flags, as a negative number, and then its successor states
+	graph   []int32 // one record per state: the state's flags, encoded as a negative number, followed by its successors' numbers
 	depth   int
 	judged  map[[4]int32]bool // the combinations of node states whose safety has already been checked
 	late    []nodeMove        // the outdated responses that the last call of explorer.follow delivered
@@ -217,7 +217,8 @@ func (x *explorer) summaryOf(s []int32, i int) *summary {
 	return x.summaries.values[x.tables[i].states[s[i]].summary]
 }
 
-// The counts of writes, crashes and membership changes so far are packed into one number, in these units.
+// One number packs the counts of writes, crashes and membership changes so far. Each constant is the amount that one
+// such event adds to that number.
 const (
 	aWrite  = 1
 	aCrash  = 1 << 8
@@ -259,8 +260,9 @@ func (x *explorer) moves(s []int32) (all []nodeMove) {
 	return all
 }
 
-// follow returns the cluster's state after a step, using buf for the result. Responses to requests of a past term or
-// election are delivered immediately, which saves many states, and are recorded in x.late.
+// follow returns the cluster's state after a step, using buf for the result. A response to a request of a past term or
+// election is delivered immediately, which greatly reduces the number of states. follow records such responses in
+// x.late.
 func (x *explorer) follow(buf, s []int32, m nodeMove, st *nodeStep) []int32 {
 	buf = append(append(buf[:0], s...), st.sent...)
 	buf[m.node] = st.to
@@ -292,7 +294,7 @@ func (x *explorer) follow(buf, s []int32, m nodeMove, st *nodeStep) []int32 {
 	return buf
 }
 
-// isLate reports whether an answer arrives after the end of the term or election of its request.
+// isLate reports whether the term or election in which a request was sent has ended by the time its answer arrives.
 func isLate(a *message, v *view) bool {
 	term, isVote := requestedTerm(a.cmd), false
 	switch m := a.cmd.(type) {
@@ -358,7 +360,7 @@ func judge(nodes []*summary, leader *view) (err error) {
 	return nil
 }
 
-// learn records that a server in the given term knows the entry id, and all entries before it, to be committed.
+// learn records that the entry id and all entries before it are committed, as known to a server in the given term.
 func (c *checker) learn(id entryID, term uint64) {
 	var news []fact
 	for at := id; at.index > c.last(); {
@@ -411,7 +413,7 @@ func (x *explorer) checkEnds() error {
 		reaches := make([]bool, len(x.parents))
 		for found := true; found; {
 			found = false
-			at, next := len(reaches)-1, false // The flag records whether any successor of the current state can reach the goal.
+			at, next := len(reaches)-1, false // next is true if some successor of the state numbered at can reach a state with end.flag.
 			for _, g := range slices.Backward(x.graph) {
 				if g >= 0 {
 					next = next || reaches[g]
@@ -525,8 +527,8 @@ func (x *explorer) command(i int, m move) string {
 	}
 }
 
-// A script that the search prints leads a whole simulated cluster to the same states that the search computed for each
-// node alone.
+// The search computes the states of each node in isolation. Running a script that the search prints on a whole
+// simulated cluster must lead to the same states.
 func TestExploreScripts(t *testing.T) {
 	for _, b := range []bounds{{nodes: 3, terms: 2}, {nodes: 2, terms: 3, changes: "any remove n2", preVote: true}} {
 		x := newExplorer(t, b, "")

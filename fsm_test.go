@@ -142,7 +142,8 @@ func (f *flakyFSM) Restore(rc io.ReadCloser) error {
 	return f.journal.Restore(rc)
 }
 
-// A server retries a restore that its FSM has failed, and does not lead with a broken FSM.
+// If the FSM fails to restore a snapshot, the server retries the restore. The server does not lead while its FSM is
+// broken.
 func TestBrokenFSMDoesNotLead(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -294,8 +295,9 @@ func diskOf(t *testing.T, snap, log string, voters ...ServerID) *simDisk {
 	return d
 }
 
-// A node starts correctly, or refuses to start, with every combination of DurableFSM, snapshot and log that a crash, a
-// lost disk or an operator can leave (R27). The result "at 7" means that the FSM continues with entry 8.
+// A crash, a lost disk or an operator can leave many combinations of DurableFSM state, snapshot and log. With each one,
+// a node either starts correctly or refuses to start (R27). The result "at 7" means that the FSM continues with entry
+// 8.
 func TestDurableFSMAtStart(t *testing.T) {
 	const nobodyElse, ofAnother = "remove this server from the cluster", "empty the FSM's directory"
 	for _, tt := range []struct {
@@ -444,8 +446,8 @@ func (s *stage) leadAgain() {
 	}
 }
 
-// A restart neither restores nor replays state that the DurableFSM already has, even if the snapshot ends with no-op
-// entries that the FSM never saw and the log is compacted.
+// After a restart, the node neither restores a snapshot nor replays entries if the DurableFSM already has that state.
+// This holds even if the log is compacted and the snapshot's last entries are no-ops, which the FSM never sees.
 func TestDurableFSMKeepsItsState(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	s.write("a", "b")
@@ -490,8 +492,8 @@ func TestLogIsKeptForLazyFSM(t *testing.T) {
 // loseTail drops the entries from an index on, as a disk that loses acknowledged writes would.
 func (d *simDisk) loseTail(from uint64) { d.entries = d.entries[:from-d.first] }
 
-// A voter whose log has lost entries that its FSM has applied neither votes nor campaigns until the leader has resent
-// them. The FSM then continues where it was.
+// A voter's log has lost entries that its FSM has already applied. The voter neither votes nor campaigns until the
+// leader has resent those entries. The FSM then continues after the last entry that it had applied.
 func TestLostLogIsBroughtBack(t *testing.T) {
 	for _, by := range []string{"entries", "a snapshot of what the FSM has", "a newer snapshot"} {
 		t.Run(by, func(t *testing.T) {
@@ -628,8 +630,8 @@ func TestFSMWithoutAWayBack(t *testing.T) {
 	}
 }
 
-// RecoverCluster gives a DurableFSM only the entries that it lacks, and treats state that the FSM has beyond the log as
-// committed.
+// RecoverCluster applies to a DurableFSM only the entries that the FSM lacks. If the FSM has applied entries beyond the
+// end of the log, RecoverCluster treats those entries as committed.
 func TestRecoverClusterWithDurableFSM(t *testing.T) {
 	for _, tt := range []struct {
 		name, fsm, snap, log string

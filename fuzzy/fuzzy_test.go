@@ -67,9 +67,8 @@ func TestFuzz(t *testing.T) {
 	}
 }
 
-// playAll runs seeds in the worker processes, and reports the progress every few seconds. kind
-// is a key of historyKinds, or empty for the seeds of TestFuzz. Reports of failures are
-// written to dir.
+// playAll runs seeds in child processes, and reports the progress every few seconds. The parameter kind is a key of
+// historyKinds, or empty for the seeds of TestFuzz. Reports of failures are written to dir.
 func playAll(t *testing.T, kind, dir string, isEnough func(*total) bool, tell func(*total)) *total {
 	var mu sync.Mutex
 	sum, next := new(total), *first

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest/hosttest"
 )
 
-// This file simulates whole hosts of many groups, with hosttest.Simulate.
+// This file uses hosttest.Simulate to simulate hosts, which are servers that each run many Raft groups.
 
 const restoredBackup event = "restore that succeeds"
 

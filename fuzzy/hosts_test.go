@@ -7,5 +7,5 @@ import (
 
 var hostHistories = flag.Int("hosts", 40, "how many histories TestHosts plays")
 
-// TestHosts plays histories of whole hosts with several groups.
+// TestHosts runs random scenarios on hosts that each run several Raft groups.
 func TestHosts(t *testing.T) { playKind(t, "hosts", *hostHistories) }

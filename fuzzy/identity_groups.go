@@ -71,8 +71,8 @@ func (n *namesakes) settleCurrent() bool {
 	return !n.hasFailed() && n.settle(running(hosts))
 }
 
-// found creates a new group on the first three hosts that have no replica. Choosing the first ones makes the new
-// group reuse hosts from which the previous group was deleted.
+// found creates a new group on the first three hosts that have no replica. Taking the first hosts, not random ones,
+// makes the new group reuse hosts from which the previous group was deleted.
 func (n *namesakes) found() {
 	l := &lineage{name: fmt.Sprint("g", len(n.lineages)+1)}
 	n.lineages = append(n.lineages, l)
@@ -106,9 +106,9 @@ func (n *namesakes) delete() {
 	}
 }
 
-// rejoin replaces a member's replica by an empty replica, which joins the group. rejoin waits until the
-// member is a voter again, because a replica without a cluster ID could also join a later group of the same
-// name.
+// rejoin replaces a member's replica with an empty replica, which joins the group. rejoin then waits until the member
+// is a voter again. Otherwise the replica might still lack a cluster ID when the next group of the same name is
+// created, and could join that group.
 func (n *namesakes) rejoin() {
 	if !n.settleCurrent() {
 		return
@@ -155,8 +155,8 @@ func (n *namesakes) work() {
 	}
 }
 
-// idle waits without writes until the groups batch their heartbeats, and until a leader
-// without followers has stepped down.
+// idle pauses the writes long enough for the groups to start batching their heartbeats, and for a leader without
+// followers to step down.
 func (n *namesakes) idle() {
 	n.note(idled)
 	time.Sleep(3 * electionTimeout)

@@ -36,8 +36,8 @@ const (
 	failedCall     = "a call has failed"
 )
 
-// event is something that can happen in a history, such as a crash. A test run fails unless every event
-// that its historyKind lists has occurred.
+// event is something that can happen in a history, such as a crash. Each historyKind lists events that must occur at
+// least once in a test run, or the test fails.
 type event string
 
 // historyKind is a family of histories, one for each seed.
@@ -55,7 +55,7 @@ var historyKinds = map[string]historyKind{
 	"hosts":     {playHosts, hostEvents(), 1},
 }
 
-// sabotage is a fault that is planted in a history, to show that the checks find it.
+// sabotage is a bug that a test deliberately adds to a history, to prove that the checks detect it.
 type sabotage int
 
 const (
@@ -90,8 +90,8 @@ func playHistory(t *testing.T, kind string, seed uint64, set historySettings) ou
 	return historyKinds[kind].play(t, seed, set)
 }
 
-// inBubble wraps play, which runs a history's steps, in a function that runs one seed in a synctest bubble
-// (in virtual time).
+// inBubble returns a function that runs one seed by calling play inside a synctest bubble, that is, in virtual time.
+// The function play runs the history's steps.
 func inBubble(play func(*history)) func(*testing.T, uint64, historySettings) outcome {
 	return func(t *testing.T, seed uint64, set historySettings) outcome { return playSteps(t, play, seed, set) }
 }
@@ -106,7 +106,7 @@ func playSteps(t *testing.T, play func(*history), seed uint64, set historySettin
 		play(h)
 		h.calls.Wait()
 		o.Virtual = time.Since(h.began)
-		time.Sleep(time.Hour) // messages and connections of stopped servers time out
+		time.Sleep(time.Hour) // let the messages and connections of stopped servers time out
 		if o.Events, o.Failures = h.events, h.failures; len(o.Failures) > 0 {
 			o.Story = h.story.String()
 		}
@@ -155,7 +155,8 @@ func (h *history) fail(property, format string, args ...any) {
 	}
 }
 
-// succeeds reports whether err, the result of a call that must work, is nil. If it is not, the history fails.
+// succeeds checks the result err of a call that must not fail. It reports whether err is nil, and otherwise records a
+// failure of the history.
 func (h *history) succeeds(err error, call string, subject any) bool {
 	if err != nil {
 		h.fail(failedCall, "%s of %v: %v", call, subject, err)
@@ -184,7 +185,8 @@ func (h *history) await(obstacle func() error) bool {
 	return false
 }
 
-// pauses are the times between two steps: none, part of a round trip, a few round trips, and an election.
+// pauses lists the possible delays between two steps. They last no time, part of a round trip, a few round trips, or a
+// whole election.
 var pauses = []time.Duration{0, 3 * time.Millisecond, 30 * time.Millisecond, electionTimeout / 3, 2 * electionTimeout}
 
 // takeSteps runs n steps, each chosen at random from steps, and stops early if the history fails. After

@@ -30,7 +30,7 @@ type fleet struct {
 // host is a machine. Its name is its server ID and its address.
 type host struct {
 	name    string
-	process *raftgroups.Host // nil while the host is down
+	process *raftgroups.Host // the lineage of the replica that this host stores; nil if it stores none
 	stream  *blackhole.Stream
 	stored  *lineage // the group of which the host has a replica; nil if none
 	run     *replica // nil unless that replica runs
@@ -67,8 +67,8 @@ func (f *fleet) start(h *host) {
 	}
 }
 
-// open starts a host's replica of the group l. how is Host.Open or Host.Join. Host.Open needs the list of
-// servers only when it creates the group.
+// open starts a host's replica of the group l by calling the function how, which is Host.Open or Host.Join. Host.Open
+// needs the list of servers only when it creates the group.
 func (f *fleet) open(h *host, l *lineage, how func(string, raft.FSM, ...string) (*raftnode.Node, error), list ...string) {
 	fsm := new(rafttest.MockFSM)
 	node, err := how(groupName, fsm, list...)

@@ -46,7 +46,7 @@ type recorder interface{ Logs() [][]byte }
 
 func (r *replica) String() string { return r.name }
 
-// fork returns the lineage that begins with the recovery of a stopped replica.
+// fork returns the lineage of the new cluster that RecoverCluster creates from the stopped replica survivor.
 func (h *history) fork(survivor *replica) *lineage {
 	h.mu.Lock()
 	defer h.mu.Unlock()

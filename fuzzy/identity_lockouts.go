@@ -9,10 +9,10 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// This file checks that the members of one cluster do not refuse each other because of the cluster ID (a
-// lock-out). Only one case is tolerated. In it, the servers that store the cluster ID become a minority while a
-// version without cluster IDs runs. All of these servers are then silent or removed, so a leader cannot learn the
-// ID and generates a new one.
+// This file checks that the members of one cluster do not refuse each other because of the cluster ID (a lock-out). A
+// lock-out is tolerated only after the following sequence. While a version without cluster IDs runs, the servers that
+// store the cluster ID become a minority. Then all of those servers stop answering or are removed. A leader therefore
+// cannot learn the ID, and generates a new one.
 
 const (
 	abandonedID event = "excepted: new ID while all holders of the old one are away"
@@ -81,9 +81,9 @@ func (l *lockOuts) stillBinds(id clusterid.ID) bool {
 	return false
 }
 
-// isOutOfReach reports whether a leader cannot learn the cluster ID id. That is so if the servers that
-// store id are not a majority of the voters, and each of them is removed or has been silent for
-// leadersPatience.
+// isOutOfReach reports whether the leader has no way to learn the given cluster ID. Two conditions must hold. The
+// servers that store the ID are not a majority of the voters. And each of those servers has been removed, or has not
+// answered the leader for the duration leadersPatience.
 func (l *lockOuts) isOutOfReach(id clusterid.ID, leader *transport) bool {
 	r := leader.owner.Load()
 	if r == nil || r.State() != raft.Leader {
@@ -122,7 +122,7 @@ func (l *lockOuts) answered(c *call) {
 	l.fail(refusedMember, "%T of %s (tag %x) to %s (tag %x): %v", c.request, c.from, sender, c.to, receiver, c.err)
 }
 
-// take reports whether a member was refused, in the one case that is tolerated, since the last call of take.
+// take reports whether a tolerated lock-out (see the top of this file) has happened since the previous call of take.
 func (l *lockOuts) take() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -244,9 +244,9 @@ func (m *members) areCurrent(leader *replica, voters []raft.ServerID) bool {
 	})
 }
 
-// gather takes one step towards a cluster in which all servers are voters and agree. It returns an error until
-// that state is reached. If members refuse each other in the one tolerated way (see identity_lockouts.go), gather
-// applies the documented remedy: one start with ClusterIDDisabled.
+// gather takes one step towards a cluster in which all servers are voters and have the same state. It returns an error
+// until the cluster gets there. After a tolerated lock-out (see identity_lockouts.go), gather applies the documented
+// remedy: it starts the servers once with ClusterIDDisabled.
 func (m *members) gather() error {
 	if m.lockOuts.take() {
 		for _, v := range []version{{isIDDisabled: true}, {}} {

@@ -39,11 +39,12 @@ type site struct {
 	// judge sees every request between the servers, and may block it. It must be set before the first server starts.
 	judge judge
 
-	// equip returns the FSM and the snapshot store for a run of a server, and may change its settings.
+	// equip returns the FSM and the snapshot store to use when a server starts. It may also change the server's Config.
 	equip func(*server, *raft.Config) (raft.FSM, recorder, raft.SnapshotStore)
 }
 
-// place holds the settings of a server that stay with its machine when disks are swapped.
+// place holds a server's network settings. When two servers swap disks, these settings stay with the machine, not the
+// disk.
 type place struct {
 	addr raft.ServerAddress
 	list []raft.ServerAddress // the argument of JoinCluster; nil if the cluster was bootstrapped
@@ -70,7 +71,7 @@ type server struct {
 
 // drive is a disk with the data of one cluster.
 type drive struct {
-	name    string // also the server's address on the rafttest.Network, so a request reaches only the server on this disk
+	name    string // also used as the address on the rafttest.Network, so a request for this name reaches only the server that uses this disk
 	lineage *lineage
 	disk    *rafttest.Disk
 	store   *raft.InmemStore // the durable content
@@ -106,7 +107,7 @@ func mockService(srv *server, _ *raft.Config) (raft.FSM, recorder, raft.Snapshot
 	return fsm, fsm, srv.disk.SnapshotStore()
 }
 
-// driveOn returns a disk for the server id of the cluster l. The disk holds store and snaps.
+// driveOn returns a disk that holds store and snaps, for the server with the given ID in the cluster l.
 func (s *site) driveOn(l *lineage, id raft.ServerID, store *raft.InmemStore, snaps *raft.InmemSnapshotStore) *drive {
 	s.disks++
 	d := &drive{name: fmt.Sprintf("%s/%s#%d", l, id, s.disks), lineage: l, store: store, snaps: snaps}

@@ -124,7 +124,8 @@ func (s *strangers) cross() {
 	}
 }
 
-// swap restarts two servers that have the same server ID on each other's disks, or undoes the previous swap.
+// swap picks two servers from different clusters that have the same server ID, and restarts each on the other's disk.
+// If two servers are already swapped, it undoes that swap instead.
 func (s *strangers) swap() {
 	if s.swapped != nil {
 		s.unswap()
@@ -201,9 +202,10 @@ func (s *strangers) recover() {
 	}
 }
 
-// admits blocks a request between two clusters if the cluster ID cannot stop it, because the sender or the
-// receiver is not yet bound to a cluster ID. An unbound server would ask any cluster to admit it, and would
-// answer any server's requests. Unless it was started with JoinCluster, it would also follow any leader.
+// admits reports whether a request may be delivered. The cluster ID keeps two clusters apart only once the sender and
+// the receiver have stored their IDs, so admits blocks the requests between clusters that the ID cannot stop yet. A
+// server without a stored ID would ask any cluster to admit it, and would answer any server's requests. Unless that
+// server was started with JoinCluster, it would also follow any leader.
 func (s *strangers) admits(c *call) bool {
 	from, to := c.from.drive, c.to.drive
 	_, isForwarded := c.request.(*raft.ForwardRequest)

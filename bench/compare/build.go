@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 )
 
-// buildPeer builds the named peer into dir. If checkout is not empty, it builds peers/ours against the library in
-// that directory instead.
+// buildPeer builds the named benchmark program of peers/ into dir. If checkout is not empty, buildPeer builds
+// peers/ours against the library in the directory checkout, and gives the executable that name.
 func buildPeer(ctx context.Context, dir, name, checkout string) (peer, error) {
 	path, err := filepath.Abs(filepath.Join(dir, name))
 	if err != nil {
@@ -34,8 +34,8 @@ func buildPeer(ctx context.Context, dir, name, checkout string) (peer, error) {
 	return peer{path, fmt.Sprintf("%.8x", sha256.Sum256(program))}, err
 }
 
-// writeModFile copies go.mod and go.sum to prefix.mod and prefix.sum, and makes the copy take this library from the
-// given checkout.
+// writeModFile copies go.mod and go.sum to prefix.mod and prefix.sum. It then edits prefix.mod to replace this library
+// with the given checkout.
 func writeModFile(ctx context.Context, prefix, checkout string) error {
 	for _, ext := range []string{".mod", ".sum"} {
 		data, err := os.ReadFile("go" + ext)

@@ -17,7 +17,7 @@ type testCase struct {
 
 func (c testCase) name() string { return strings.TrimSuffix(c.table+"/"+c.column, "/") }
 
-// A workload holds the flags that all entrants of a case get. A zero field leaves the peer's default.
+// A workload holds the flags that all entrants of a case get. For a zero field, the benchmark program uses its default.
 type workload struct {
 	name                                                      string
 	nodes, processes, groups, clients, writers, size, entries int
@@ -33,7 +33,7 @@ func (e entrant) String() string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), "+")
 }
 
-// measurement returns the peer and the command line with which an entrant runs the case.
+// measurement returns the benchmark program and the command line that run this case for the entrant e.
 func (c testCase) measurement(e entrant) measurement {
 	w := c.load
 	args := "-workload " + w.name
@@ -160,7 +160,7 @@ func groupCases() []testCase {
 	return all
 }
 
-// shortened returns the workload with less data and fewer groups, for a run that only checks that it works.
+// shortened returns the workload with less data and fewer groups, for a quick check that the benchmark works.
 func (w workload) shortened() workload {
 	w.entries /= 100
 	w.groups = min(w.groups, 10)

@@ -52,8 +52,8 @@ func TestSelection(t *testing.T) {
 	}
 }
 
-// A round runs each measurement once, and runs the measurements of one workload back to back. Their order rotates
-// between rounds.
+// A round runs each measurement once, and runs the measurements of one workload back to back. The order of a workload's
+// measurements rotates from round to round.
 func TestPlan(t *testing.T) {
 	a, b := entrant{peer: "a", store: "bolt"}, entrant{peer: "b", store: "bolt"}
 	c := entrant{peer: "c", store: "bolt"}

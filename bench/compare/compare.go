@@ -18,7 +18,7 @@ type comparison struct {
 	time    time.Duration // Each run measures for this long.
 	dir     string        // The clusters keep their files below this directory.
 	results *results
-	of      string    // The table of ratios compares this peer or entrant with the others.
+	of      string    // This names the program or entrant that the table of ratios compares with the others.
 	log     io.Writer // The log gets a line after each run.
 }
 
@@ -36,7 +36,7 @@ func (c *comparison) report(ctx context.Context, stdout io.Writer) error {
 	return err
 }
 
-// run makes all pending runs. A failed run is recorded and does not stop the others.
+// run executes all pending benchmark runs. A failed run is recorded and does not stop the others.
 func (c *comparison) run(ctx context.Context) error {
 	pending := c.pending()
 	start := time.Now()
@@ -51,7 +51,7 @@ func (c *comparison) run(ctx context.Context) error {
 	return nil
 }
 
-// pending returns the runs that have no result yet or have failed, in the order in which they are to be made.
+// pending returns the runs that have no result yet or have failed, in execution order.
 func (c *comparison) pending() []runID {
 	var all []runID
 	for round := 1; round <= c.rounds; round++ {
@@ -64,7 +64,7 @@ func (c *comparison) pending() []runID {
 	return all
 }
 
-// runOne runs a peer once and records the outcome, unless ctx is canceled meanwhile.
+// runOne runs a benchmark program once and records the outcome. If ctx is canceled during the run, nothing is recorded.
 func (c *comparison) runOne(ctx context.Context, id runID) error {
 	p := c.peers[id.peer]
 	rec := record{Round: id.round, Peer: id.peer, Args: id.args, Build: p.build, At: time.Now().UTC()}

@@ -29,8 +29,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// fakePeer stands in for a benchmark program. For each run of the workload write, it appends a line to the file that
-// fakeEnv names. The rate that it reports is the number of clients, or twice that number with the store wal.
+// fakePeer stands in for a benchmark program. For each run of the workload "write", fakePeer appends a line to the file
+// named by the environment variable fakeEnv. The reported rate is the number of clients, or twice that number with
+// -store wal.
 func fakePeer() {
 	load.Main(map[string]func(load.Flags) (load.Metrics, error){
 		"write": func(f load.Flags) (load.Metrics, error) {
@@ -88,8 +89,8 @@ func note(text string) error {
 	return errors.Join(err, file.Close())
 }
 
-// fakes returns fake benchmark programs with the given names, and a function that returns the lines that those programs
-// have recorded since the function was last called.
+// fakes returns fake benchmark programs with the given names. The programs record their runs as lines in a file. Each
+// call of the returned function yields the lines that were added since the previous call.
 func fakes(t *testing.T, names ...string) (map[string]peer, func() string) {
 	path, err := os.Executable()
 	if err != nil {
@@ -114,7 +115,8 @@ func fakes(t *testing.T, names ...string) (map[string]peer, func() string) {
 	}
 }
 
-// fakeCases returns cases for the fake peer. Cases with the same number of clients share the measurement of upstream.
+// fakeCases returns cases for the fake benchmark programs. The entrant upstreamBolt appears in both tables, so two
+// cases with the same number of clients share its measurement.
 func fakeCases() []testCase {
 	bolt := []entrant{upstreamBolt, {peer: "ours", store: "bolt"}}
 	wal := []entrant{upstreamBolt, {peer: "ours", store: "wal"}, {peer: "ours", store: "mem"}}
@@ -346,7 +348,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// The flag -list prints the selection, and -tables finds the results of another checkout without -checkout.
+// The flag -list prints the selected cases. The flag -tables prints saved results, including those of another checkout
+// of this library, even if -checkout is not given.
 func TestListAndTables(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results.jsonl")
 	const saved = `{}

@@ -19,7 +19,7 @@ func (t *table) add(cells ...string) { t.rows = append(t.rows, cells) }
 
 func (t table) isEmpty() bool { return len(t.rows) == 1 }
 
-// withoutEmptyColumns removes the columns of numbers that have only a heading.
+// withoutEmptyColumns removes each numeric column whose cells are all empty apart from the heading.
 func (t table) withoutEmptyColumns() table {
 	for column := len(t.rows[0]) - 1; column >= t.labels; column-- {
 		if !slices.ContainsFunc(t.rows[1:], func(row []string) bool { return row[column] != "" }) {
@@ -59,7 +59,7 @@ func (t table) String() string {
 	return b.String()
 }
 
-// figure rounds a number that is not negative to the given number of significant digits, and formats it.
+// figure formats v, rounded to the given number of significant digits. v must not be negative.
 func figure(v float64, digits int) string {
 	if v == 0 {
 		return "0"

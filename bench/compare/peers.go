@@ -41,8 +41,8 @@ func (p peer) run(ctx context.Context, dir, args string, measured time.Duration)
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, p.path, append(strings.Fields(args), "-time", measured.String(), "-dir", dir)...)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	// The peer's children must end with the peer. If a child still holds the peer's output a second later, the child is
-	// killed and the run fails.
+	// The benchmark program's children must exit with it. If a child still holds the program's output open one second
+	// after the program has exited, the child is killed and the run fails.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return killGroup(cmd) }
 	cmd.WaitDelay = time.Second

@@ -23,7 +23,7 @@ type peerTest struct {
 }
 
 // commonTests run with this library and with hashicorp/raft. With one client, a majority of the nodes must flush for
-// each write. A lower count means that the library writes through a method that the counting store does not wrap.
+// each write. If fewer flushes are counted, the library writes through a method that the counting store does not wrap.
 var commonTests = []peerTest{
 	{"-store mem -clients 64", "rate p50 p99 p999 max cpu allocs bytes rss", 0},
 	{"-store bolt -processes 3 -entries 5000", "rate p50 p99 p999 max cpu allocs bytes rss flushes perflush", 4},
@@ -82,7 +82,8 @@ func (tt peerTest) check(t *testing.T, p peer) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The first operation may have been flushed during the warm-up. On a slow machine it can be the only one.
+	// The flush of the first measured operation may have happened during the warm-up, and is then not counted. On a
+	// slow machine that operation may be the only one, so the checks below allow for missing flushes.
 	ops := max(m["rate"]*measured.Seconds(), 1)
 	for _, name := range strings.Fields(tt.metrics) {
 		if m[name] <= 0 && (ops > 64 || !strings.Contains(name, "flush")) {

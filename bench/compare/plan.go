@@ -3,12 +3,12 @@ package main
 // A measurement is a benchmark program (a peer) with its command line. Several cases can share one measurement.
 type measurement struct {
 	peer string
-	args string // The arguments lack -dir and -time.
+	args string // The arguments do not include -dir and -time.
 }
 
-// plan returns the measurements of a round, where the first round is 1. Each measurement appears once, and the
-// measurements of one workload are adjacent. Their order rotates between rounds, because a run can be affected by the
-// run before it.
+// plan returns the measurements of a round. Rounds are numbered from 1. Each measurement appears once, and the
+// measurements of one workload are adjacent. Their order rotates from round to round, because a run can be affected by
+// the run before it.
 func plan(cases []testCase, round int) []measurement {
 	var all []measurement
 	planned := map[measurement]bool{}
@@ -32,7 +32,7 @@ func plan(cases []testCase, round int) []measurement {
 	return all
 }
 
-// rotated returns s with its first n elements, modulo its length, moved to the end.
+// rotated returns s rotated left by n positions. n may exceed the length of s.
 func rotated[T any](s []T, n int) []T {
 	if len(s) == 0 {
 		return nil

@@ -26,7 +26,7 @@ type record struct {
 	Unsupported bool         `json:"unsupported,omitempty"` // The peer does not support the arguments.
 }
 
-// A setting describes the conditions that all runs in a file share. The setting is the file's first line.
+// A setting describes the conditions that all runs in a results file share. It is stored as the file's first line.
 type setting struct {
 	Time  string `json:"time"` // Each run measured for this long.
 	Short bool   `json:"short"`
@@ -160,8 +160,8 @@ func (res *results) done(id runID) bool {
 	return ok && rec.Failure == ""
 }
 
-// checkBuild returns an error if the results include runs of another build of the peer. A median over two builds would
-// describe neither.
+// checkBuild returns an error if the results include runs of a different build of the named benchmark program. A median
+// that mixes the runs of two builds would be meaningless.
 func (res *results) checkBuild(peer, build string) error {
 	for _, rec := range res.records {
 		if rec.Peer == peer && rec.Build != build {

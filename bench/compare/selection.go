@@ -10,7 +10,7 @@ import (
 
 // A selection holds the flags that choose cases and entrants.
 type selection struct {
-	run, skip string // These are regular expressions.
+	run, skip string // This is a comma-separated list of programs or entrants. An empty list selects all entrants.
 	peers     string // This is a comma-separated list, which selects all entrants if it is empty.
 	short     bool
 	checkouts []string // These are the names of the peers that are built from other checkouts.
@@ -52,8 +52,8 @@ func (s selection) cases() ([]testCase, error) {
 	return selected, nil
 }
 
-// withCheckouts returns a copy of entrants in which each entrant of this library is followed by its counterpart
-// from every other checkout.
+// withCheckouts returns a copy of entrants. After each entrant that uses this library, it inserts an entrant with the
+// same settings for every checkout that -checkout names.
 func (s selection) withCheckouts(entrants []entrant) []entrant {
 	var all []entrant
 	for _, e := range entrants {

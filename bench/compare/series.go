@@ -8,8 +8,8 @@ import (
 // A series maps the number of a round to the value that a metric had in that round.
 type series map[int]float64
 
-// over returns the ratio of a to b for each round that both have. Such ratios vary less than the values, because the
-// runs of one round are close in time and so meet a similar load on the machine.
+// over returns the ratio of a to b for each round that both series have. These ratios vary less than the raw values,
+// because the runs of one round happen close together, under a similar background load.
 func (a series) over(b series) series {
 	ratios := series{}
 	for round, value := range a {

@@ -11,7 +11,7 @@ import (
 // A metric pairs a key of [load.Metrics] with its heading in tables.
 type metric struct{ key, heading string }
 
-// mainMetrics lists the metrics by which a case can be judged. The first one that the case reports is used.
+// mainMetrics lists the metrics that can serve as a case's main result. The first one that the case reports is used.
 var mainMetrics = []metric{{"rate", "operations a second"}, {"seconds", "seconds"}, {"cpu", "µs of CPU a second"}}
 
 // detailMetrics lists the columns of the table of details.
@@ -81,7 +81,7 @@ func byTable(cases []testCase) [][]testCase {
 	return all
 }
 
-// mainMetric returns the metric by which the cases of a table are judged, or false if no run has succeeded.
+// mainMetric returns the metric that a table shows as the main result of its cases, or false if no run has succeeded.
 func mainMetric(cases []testCase, res *results) (metric, bool) {
 	for _, m := range mainMetrics {
 		for _, c := range cases {
@@ -106,8 +106,9 @@ func reference(c testCase, res *results, m metric) series {
 
 // resultTable returns a table with a row for each entrant and a column for each case.
 //
-// A cell shows the median of the entrant's per-round ratios to the reference, and that ratio times the reference's
-// median. The entrant's own median is not shown, because it can rank the entrants in another order than the ratios.
+// In each round, the entrant's result is divided by the result of the reference entrant (see reference). A cell shows
+// two numbers: the median of these ratios multiplied by the reference's median result, and the median ratio itself. The
+// entrant's own median result is not shown, because it could rank the entrants differently from the ratios.
 func resultTable(cases []testCase, res *results, m metric) table {
 	head := []string{"Entrant"}
 	for _, c := range cases {
@@ -206,8 +207,9 @@ func ratioTable(cases []testCase, res *results, main metric, of string) table {
 	return t.withoutEmptyColumns()
 }
 
-// pairs returns the entrants to compare. The first of a pair matches the given peer or entrant name, and the second
-// does not. Two checkouts of this library are paired only where they use the same store, transport and method.
+// pairs returns the pairs of entrants to compare. In each pair, the first entrant matches the name in the parameter
+// "of", and the second does not. Two checkouts of this library are paired only if they use the same store, transport
+// and method.
 func (c testCase) pairs(of string) [][2]entrant {
 	var all [][2]entrant
 	for _, a := range c.entrants {

@@ -25,9 +25,9 @@ func resultsOf(c testCase, rates ...[]float64) *results {
 
 var threeEntrants = testCase{"write", "c1024", workload{name: "write"}, []entrant{limit, etcd, oursWAL}}
 
-// The table shows a library's rate as the baseline's median rate times the library's median share of that baseline.
-// Here etcd has the higher median rate of the two libraries but the lower median share, so the table must give etcd the
-// lower rate.
+// The table computes a library's rate in two steps. It takes the median of the library's per-round ratios to the
+// baseline, and multiplies that ratio by the baseline's median rate. Here etcd has a higher median rate than the other
+// library but a lower median ratio, so the table must show the lower rate for etcd.
 func TestRatesFollowShares(t *testing.T) {
 	res := resultsOf(threeEntrants, []float64{1000, 2000, 4000}, []float64{400, 1000, 1200}, []float64{600, 900, 2000})
 	got := resultTable([]testCase{threeEntrants}, res, mainMetrics[0]).String()
@@ -42,8 +42,8 @@ func TestRatesFollowShares(t *testing.T) {
 	}
 }
 
-// A table never shows one library with a higher rate than another but a lower share of the baseline's rate, even with
-// random results and missing rounds.
+// A table's rates and its ratios to the baseline always rank the libraries in the same order, even with random results
+// and missing rounds.
 func TestRatesNeverContradictShares(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {

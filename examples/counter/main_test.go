@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Two minutes of virtual time with crashes, cut networks, slow disks and changing members.
+// TestCounter runs the counter for two minutes of virtual time, with crashes, network partitions, slow disks and
+// membership changes.
 func TestCounter(t *testing.T) {
 	rafttest.Simulate(t, rafttest.SimulateOptions{
 		NewFSM:  func() raft.FSM { return new(counter) },

@@ -32,8 +32,8 @@ func randomLog(seed uint64, n int) []*raft.Log {
 	return logs
 }
 
-// The same log leads to the same state, however the log is split into batches, and even if the state is saved to snapshots
-// and restored on the way.
+// The same log always leads to the same state. It does not matter how the log is split into batches, or whether the
+// state is saved to a snapshot and restored in between.
 func TestFSMIsDeterministic(t *testing.T) {
 	logs := randomLog(1, 2000)
 	want := newFSM()

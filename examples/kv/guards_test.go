@@ -10,8 +10,8 @@ import (
 )
 
 // DELETE /keys is refused until all nodes are upgraded, while other requests work. The cluster's required version rises
-// only when a DELETE /keys first succeeds. The test also checks that a comparison of the nodes' states finds a node whose
-// state was changed outside Raft.
+// only when a DELETE /keys first succeeds. The test also changes one node's state outside Raft, and checks that
+// comparing the nodes' states detects that node.
 func TestDeletePrefixPassesTheGate(t *testing.T) {
 	nodes := startCluster(t, func(c *config) {
 		if c.id == "n3" {

@@ -17,9 +17,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// unpack extracts the data directory of a released version from an archive in testdata. The archives are named after the
-// commits. In each archive, a node n1 has written 20 keys three times, taken a snapshot, and then deleted two keys and
-// written two more. In the first version's archive, the cluster had a second node for a while.
+// unpack extracts the data directory of a released version from an archive in testdata. Each archive is named after the
+// commit of its version. In each archive, a node n1 has written 20 keys three times, taken a snapshot, and then deleted
+// two keys and written two more. In the first version's archive, the cluster had a second node for a while.
 func unpack(t *testing.T, version string) (dir string) {
 	t.Helper()
 	file, err := os.Open(filepath.Join("testdata", version+".tar.gz"))
@@ -83,8 +83,9 @@ func (n *testNode) checkReleasedData(version string) {
 	}
 }
 
-// The flags of this example's first release still form a cluster: the first node has -bootstrap, and the second node has
-// the first node's HTTP address in -join. A node that has data starts even if no other node runs.
+// The flags of this example's first release can still be used to form a cluster. The first node gets -bootstrap, and
+// the second node gets -join with the first node's HTTP address. A node that has data starts even if no other node
+// runs.
 func TestOlderJoin(t *testing.T) {
 	first := testConfig(t, "n1")
 	first.older = olderConfig{bootstrap: true, httpAdvertise: "kv.example:80"}

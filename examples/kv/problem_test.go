@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// problemOf reports the outcome "none" only for errors with which Raft guarantees that the write had no effect.
+// problemOf reports the outcome "none" only if the error guarantees that the write had no effect.
 func TestProblems(t *testing.T) {
 	for _, tt := range []struct {
 		err  error

@@ -37,7 +37,8 @@ func (n *testNode) answer(c net.Conn) int {
 	return resp.StatusCode
 }
 
-// Uploads that announce a large value but don't send it don't use up the memory budget of other clients.
+// A client that announces a large value but doesn't send it does not use up the memory budget for other clients'
+// uploads.
 func TestAnnouncedUploads(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)

@@ -83,8 +83,8 @@ func TestMoveUnderLoad(t *testing.T) {
 			t.Errorf("only %d writes during the moves", len(keys))
 		}
 
-		// A host that was removed from a shard, and still has its copy, can join again. The leader lists it as a voter
-		// when the call returns.
+		// A host that was removed from a shard can join the shard again, even if the host still has its old replica.
+		// When the PUT request returns, the leader lists the host as a voter.
 		call("d", "PUT", "/shards/"+shard, "", http.StatusOK)
 		if err := errors.Join(hosts["d"].Node(shard).Shutdown(t.Context()), hosts[stays].Node(shard).HaveServerRemoved(t.Context(), "d")); err != nil {
 			t.Fatal(err)

@@ -116,8 +116,8 @@ func (c *cluster) spread() error {
 	return nil
 }
 
-// begin prefills the stores of all nodes and starts the nodes. They work concurrently, because writing much data takes
-// a while.
+// begin prefills the stores of all nodes and starts the nodes. It handles the nodes concurrently, because prefilling a
+// large store is slow.
 func (c *cluster) begin() error {
 	var begins []func() error
 	for _, n := range c.nodes {

@@ -19,21 +19,22 @@ import (
 
 // Library holds the parts of the benchmark program that differ between the Raft libraries under test.
 type Library struct {
-	// Stores maps values of -store to stores. The stores mem and raft-wal are always available.
+	// Stores maps each value of the flag -store to a store. The values "mem" and "raft-wal" are always available.
 	Stores map[string]OpenStore
 
 	// Transports maps values of -transport to transports. Plain TCP is always available.
 	Transports map[string]OpenTransport
 
-	// Reads maps values of -method to methods of linearizable reading. The method verify is always available.
+	// Reads maps each value of the flag -method to a kind of linearizable read. The value "verify" is always available.
 	Reads map[string]ReadMethod
 
-	// OpenHost starts a server of many groups, for -groups. It is nil if the library has none.
+	// OpenHost starts a server that runs many Raft groups, for the flag -groups. It is nil if the library has no such
+	// server.
 	OpenHost hosts.Open
 }
 
-// OpenTransport opens a transport that listens at the server's address until closing is called. Transports other than
-// TCP are only used with all servers in one process.
+// OpenTransport opens a transport that listens at the server's address. The returned function closes the transport.
+// Transports other than TCP are used only when all servers run in one process.
 type OpenTransport func(raft.Server, hclog.Logger) (trans raft.Transport, closing func() error, err error)
 
 func openTCP(s raft.Server, logger hclog.Logger) (raft.Transport, func() error, error) {

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// kill measures the time from killing the leader's process to the next successful write. It kills leaders until the
-// measured time is over, and at least once. Each node runs in its own process.
+// kill measures the time from killing the leader's process to the next successful write. It kills at least one leader,
+// and repeats until the benchmark's duration has passed. Each node runs in its own process.
 func kill(lib Library, f load.Flags) (load.Metrics, error) {
 	if f.Nodes < 3 || f.Processes != f.Nodes || f.Store == "mem" || f.Transport != "" {
 		return nil, fmt.Errorf("kill with %d nodes in %d processes on store %s: %w", f.Nodes, f.Processes, f.Store, load.ErrUnsupported)

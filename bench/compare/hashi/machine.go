@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// An fsm adapts a [load.Machine] to [raft.FSM]. It takes no snapshots, and only restores those from
-// [seed.writeSnapshot].
+// An fsm adapts a [load.Machine] to [raft.FSM]. It takes no snapshots, and can restore only the snapshots that
+// [seed.writeSnapshot] writes.
 type fsm struct{ *load.Machine }
 
 // NewFSM returns an FSM that applies its commands to m.

@@ -13,12 +13,12 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A spec holds the settings of one node. The parent sends it to a child as JSON.
+// A spec holds the settings of one node. If the node runs in a child process, the parent sends the spec as JSON.
 type spec struct {
 	Server    raft.Server
 	Dir       string
 	Store     string
-	Method    string // This is the method of reading.
+	Method    string // This is the kind of linearizable read, from the flag -method.
 	Seed      seed
 	Transport string
 	Flush     time.Duration // Each flush is delayed by this long.
@@ -135,8 +135,8 @@ func (n *node) stop() error {
 
 func (n *node) leads() bool { return n.raft != nil && n.raft.State() == raft.Leader }
 
-// campaign makes the node start an election now, which saves the run an election timeout. Both libraries check their
-// election timer at once when HeartbeatTimeout is lowered.
+// campaign makes the node start an election now, so that the benchmark need not wait for an election timeout. It lowers
+// HeartbeatTimeout, which makes both this library and hashicorp/raft check their election timer at once.
 func (n *node) campaign() error {
 	usual := n.raft.ReloadableConfig()
 	lowered := usual
@@ -149,7 +149,7 @@ func (n *node) handOver(to raft.Server) error {
 	return n.raft.LeadershipTransferToServer(to.ID, to.Address).Error()
 }
 
-// report returns the node's state and the usage of this process, in which no other node may run.
+// report returns the node's state and the resource usage of this process. The node must be the only one in the process.
 func (n *node) report() (load.Report, error) {
 	return load.Report{State: n.machine.State(), Usage: load.Usage{Flushes: n.flushes.Count()}}.WithProcess()
 }

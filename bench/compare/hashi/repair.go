@@ -13,7 +13,7 @@ import (
 // This file has the workloads in which a node recovers after it was down.
 
 // restart measures the time from opening the stores of a single-node cluster until the node has applied its log,
-// including the election. The metric open is the time until NewRaft returns.
+// including the election. The metric "open" is the time until NewRaft returns.
 func restart(lib Library, f load.Flags) (load.Metrics, error) {
 	f.Nodes = 1
 	c, err := newStoppedCluster(lib, f, 1)
@@ -69,8 +69,8 @@ func snapshot(lib Library, f load.Flags) (load.Metrics, error) {
 	return c.bringBack(f, c.nodes[len(c.nodes)-1])
 }
 
-// newStoppedCluster makes a cluster without starting it. The cluster must have at least the given number of nodes, all
-// in this process and with stores on disk.
+// newStoppedCluster makes a cluster without starting it. It returns ErrUnsupported unless f asks for at least the given
+// number of nodes, a single process, and stores on disk.
 func newStoppedCluster(lib Library, f load.Flags, nodes int) (*cluster, error) {
 	if f.Processes != 1 || f.Store == "mem" || f.Nodes < nodes {
 		return nil, fmt.Errorf("%s with %d nodes in %d processes on store %s: %w",
@@ -97,8 +97,9 @@ func (c *cluster) bringBack(f load.Flags, last *node) (load.Metrics, error) {
 	return m, errors.Join(err, c.stop())
 }
 
-// timeCatchUp starts the cluster, and measures how long the missing node takes to catch up. The leadership is
-// transferred just before the node starts, because the old leader's retry backoff would add a random delay.
+// timeCatchUp starts the cluster, and measures how long the missing node takes to catch up. By then the first leader is
+// backing off from its failed attempts to reach that node, which would add a random delay. So timeCatchUp transfers the
+// leadership just before it starts the missing node.
 func (c *cluster) timeCatchUp(f load.Flags, missing *node) (load.Metrics, error) {
 	if err := c.begin(); err != nil {
 		return nil, err

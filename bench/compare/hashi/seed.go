@@ -105,7 +105,7 @@ func (p seed) machine() *load.Machine {
 	return m
 }
 
-// A commands value makes distinct commands of one size.
+// A commands value generates distinct commands, all of the same size.
 type commands struct {
 	template []byte
 	number   uint64
@@ -113,7 +113,7 @@ type commands struct {
 
 func newCommands(size int) *commands {
 	c := &commands{template: make([]byte, size)}
-	rand.New(rand.NewSource(2)).Read(c.template) // Random bytes defeat a disk or file system that compresses.
+	rand.New(rand.NewSource(2)).Read(c.template) // Random bytes keep a disk or file system from compressing the data.
 	return c
 }
 

@@ -12,10 +12,10 @@ import (
 
 var servers = []raft.Server{{ID: "n1", Address: "a1"}, {ID: "n2", Address: "a2"}}
 
-// A batches store records the size of the largest batch that it has stored.
+// batches is a log store that records the size of the largest batch that it has stored.
 type batches struct {
 	*raft.InmemStore
-	most, largest int // These are the highest number of entries and of bytes in one batch.
+	most, largest int // These are the maximum entry count and the maximum byte count of a batch.
 }
 
 func (b *batches) StoreLogs(logs []*raft.Log) error {

@@ -18,8 +18,8 @@ type Store interface {
 	io.Closer
 }
 
-// Flushes counts the flushes that calls to a store have caused. It misses occasional internal flushes, such as those
-// for growing a file or starting a segment.
+// Flushes counts the disk flushes (fsyncs) that calls to a store have caused. It does not count a store's occasional
+// internal flushes, such as those for growing a file or starting a segment.
 type Flushes struct {
 	n     atomic.Uint64
 	extra time.Duration // Each flush is delayed by this long.
@@ -95,8 +95,8 @@ func (c *Counting) SetUint64(key []byte, val uint64) error {
 	return c.store.SetUint64(key, val)
 }
 
-// CountSet counts one write to the stable store. A store's wrapper calls it from methods that only one of the libraries
-// has, such as SetAll.
+// CountSet counts one write to the stable store. A store's wrapper calls CountSet from the write methods that Counting
+// does not wrap, such as SetAll, which hashicorp/raft lacks.
 func (c *Counting) CountSet() { c.flushes.add(c.costs.Set) }
 
 // OpenStore opens a store in an existing directory. The store adds its flushes to flushes.
@@ -113,8 +113,8 @@ type memStore struct{ *raft.InmemStore }
 
 func (memStore) Close() error { return nil }
 
-// A raftWAL is a counting hashicorp/raft-wal. Its Close also closes the metadata database, which v0.4.0 leaves open.
-// That database's lock would prevent reopening the directory.
+// A raftWAL wraps hashicorp/raft-wal and counts its flushes. Close also closes the metadata database, which raft-wal
+// v0.4.0 leaves open. Otherwise that database's lock would prevent reopening the directory.
 type raftWAL struct {
 	Counting
 	walMethods
@@ -125,8 +125,8 @@ type walMethods struct{ *wal.WAL }
 
 var _ raft.MonotonicLogStore = (*raftWAL)(nil)
 
-// OpenRaftWAL opens a store of hashicorp/raft-wal. An append costs one flush. Deletions and stable values cost a bbolt
-// transaction.
+// OpenRaftWAL opens a hashicorp/raft-wal store. An append costs one flush. A deletion or a write to the stable store
+// costs one bbolt transaction.
 func OpenRaftWAL(dir string, flushes *Flushes) (Store, error) {
 	meta := new(metadb.BoltMetaDB)
 	s, err := wal.Open(dir, wal.WithMetaStore(meta))

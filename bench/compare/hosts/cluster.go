@@ -47,7 +47,8 @@ func (c *cluster) stop() error {
 	return each(len(c.members), func(i int) error { return c.members[i].Close() })
 }
 
-// evenLeaders assigns the groups to the hosts in turn, beginning with the last host.
+// evenLeaders returns the host that should lead each group. It assigns the groups round-robin, beginning with the last
+// host.
 func (c *cluster) evenLeaders() []int {
 	leaders := make([]int, c.groups)
 	for group := range leaders {

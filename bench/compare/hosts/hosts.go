@@ -1,8 +1,8 @@
-// Package hosts measures libraries that run many Raft groups in one process. A host is one such server; every
-// group has a replica on every host. A peer implements [Host] and passes its constructor to [Measure] and [Serve].
+// Package hosts measures libraries that run many Raft groups in one process. A host is a server that has a replica of
+// every group. A benchmark program implements [Host], and passes the constructor of its Host to [Measure] and [Serve].
 //
-// Host 0 runs in the measuring process, with the clients. The other hosts run there too, or with -processes in a
-// child process each.
+// Host 0 runs in the measuring process, together with the clients. By default the other hosts run there too. With
+// -processes, each of the other hosts runs in its own child process.
 package hosts
 
 import (
@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A Host is one server of all groups. Hosts and groups are numbered from 0. All methods but Close are called
-// concurrently.
+// A Host is a server that runs one replica of every group. Hosts and groups are numbered from 0. All methods except
+// Close are called concurrently.
 type Host interface {
 	// Start starts this host's replica of a group, which applies its commands to machine.
 	Start(group int, machine *load.Machine) error
@@ -78,7 +78,7 @@ func write(c *cluster, f load.Flags) (load.Metrics, error) {
 	return load.Write(c, f.Options())
 }
 
-// idle measures hosts that share the leaderships evenly and get no calls.
+// idle measures a cluster without client requests, in which every host leads an equal share of the groups.
 func idle(c *cluster, f load.Flags) (load.Metrics, error) {
 	if err := c.arrange(c.evenLeaders()); err != nil {
 		return nil, err
@@ -86,8 +86,9 @@ func idle(c *cluster, f load.Flags) (load.Metrics, error) {
 	return load.Idle(c, f.Options())
 }
 
-// kill kills the process of the last host, which leads its even share of the groups. It measures the time until
-// host 0 knows a new leader for half of those groups (p50) and for all of them (seconds).
+// kill spreads the leaderships evenly over the hosts, and then kills the last host's process. It measures the time
+// until host 0 knows new leaders for the groups that the killed host led. The metric "p50" is the time for half of
+// those groups, and the metric "seconds" is the time for all of them.
 func kill(c *cluster, f load.Flags) (load.Metrics, error) {
 	leaders, victim := c.evenLeaders(), len(c.members)-1
 	if err := c.arrange(leaders); err != nil {

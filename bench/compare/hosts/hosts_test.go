@@ -67,13 +67,13 @@ func TestFlushes(t *testing.T) {
 	}
 }
 
-// Each workload first moves the leaderships where it needs them. A run fails if a host applies a command to the
-// wrong group.
+// Each workload first transfers the leadership of each group to the host that the workload needs as leader. A run fails
+// if a host applies a command to the wrong group.
 func TestMeasure(t *testing.T) {
 	for _, tt := range []struct {
 		workload string
 		shift    int
-		want     string // The error, followed by the final leaders, must contain this text.
+		want     string // This must be a substring of fmt.Sprint(err, leaders) after the run.
 	}{
 		{"write", 0, "<nil> [0 0]"},
 		{"write", 1, "but not the same"},

@@ -16,8 +16,8 @@ type member interface {
 	load.Remote
 	startGroups() error
 
-	// arrange transfers each group that the host leads to leaders[group], if that is another host. It reports
-	// whether the host saw the intended leader for every group.
+	// arrange transfers the leadership of each group that this host leads to the host leaders[group], unless that is
+	// this host. It reports whether this host saw the intended leader for every group.
 	arrange(leaders []int) (done bool, err error)
 
 	Close() error
@@ -50,8 +50,8 @@ func (l *local) arrange(leaders []int) (bool, error) {
 	return slices.Equal(seen, leaders), err
 }
 
-// Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and memory are counted
-// once for each process.
+// Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and memory are measured
+// per process, not per host.
 func (l *local) Report() (load.Report, error) {
 	return load.Report{State: load.CombinedState(l.machines), Usage: load.Usage{Flushes: l.Flushes()}}, nil
 }
@@ -71,7 +71,8 @@ type response struct {
 	Report load.Report
 }
 
-// childArg is the argument that tells this package's child processes from others that the benchmark program may start.
+// childArg is the command-line argument that marks a child process as a host. The benchmark program may also start
+// other kinds of child processes.
 const childArg = "host"
 
 func openRemote(spec Spec) (r remote, err error) {
@@ -111,8 +112,8 @@ func (r remote) Report() (load.Report, error) {
 
 func (r remote) Close() error { return r.child.Stop() }
 
-// Serve runs a host and then exits, if [Measure] started this process. Otherwise it returns at once. A benchmark
-// program calls Serve first in main.
+// If [Measure] started this process, Serve runs a host and then exits. Otherwise Serve returns at once. A benchmark
+// program calls Serve at the start of main.
 func Serve(open Open) {
 	if !load.IsChild() || !slices.Contains(os.Args[1:], childArg) {
 		return

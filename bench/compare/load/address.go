@@ -33,6 +33,6 @@ func ownLoopback() string {
 	if runtime.GOOS != "linux" {
 		return "127.0.0.1"
 	}
-	pid := os.Getpid() // has 22 bits at most
+	pid := os.Getpid() // A Linux process ID has at most 22 bits.
 	return net.IPv4(127, 1+byte(pid>>15), byte(pid>>7), 1+byte(pid&0x7f)).String()
 }

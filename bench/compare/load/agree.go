@@ -65,7 +65,7 @@ func same(nodes []State) (State, error) {
 	return nodes[0], nil
 }
 
-// states returns a function that reads all machines.
+// states returns a function that reads the current state of each machine.
 func states(machines []*Machine) func() ([]State, error) {
 	return func() ([]State, error) {
 		all := make([]State, 0, len(machines))

@@ -16,8 +16,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// noTest is the first argument of every child in these tests. If a child fails to notice that it is a child, noTest
-// keeps it from running the tests and starting further children.
+// noTest is the first argument of every child process in these tests. The flag matches no test, so a child that misses
+// the IsChild check still cannot run the tests and start further children.
 const noTest = "-test.run=^$"
 
 // beChild sends its arguments to the parent and then echoes every value that it receives. Its exit status is not zero

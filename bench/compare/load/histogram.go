@@ -16,8 +16,8 @@ type histogram struct {
 }
 
 const (
-	precision = 7  // This many bits after a duration's highest bit select its bucket.
-	longest   = 40 // Durations of more bits, which exceed 18 minutes, share the last bucket.
+	precision = 7  // A duration's bucket depends on its highest set bit and on this many following bits.
+	longest   = 40 // Durations that need more than this many bits (over 18 minutes) share the last bucket.
 	buckets   = (longest - precision + 1) << precision
 )
 
@@ -33,8 +33,8 @@ func (h *histogram) record(d time.Duration) {
 	}
 }
 
-// quantile returns the duration that the fraction q of all durations does not exceed. It returns 0 if the histogram is
-// empty.
+// quantile returns the q-quantile of the recorded durations, for example the median for 0.5. It returns 0 if the
+// histogram is empty.
 func (h *histogram) quantile(q float64) time.Duration {
 	rank := min(uint64(q*float64(h.count.Load())), h.count.Load()-1)
 	seen := uint64(0)

@@ -12,7 +12,7 @@ func TestHistogramError(t *testing.T) {
 	for d := time.Duration(1); d < time.Hour/4; d += d/301 + 1 {
 		var h histogram
 		h.record(d)
-		h.record(time.Hour / 3) // The maximum is kept exactly, so d must not be the maximum.
+		h.record(time.Hour / 3) // The histogram reports its maximum exactly, so add a larger value to test the rounding of d.
 		if got := h.quantile(0.4); got < d-d/100 || got > d+d/100 {
 			t.Fatalf("the duration %d ns was reported as %d ns", d, got)
 		}

@@ -33,7 +33,8 @@ type Distributed interface {
 	Remotes() []Remote
 }
 
-// A Remote is a node that is read through reports, usually because it runs in another process.
+// A Remote is a node whose state is available only through its Report method, usually because the node runs in another
+// process.
 type Remote interface {
 	// Report returns the node's current state and usage.
 	Report() (Report, error)
@@ -46,7 +47,7 @@ type Report struct {
 	Usage Usage
 }
 
-// WithProcess returns the report with the usage of this process added. A [Child] calls it before it sends a report.
+// WithProcess returns r plus the resource usage of this process. A [Child] calls WithProcess before it sends a report.
 func (r Report) WithProcess() (Report, error) {
 	u, err := Self()
 	return Report{r.State, r.Usage.add(u)}, err
@@ -57,9 +58,9 @@ type Options struct {
 	Clients int           // This many clients call at the same time.
 	Writers int           // In Read, this many additional goroutines write.
 	Size    int           // A command has this many bytes, at least 8.
-	Time    time.Duration // The measurement takes this long, after a warm-up of a fifth of it.
+	Time    time.Duration // The measurement takes this long. A warm-up of Time/5 precedes it.
 
-	// Profiles of the measured time are written to these files, unless the names are empty.
+	// CPU and memory profiles of the measurement are written to these files. An empty name turns that profile off.
 	CPUProfile, MemProfile string
 }
 
@@ -179,8 +180,8 @@ func Idle(sys System, o Options) (Metrics, error) {
 	}, nil
 }
 
-// A proposals value makes the commands that are written to a system. All commands differ, so that the digest reveals a
-// change of their order.
+// A proposals value generates the commands that are written to a system. All commands differ, so that a Machine's
+// digest changes if they are reordered.
 type proposals struct {
 	sys      System
 	template []byte
@@ -198,7 +199,7 @@ func newProposals(sys System, size int) (*proposals, error) {
 		return nil, err
 	}
 	p := &proposals{sys: sys, template: make([]byte, size), before: before}
-	rand.New(rand.NewSource(1)).Read(p.template) // Random bytes defeat a disk or file system that compresses.
+	rand.New(rand.NewSource(1)).Read(p.template) // Random bytes keep a disk or file system from compressing the data.
 	return p, nil
 }
 
@@ -216,8 +217,8 @@ func (p *proposals) check() error {
 	if err != nil {
 		return err
 	}
-	// The number of commands from before this run is the highest count in p.before. That is the leader's count; a
-	// follower may have lagged.
+	// Find the number of commands that were written before this run. A follower may have lagged then, so take the
+	// highest count in p.before, which is the leader's.
 	old := uint64(0)
 	for _, s := range p.before {
 		old = max(old, s.Count)

@@ -96,8 +96,8 @@ func TestWrite(t *testing.T) {
 	t.Error(deviation)
 }
 
-// deviates checks the metrics of a run on the fake system. It describes the first wrong one, or returns "" if all are
-// right.
+// deviates checks the metrics of a run on the fake system. It returns a description of the first wrong metric, or "" if
+// all metrics are right.
 func deviates(m map[string]float64) string {
 	if m["flushes"] < 2.9 || m["flushes"] > 3.1 || m["perflush"] < 0.9 || m["perflush"] > 1.1 {
 		return fmt.Sprintf("%.2f flushes per operation, %.2f entries per flush, want 3 and 1", m["flushes"], m["perflush"])
@@ -180,7 +180,7 @@ func TestLoopTellsClientsApart(t *testing.T) {
 	}
 }
 
-// The loop measures for longer if no operation finishes within the measured time.
+// If no operation finishes within Options.Time, the loop extends the measurement.
 func TestLoopWaitsForAnOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := func(int) error { time.Sleep(time.Second); return nil }

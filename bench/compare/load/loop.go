@@ -17,7 +17,7 @@ type loop struct {
 
 	phase      atomic.Int32
 	failed     chan error // This channel gets the first error of any client.
-	ops, extra histogram  // These hold the latencies of op and of beside during the measured time.
+	ops, extra histogram  // These hold the measured latencies of the clients (ops) and of the writers (extra).
 }
 
 // A loop goes through these phases in order.

@@ -39,7 +39,8 @@ func startCPUProfile(name string) (stop func() error, err error) {
 	}, nil
 }
 
-// memProfileRate is the number of allocated bytes between two samples. It yields enough samples in a few seconds.
+// memProfileRate is the number of allocated bytes between two samples of the memory profile. This rate yields enough
+// samples in a run of a few seconds.
 const memProfileRate = 64 << 10
 
 // withoutMemProfile turns memory profiling off until the measurement starts, so that the profile excludes the set-up.
@@ -49,7 +50,7 @@ func writeMemProfile(name string) error {
 	if name == "" {
 		return nil
 	}
-	defer withoutMemProfile() // The rate must stay set while the profile is written, because it weights the samples.
+	defer withoutMemProfile() // Reset the rate only after writing the profile, because pprof scales the samples by the rate.
 	runtime.GC()              // Allocations appear in the profile only after a garbage collection.
 	file, err := os.Create(name)
 	if err != nil {

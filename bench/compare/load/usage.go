@@ -49,7 +49,8 @@ func (u Usage) add(v Usage) Usage {
 	return Usage{u.CPU + v.CPU, u.Allocs + v.Allocs, u.Bytes + v.Bytes, u.Flushes + v.Flushes, u.RSS + v.RSS, u.Data + v.Data}
 }
 
-// perOp returns the usage per operation, given the usage u before ops operations and the usage now after them.
+// perOp returns the resource usage per operation. u is the usage before the operations, now is the usage after them,
+// and ops is their number.
 func (u Usage) perOp(now Usage, ops float64) Metrics {
 	return Metrics{
 		"cpu":    float64(now.CPU-u.CPU) / float64(time.Microsecond) / ops,
@@ -62,8 +63,8 @@ func (u Usage) perOp(now Usage, ops float64) Metrics {
 
 func mebibytes(bytes uint64) float64 { return float64(bytes) / (1 << 20) }
 
-// resident reads the peak resident memory of this process from /proc, and the current resident memory that is not
-// backed by files. The peak from getrusage is unsuitable, because a child inherits its parent's peak.
+// resident reads two values for this process from /proc: the peak resident memory, and the current resident memory that
+// is not backed by files. The peak from getrusage is unsuitable, because a child inherits its parent's peak.
 func resident() (peak, data uint64, err error) {
 	const name = "/proc/self/status"
 	status, err := os.ReadFile(name)

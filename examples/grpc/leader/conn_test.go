@@ -106,7 +106,8 @@ func TestInvoke(t *testing.T) {
 				return err
 			}
 			err := take()
-			// The deadline may pass during an attempt instead of between two, and the outcome is then rightly unknown.
+			// If the deadline passes during an attempt instead of between two attempts, the call correctly reports an
+			// unknown outcome. Repeat the call in that case.
 			for tries := 0; tries < 20 && tt.timeout == short && unknown(err) && !tt.want(err); tries++ {
 				err = take()
 			}

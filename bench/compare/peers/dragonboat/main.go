@@ -1,8 +1,8 @@
-// Command dragonboat is the peer that measures dragonboat v4, with the workloads of package hosts.
+// Command dragonboat is the benchmark program for dragonboat v4. It runs the workloads of package hosts.
 //
-// The store tan has a log for each shard. The store pebble, dragonboat's default, is shared by all shards. The timeouts
-// match the other peers: a heartbeat every 100 ms, and an election after 1 to 2 s. Snapshots, client sessions and the
-// experimental Quiesce are off.
+// With -store tan, each shard has its own log. With -store pebble, dragonboat's default, all shards share one store.
+// The timeouts match those of the other benchmark programs: a heartbeat every 100 ms, and an election after 1 to 2 s.
+// Snapshots, client sessions and the experimental Quiesce are off.
 package main
 
 import (
@@ -114,7 +114,7 @@ func (machine) RecoverFromSnapshot(io.Reader, []statemachine.SnapshotFile, <-cha
 
 func (machine) Close() error { return nil }
 
-// silent discards dragonboat's log, as the other peers do with theirs.
+// silent is a logger that discards dragonboat's messages. The other benchmark programs turn logging off too.
 type silent struct{}
 
 func (silent) SetLevel(logger.LogLevel)          {}

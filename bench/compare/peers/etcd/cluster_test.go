@@ -21,7 +21,7 @@ func TestWrite(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// A flush cannot have more commands than there are clients.
+			// Each client has one write in flight, so one flush covers at most one write per client.
 			if m["rate"] <= 0 || m["perflush"] <= 0 || m["flushes"] < float64(tt.nodes)/16 {
 				t.Errorf("the metrics are %v, want a positive rate and at least one flush on each node for 16 writes", m)
 			}

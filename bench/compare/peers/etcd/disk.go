@@ -25,7 +25,8 @@ type disk struct {
 	entries []raftpb.Entry   // This buffer collects the entries of one save.
 }
 
-// createDisk creates a WAL in dir and a log in memory, both of which begin after the snapshot start.
+// createDisk creates a WAL in dir and a log in memory. Both begin right after the snapshot that the parameter start
+// holds.
 func createDisk(dir string, start raftpb.Snapshot, deliver func(...raftpb.Message)) (*disk, error) {
 	log, err := wal.Create(zap.NewNop(), dir, nil)
 	if err != nil {

@@ -28,7 +28,8 @@ func (m *mailbox[T]) put(value T) {
 	}
 }
 
-// take returns all waiting values in order. It reuses the memory of last, the result of the previous call.
+// take returns all waiting values in order. The caller passes the result of the previous call as last, and take reuses
+// that slice's memory.
 func (m *mailbox[T]) take(last []T) []T {
 	clear(last)
 	m.mu.Lock()

@@ -1,6 +1,6 @@
-// Command etcd is the peer that measures go.etcd.io/raft/v3 with etcd's WAL. It supports only the workload write.
+// Command etcd is the benchmark program for go.etcd.io/raft/v3 with etcd's WAL. It supports only the workload "write".
 //
-// The peer uses the library in its fastest way: a RawNode with asynchronous storage writes. All waiting proposals are
+// The program uses the library's fastest API: a RawNode with asynchronous storage writes. All waiting proposals are
 // appended in one step, and all data that waits for a disk or a connection is written at once.
 package main
 

@@ -97,7 +97,8 @@ func (n *node) config(applied uint64) *raft.Config {
 		MaxInflightMsgs: 256,
 		CheckQuorum:     true,
 		PreVote:         true,
-		// With asynchronous writes the leader keeps sending, counting acknowledgements and applying during a flush.
+		// With asynchronous writes, a flush does not block the leader. The leader keeps sending entries, counting
+		// acknowledgements and applying commands.
 		AsyncStorageWrites:        true,
 		DisableProposalForwarding: true,
 		Logger:                    &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
@@ -207,8 +208,8 @@ func (n *node) run() error {
 			return err
 		}
 		if n.saved < n.saving {
-			// Proposals that arrive during a flush wait, so that they share the next flush and its messages. Sending
-			// them at once would only add messages.
+			// While a flush is in progress, hold new proposals back, so that they are flushed and replicated as one
+			// batch. Replicating each proposal at once would only add messages.
 			continue
 		}
 		proposals = n.proposals.take(proposals)

@@ -21,8 +21,8 @@ type disk struct {
 	flushes      atomic.Uint64
 }
 
-// openDisk creates the file of a node. Unless the run consists of reads, it fills the file, so that later writes
-// change no metadata.
+// openDisk creates the file of a node. For a write benchmark, openDisk fills the file with zeros, so that later writes
+// change no file metadata.
 func openDisk(s spec) (*disk, error) {
 	const flags = os.O_WRONLY | os.O_CREATE | syscall.O_DSYNC
 	name := filepath.Join(s.Dir, fmt.Sprintf("%d.log", s.Index))

@@ -18,8 +18,8 @@ type batch struct {
 	err     error          // The error is final when applied is done.
 }
 
-// A leader collects calls into batches and commits them. It has no goroutine for that: the client that fills a batch
-// commits it, so a single client never waits for another goroutine.
+// A leader collects client calls into batches and commits the batches. The client whose call fills a batch commits that
+// batch on its own goroutine, so a lone client never waits for another goroutine.
 type leader struct {
 	*node
 	followers [2]socket
@@ -33,7 +33,7 @@ type leader struct {
 	nextGroup int
 	buffers   [][]byte // These buffers are free for new frames.
 
-	// Only one batch at a time uses these fields, in the order of the batches.
+	// These fields need no lock: the batches use them one at a time, in order.
 	acked [2]int // Each follower has acknowledged this many frames.
 	acks  [256]byte
 }
@@ -63,8 +63,8 @@ func (l *leader) openBatch() {
 	l.open.applied.Add(1)
 }
 
-// propose returns when the leader and a follower have flushed the command and the leader has applied it. In a run
-// of reads the command is ignored, and propose returns when a follower has answered.
+// propose returns when the leader and a follower have flushed the command and the leader has applied it. In a read
+// benchmark the command is ignored, and propose returns when a follower has answered.
 func (l *leader) propose(command []byte) error {
 	l.mu.Lock()
 	b := l.open
@@ -101,8 +101,8 @@ func (l *leader) commitStalledBatches() {
 	}
 }
 
-// commitOpenBatch commits the open batch and wakes its clients. The caller holds l.mu, which is released meanwhile so
-// that the next batch can fill.
+// commitOpenBatch commits the open batch and wakes its clients. The caller holds l.mu. commitOpenBatch releases l.mu
+// during the commit, so that the next batch can fill.
 func (l *leader) commitOpenBatch() {
 	b := l.open
 	l.openBatch()
@@ -132,8 +132,8 @@ func (l *leader) commitOpenBatch() {
 	l.buffers = append(l.buffers, b.frame)
 }
 
-// store sends a frame to the followers and flushes it to the leader's disk. A frame of reads only goes to one
-// follower, which makes a majority together with the leader.
+// store sends a frame to the followers and flushes it to the leader's disk. In a read benchmark, store only sends the
+// frame to one follower, because that follower and the leader form a majority.
 func (l *leader) store(frame []byte) error {
 	if l.Reads {
 		return l.followers[0].write(frame)

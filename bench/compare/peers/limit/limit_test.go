@@ -52,7 +52,7 @@ func TestUnsupported(t *testing.T) {
 	}
 }
 
-// startCluster starts a cluster for one client, which the test's cleanup stops.
+// startCluster starts a cluster that is configured for one client. The cluster is stopped when the test ends.
 func startCluster(t *testing.T, processes int) *cluster {
 	t.Helper()
 	c := new(cluster)

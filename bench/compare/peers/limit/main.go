@@ -28,7 +28,7 @@ func main() {
 	load.Main(map[string]func(load.Flags) (load.Metrics, error){"write": measure, "read": measure})
 }
 
-// measure runs the workload write or read. It ignores -store and -method.
+// measure runs the workload "write" or "read". It ignores -store and -method.
 func measure(f load.Flags) (_ load.Metrics, err error) {
 	switch {
 	case f.Nodes != 3 || f.Processes != 1 && f.Processes != 3:
@@ -68,8 +68,9 @@ func newSpec(f load.Flags) spec {
 	if s.Reads {
 		return s
 	}
-	// With little data the latency of the flush dominates, so all clients share one direct write. With much data
-	// the CPU matters too, so one half of the clients prepares a batch while the other half's batch is flushed.
+	// If the clients write little data, the latency of the flush dominates, so all clients share one direct write. If
+	// they write a lot, CPU time matters too. The clients are then split into two halves: one half prepares a batch
+	// while the other half's batch is flushed.
 	const muchData = 128 << 10
 	if s.Direct = f.Clients*f.Size < muchData; !s.Direct {
 		s.BatchSize = max(f.Clients/2, 1)

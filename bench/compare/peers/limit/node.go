@@ -23,8 +23,8 @@ func newNode(s spec) (*node, error) {
 	return &node{s, d, make([]load.Machine, s.Groups)}, nil
 }
 
-// Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and memory are counted
-// once for each process.
+// Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and memory are measured
+// per process, not per node.
 func (n *node) Report() (load.Report, error) {
 	return load.Report{State: load.CombinedState(n.machines), Usage: load.Usage{Flushes: n.disk.flushes.Load()}}, nil
 }

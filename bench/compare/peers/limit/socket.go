@@ -55,8 +55,8 @@ func (s socket) read(buf []byte) (int, error) {
 
 func (s socket) close() error { return os.NewSyscallError("close", unix.Close(int(s))) }
 
-// readable waits until a socket has data or is closed, and reports which of the sockets can be read. It may return
-// early with neither.
+// readable waits until one of the sockets has data or is closed, and reports which sockets can be read. It may also
+// return early and report that neither socket is readable.
 func readable(sockets [2]socket) ([2]bool, error) {
 	fds := [2]unix.PollFd{{Fd: int32(sockets[0]), Events: unix.POLLIN}, {Fd: int32(sockets[1]), Events: unix.POLLIN}}
 	if _, err := unix.Poll(fds[:], -1); err != nil && err != syscall.EINTR {

@@ -37,8 +37,8 @@ func (s *boltStore) SetAll(values []raft.StableValue) error {
 	return s.BoltStore.SetAll(values)
 }
 
-// A walStore counts one flush for each call that writes. Deleting a prefix of the log needs no flush, but no workload
-// compacts the log.
+// A walStore counts one flush for each call that writes. That count would be too high for deleting a prefix of the log,
+// which needs no flush, but no workload deletes a prefix.
 type walStore struct {
 	hashi.Counting
 	walMethods
