@@ -14,19 +14,19 @@ import (
 //
 //  1. A base snapshot whose last entry was never in this server's log is tentative. It may come from a Restore or a
 //     recovery that no majority has, and counts in elections like an uncommitted entry.
-//  2. A leader's commit index confirms the base if it is above the base, or equal to it while the log ends there. A
+//  2. A leader's commit index confirms the base if it exceeds the base's index, or equals it and no entry follows the base. A
 //     leader with a tentative base announces the commit index 0.
-//  3. Until then no read completes, and no snapshot is taken.
+//  3. Until the base is confirmed, no read completes, and no snapshot is taken.
 //  4. A tentative base gives way to the snapshot of a leader that contradicts it. Committed entries give way only by
-//     an operator's choice: if they have no command (R24), or the leader's term shows a later RecoverCluster.
-//  5. A snapshot that sorts below the base lacks entries that this server has acknowledged, so the base stays in
-//     force until the leader's log has replaced them too. See switchover.
+//     an operator's choice: either none of them is a command (R24), or the leader's term shows that RecoverCluster has run since.
+//  5. A snapshot that sorts below the base lacks entries that this server has acknowledged, so the server keeps
+//     its base until the leader's log has replaced those entries too. See switchover.
 //  6. Any other contradiction is a dispute. The server keeps its log, snapshots and FSM, takes no entries and serves
 //     no reads, also after a restart. It still votes, since a vote overwrites nothing. The dispute ends when a leader
-//     shows the disputed entry.
+//     proves that its log has the disputed entry.
 //
 // A server votes with its base's index and term, so Raft's argument for elections applies: once an entry after the
-// base is committed, every later leader has the base, and a leader without it proves that it was not committed.
+// base is committed, every later leader has the base, so a leader without the base proves that the base was never committed.
 
 // forks tracks, in the main loop, whether a server's state is tentative or disputed (R39).
 type forks struct {
@@ -35,17 +35,17 @@ type forks struct {
 
 	isTentative bool   // no leader has confirmed the log's base snapshot; the commit index is then the base's index
 	hasRestored bool   // the FSM has restored a snapshot since the start
-	lastCommit  uint64 // the commit index that the LogStore had at startup; protects entries, but applies none
+	lastCommit  uint64 // the LogStore's commit index at startup; entries up to it are never overwritten, but not applied yet
 	yieldsIn    uint64 // the term of a leader whose snapshot may replace this server's state; 0 once a leader's log matches
 	askedIn     uint64 // the last term in which this server has asked its leader for a newer snapshot
 	dispute     *disputeError
 	switchover  *switchover
 }
 
-// forkMarks are the facts about a forked history that must survive a restart (R39). They are stored with the unrestored
-// snapshots.
+// forkMarks are the facts about a forked history that must survive a restart (R39). The StableStore holds them in the same
+// record as the list of snapshots that the FSM has not restored yet.
 type forkMarks struct {
-	confirmed entryID // committed, although the LogStore may not say so: the base snapshot's end, or the last commit before a shutdown
+	confirmed entryID // an entry known to be committed, even if the LogStore lags: the base's last entry, or the commit at shutdown
 	disputed  entryID // the last committed entry, if a leader contradicts it
 
 	// During a switchover, from is the base that is being replaced, and to is the leader's snapshot, which sorts below
@@ -84,8 +84,8 @@ func (f *forks) load(isJoined bool, stored uint64) {
 	}
 }
 
-// rememberCommit stores the index and term of the last committed entry at a shutdown. The LogStore gets the commit index only
-// together with the next entries, so the last acknowledged writes would otherwise have no protection after a restart.
+// rememberCommit stores the index and term of the last committed entry at shutdown. The LogStore saves the commit index only
+// with the next append. Without this record, a leader could overwrite the last acknowledged writes after a restart.
 func (f *forks) rememberCommit() {
 	w, last := &f.writer, f.lastCommitted()
 	isSettled := f.failure == nil && f.storeOutage == nil && w.inFlightBatch == nil && w.pending.empty() && !f.hidesState() && f.switchover == nil
@@ -169,7 +169,7 @@ func (f *forks) committed() {
 	}
 }
 
-// planAppend decides how a follower obeys an AppendEntries request. A returned error is the response to the request.
+// planAppend decides how a follower handles an AppendEntries request. If it returns an error, that error is sent to the leader.
 func (f *forks) planAppend(req *AppendEntriesRequest, from serverRef) (appendPlan, error) {
 	commit := max(f.commit, f.lastCommit)
 	plan := planAppend(&f.log, commit, req)
@@ -187,7 +187,7 @@ func (f *forks) planAppend(req *AppendEntriesRequest, from serverRef) (appendPla
 		}
 		f.yield()
 	case plan.verdict == fits && f.isTentative && f.switchover == nil && f.work.comingBase() != (entryID{}):
-		return plan, errTentative // the coming snapshot may discard these entries
+		return plan, errTentative // a snapshot that is being installed may discard these entries
 	case plan.verdict == fits && plan.match >= min(commit, f.log.last.index) && (f.dispute == nil || plan.match >= f.dispute.entry.index):
 		f.agree()
 	case f.yields():
@@ -202,7 +202,7 @@ func (f *forks) followCommit(index uint64) {
 		s.leaderCommit = max(s.leaderCommit, index)
 		return
 	}
-	// The log must end at the snapshot: older leaders report a Restore as committed too early, but always with a later entry.
+	// Confirm only if no entry follows the snapshot. Older leaders announce a Restore's commit too early, but with a later entry.
 	if f.isTentative && index == f.commit && f.log.last == f.log.snap {
 		f.confirm()
 	}
@@ -221,12 +221,12 @@ func (f *forks) mayYield() bool {
 	return f.isTentative || f.log.snap.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
 }
 
-// isRecoveredSince reports whether the cluster was recovered after it had the given entry. Only a recovery raises the
-// term by as much as recoveryStep.
+// isRecoveredSince reports whether RecoverCluster has run since the given entry was appended. The current term shows this,
+// because only a recovery raises the term by as much as recoveryStep.
 func (f *forks) isRecoveredSince(id entryID) bool { return f.hard.term >= id.term+recoveryStep }
 
 func (f *forks) yield() {
-	f.agree() // an operator's choice ends a dispute
+	f.agree() // giving up this server's state also ends any dispute
 	f.yieldsIn = f.hard.term
 }
 
@@ -248,10 +248,10 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 	}
 }
 
-// hearSnapshot checks a snapshot from the current leader, which ends at id, for a forked history. A returned error is the
-// response to the leader.
+// hearSnapshot checks whether the current leader's snapshot, which ends at id, reveals a forked history. If it returns an error, that
+// error is sent to the leader.
 //
-// A snapshot alone begins no dispute: hashicorp/raft may send one from a history that it has abandoned.
+// A snapshot alone never starts a dispute, because a hashicorp/raft leader may send a snapshot from a history that it has abandoned.
 func (f *forks) hearSnapshot(id entryID) error {
 	switch d := f.dispute; {
 	case f.switchover != nil:

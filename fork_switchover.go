@@ -10,18 +10,18 @@ import (
 //
 // A leader that can commit takes a snapshot in its own term, and then no switchover is needed. A leader that needs this
 // server for its majority cannot do that, and its older snapshot lacks entries that this server has acknowledged. The
-// base must represent those entries until the log has an entry of a later term. So the log is replaced first:
+// server must keep voting with its base until its log has an entry of a later term. So the log is replaced first:
 //
 //	copying ──► an entry of a later term is durable ──► restoring ──► done
 //	   └──► returning ◄───────────────────────────────────┘
 //
-// While it copies, the server keeps the snapshot's sink open, so the store and the FSM still have the base. It applies
-// nothing, votes with the base, and returns to it after a crash, a new term or a silent leader. Its acknowledgements
+// While copying the log, the server leaves the new snapshot's sink open, so the store and the FSM still have the base. The server
+// applies nothing, and goes back to the base if it crashes, the term changes or the leader falls silent. Its acknowledgements
 // commit nothing, because they are for entries of older terms (R5). The first acknowledgement of a later term waits
 // until the FSM has the snapshot.
 //
 // The store need not remove the base: the stored forkMarks make a restart skip it. A store that keeps only the snapshots that
-// sort highest drops the leader's snapshot at once, so the switchover fails there, and the leader needs another voter.
+// sort highest drops the leader's snapshot at once. With such a store the switchover fails, and the leader needs another voter.
 type switchover struct {
 	*forks
 	stage switchoverStage
@@ -46,8 +46,8 @@ const (
 
 var errSwitchover = errors.New("this server is returning to its own snapshot, because it could not switch to the leader's older snapshot")
 
-// maySwitch reports whether this server can take the current leader's snapshot although that is older than the log's
-// base snapshot.
+// maySwitch reports whether this server can install a snapshot from the current leader even though that snapshot is older
+// than the log's base snapshot.
 func (f *forks) maySwitch() bool {
 	return f.isTentative && !stablekeys.DiscardsAdded(f.stable) && f.hard.term > f.log.snap.term && f.marks.from.index == 0 &&
 		f.work.restore == nil && len(f.work.closing) == 0
@@ -63,7 +63,7 @@ func (f *forks) prefersNewer(id entryID) bool {
 	return true
 }
 
-// beginSwitchover makes the log continue a received snapshot, whose sink stays open.
+// beginSwitchover makes a received snapshot the base of the log. The snapshot's sink stays open, so the snapshot is not stored yet.
 func (f *forks) beginSwitchover(id entryID, config configEntry, sink SnapshotSink) {
 	f.logger.Info("copying the leader's log before its older snapshot replaces the unconfirmed one",
 		"snapshot", id.String(), "unconfirmed", f.log.snap.String(),
@@ -76,14 +76,14 @@ func (f *forks) beginSwitchover(id entryID, config configEntry, sink SnapshotSin
 	f.startLogAt(id, config)
 }
 
-// startLogAt discards the log, and lets it continue a snapshot that is not confirmed.
+// startLogAt discards all entries, and restarts the log after the unconfirmed snapshot that ends at id.
 func (f *forks) startLogAt(id entryID, config configEntry) {
 	f.log.reset(id)
 	f.configs, f.commit, f.lastCommit = newConfigurations(config), id.index, 0
 	f.discardLog()
 }
 
-// isComplete reports whether the log has an entry of a later term than the replaced snapshot, which is then no longer needed.
+// isComplete reports whether the log has an entry of a later term than the old base snapshot. If so, the old base is no longer needed.
 func (s *switchover) isComplete() bool { return s.log.last.term > s.marks.from.term }
 
 // advance takes the next step of a switchover, at the end of a step of the main loop.
@@ -124,7 +124,7 @@ func (s *switchover) restore() {
 				s.fail(err)
 				return
 			}
-			s.switchover, s.taking.wanted = nil, true // a snapshot of the later term makes the stored record of the switchover unnecessary
+			s.switchover, s.taking.wanted = nil, true // take a new snapshot: it will outrank the old base, so the forkMarks can be cleared
 			s.node.rebase(m.to, snapshot, s.config)
 			s.commitTo(s.leaderCommit)
 			for _, acknowledge := range s.waiting {
@@ -161,10 +161,10 @@ func (s *switchover) fail(err error) {
 	s.startLogAt(m.from, s.former)
 }
 
-// isReturning reports whether a switchover has failed and its log is still stored, so that no entry may be appended.
+// isReturning reports whether a failed switchover has yet to discard the entries that it copied. Until then nothing may be appended.
 func (s *switchover) isReturning() bool { return s != nil && s.stage >= returning }
 
-// whenKept calls acknowledge once a restart would find every accepted entry whose acknowledgement could lead to a commit.
+// whenKept calls acknowledge once the accepted entries would survive a restart. In a switchover, that may require the FSM's restore.
 func (f *forks) whenKept(acknowledge func(error)) {
 	if s := f.switchover; s != nil && (s.stage == restoring || s.stage == copying && s.isComplete()) {
 		s.waiting = append(s.waiting, acknowledge)
@@ -173,8 +173,8 @@ func (f *forks) whenKept(acknowledge func(error)) {
 	f.writer.whenSynced(acknowledge)
 }
 
-// atStart returns the listed snapshots that a start may use, given the stored term. isVoid says that the stored log is
-// an unfinished copy, and must be discarded.
+// atStart returns those of the listed snapshots that the server may use at startup. term is the stored term. isVoid reports
+// that the stored log is left over from an unfinished switchover, and must be discarded.
 func (m forkMarks) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isVoid bool) {
 	hasFormer, hasNew := false, false
 	for _, meta := range listed {
@@ -190,5 +190,5 @@ func (m forkMarks) atStart(listed []*SnapshotMeta, term uint64) (usable []*Snaps
 	if hasNew && m.voidIn == 0 {
 		return usable, false
 	}
-	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term) // hashicorp/raft may have appended entries to the former base snapshot since
+	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term) // in a later term, hashicorp/raft may have appended to the old base
 }

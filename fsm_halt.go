@@ -14,8 +14,8 @@ import (
 // its database has failed. The entry must have had no effect, and the FSM must apply no later one. The node then stops,
 // and [Raft.Err] wraps cause. No read or snapshot includes the entry, and the next start applies it again.
 //
-// A Halt anywhere in the result of ApplyBatch, of any length, means that no entry of the batch is reported as applied. A
-// [DurableFSM] may keep those before the failure.
+// If the result of ApplyBatch contains a Halt, no entry of the batch is reported as applied, whatever the result's length. A
+// [DurableFSM] may keep the changes of the entries that came before the failed one.
 //
 // The entry is committed, so its caller gets an error that matches [ErrRaftShutdown] and not [ErrNoEffect]. For a command
 // that every server rejects alike, return an ordinary response: a Halt would stop them all.
@@ -43,8 +43,8 @@ func checkHalt(response any, index uint64) error {
 	return nil
 }
 
-// errorForCallers returns the error for the futures of a task that has failed with err. It does not wrap the cause
-// of a Halt, because that cause could match any sentinel, even ErrNoEffect.
+// errorForCallers returns the error that a task's futures get when the task fails with err. The result does not wrap the
+// cause of a Halt, because that cause could match any sentinel error, even ErrNoEffect.
 func errorForCallers(err error) error {
 	if h, ok := err.(*haltError); ok {
 		return fmt.Errorf("%w: the command may take effect on other servers, but on this server %s", ErrRaftShutdown, h.Error())
@@ -54,8 +54,8 @@ func errorForCallers(err error) error {
 
 type digestTask struct{}
 
-// namePanic adds the server, its group and the FSM's task to a panic of the FSM, and logs them. It must be deferred.
-// Beside the runner's tasks, task may be the last entry of a snapshot that is being persisted, or a digestTask.
+// namePanic must be deferred. It catches a panic of the FSM, logs it, and panics again with the server's ID, group and
+// current task added. task is one of the runner's tasks, a digestTask, or the entryID of a snapshot that is being persisted.
 func (f *fsmRunner) namePanic(task any) {
 	v := recover()
 	if v == nil {

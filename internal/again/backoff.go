@@ -1,5 +1,5 @@
-// Package again provides exponential backoff for automatic reactions to faults, such as reconnecting or
-// transferring leadership, when they do not help.
+// Package again provides exponential backoff for automatic reactions to faults, such as reconnecting or transferring
+// leadership. A reaction that did not help is repeated less and less often.
 package again
 
 import "time"

@@ -23,14 +23,15 @@ const (
 // bytes for each server of the largest configuration.
 const maxMeta = 16 << 20
 
-// Origin says where and when a backup was made. Its fields follow those of the snapshot in meta.json, where other readers
-// ignore them; raft-snapshot would refuse an archive with a separate file for them.
+// Origin says where and when a backup was made. Its fields are stored in meta.json after the snapshot's own fields, and
+// other programs ignore them there. They cannot have a file of their own, because raft-snapshot would refuse such an
+// archive.
 type Origin struct {
 	Cluster string    `json:",omitempty"` // the cluster's ID in hexadecimal, if it had one
 	Group   string    `json:",omitempty"`
 	Time    time.Time `json:",omitzero"`
 
-	RequiredVersion uint64 `json:",omitempty"` // the version of the service that the state may need
+	RequiredVersion uint64 `json:",omitempty"` // the minimum version of the service that may be needed to read the state
 }
 
 // Write writes a backup archive to w: a snapshot's metadata, its state, and the checksums of both. state must
@@ -82,7 +83,7 @@ func tarLength(files []file) int64 {
 	length := int64(2 * record) // two empty records end a tar file
 	for _, f := range files {
 		var head bytes.Buffer                           // the header of a file of 8 GiB or more takes several records
-		_ = tar.NewWriter(&head).WriteHeader(&f.Header) // Write reports the error
+		_ = tar.NewWriter(&head).WriteHeader(&f.Header) // an invalid header is reported later, when Write writes it
 		length += int64(head.Len()) + parts(f.Size, record)*record
 	}
 	return length

@@ -19,13 +19,13 @@ import (
 	"github.com/hashicorp/raft/internal/serverlist"
 )
 
-// Reader reads the state from an archive. The checksums come last, so neither the fields nor the state are
-// verified until Read has returned io.EOF.
+// Reader reads the snapshot's state from an archive. The checksums are at the end of the archive, so neither the Reader's
+// fields nor the state are verified until Read has returned io.EOF.
 //
-// The archive may have been unpacked and packed again: its files may be in any order, and its checksums in the form of any
-// common program.
+// Reader also accepts an archive that was unpacked and packed again. The files may be in any order, and the checksums may be
+// in the output format of any common checksum tool.
 type Reader struct {
-	Meta []byte // the content of meta.json, which lists no more servers than a configuration may have
+	Meta []byte // the content of meta.json; its number of servers is checked against the limit for a configuration
 	Size int64  // the length of the state, according to Meta
 
 	// Packed is the modification time of state.bin in the archive. It serves as the date of a backup that has no Origin.
@@ -179,7 +179,7 @@ func (r *Reader) readMeta(size int64) (err error) {
 	return nil
 }
 
-// verify returns io.EOF if all checksums match. The tar file has been read to its end.
+// verify returns io.EOF if all checksums match. The caller must have read the tar file to its end.
 func (r *Reader) verify() error {
 	metaSum := sha256.Sum256(r.Meta)
 	switch err := r.unzipped.finishMember(); {
@@ -200,7 +200,8 @@ func (r *Reader) verify() error {
 	}
 }
 
-// lists reports whether a line of SHA256SUMS has a checksum for a file. A star before the name marks a binary file.
+// lists reports whether sums, the content of SHA256SUMS, has a line with the given checksum and file name. It ignores a star
+// before the name, which marks a binary file.
 func lists(sums []byte, name string, sum []byte) bool {
 	want := hex.AppendEncode(nil, sum)
 	for line := range bytes.Lines(sums) {

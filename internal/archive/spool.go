@@ -11,7 +11,7 @@ import (
 
 const (
 	spoolMemory = 8 << 20   // a spool needs a file only beyond this many bytes
-	spareSpace  = 256 << 20 // the bytes that a spool leaves free for the log
+	spareSpace  = 256 << 20 // the disk space in bytes that a spool leaves free for the Raft log
 )
 
 // spaceOf measures the free disk space. It is a variable so that tests can replace it.
@@ -28,8 +28,8 @@ type spool struct {
 	hasName   bool // the file must be removed after closing: this system cannot remove an open file
 }
 
-// reserve returns an error unless there is room for the given number of further bytes. It creates the temporary file if
-// they need one.
+// reserve returns an error unless the spool has room for another more bytes. It creates the temporary file if those bytes do
+// not fit in memory.
 func (s *spool) reserve(more int64) (err error) {
 	if s.file == nil && more <= spoolMemory-s.size {
 		return nil

@@ -76,8 +76,8 @@ func (u *unzipper) readAhead() {
 	}
 }
 
-// finishMember verifies the checksum of the current member. The bytes behind it, such as the zeros with which tar programs
-// fill their last record, are ignored.
+// finishMember verifies the checksum of the current gzip member. It ignores any bytes after the member, such as the zeros
+// with which tar programs pad their last record.
 func (u *unzipper) finishMember() error {
 	if u.current == nil {
 		return nil

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Announcer is a destination that must know the length of an archive before its first byte.
+// Announcer is a writer that must be told the length of an archive before it receives the first byte.
 //
-// [Write] then compresses into a spool first. If the spool is full or maxDelay has passed, the rest of the archive stays
-// uncompressed, so that its length can be computed.
+// To find that length, [Write] first compresses the archive into a temporary buffer. If the buffer is full or maxDelay has
+// passed, the rest of the archive is left uncompressed, so that its length can be computed in advance.
 type Announcer interface {
 	io.Writer
 	Announce(length int64)
@@ -68,7 +68,7 @@ func (z *zipper) pack() error {
 	return nil
 }
 
-// drain writes compressed blocks to the output, until no more blocks are pending than the argument keep allows.
+// drain writes compressed blocks to the output until at most keep blocks are still pending.
 func (z *zipper) drain(keep int) error {
 	w := z.w
 	if z.held != nil {

@@ -48,8 +48,8 @@ func (p *Peer[ID]) Check(sender []byte) error {
 var ErrUnnamedSender = errors.New("a request without a ServerID came with a certificate that does not name exactly one: " +
 	"see raft.TransportTLS and raftgrpc.WithTLSServerIDs")
 
-// Attest returns the authenticated sender ID of a request. A request without an ID gets the certificate's;
-// otherwise the node would identify the sender by its address, which is not authenticated.
+// Attest returns the authenticated sender ID of a request. If the request has no ID, Attest returns the ID in the
+// certificate. Without an ID, the node would identify the sender by its address, which is not authenticated.
 func (p *Peer[ID]) Attest(sender []byte) ([]byte, error) {
 	if len(sender) == 0 {
 		if len(p.Servers) != 1 {

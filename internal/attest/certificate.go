@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// This file judges a server's own certificate as the other servers will.
+// This file checks a server's own certificate in the same way as the other servers will check it.
 
-// notice is how long before its expiry a certificate gets a warning.
+// notice is how long before a certificate expires the server starts to warn about it.
 const notice = 14 * 24 * time.Hour
 
 // Files names the files of a TLS configuration, for messages. Either may be empty.
@@ -118,8 +118,8 @@ func (c *Certificate) CheckDates() error {
 // Check is like CheckDates, and also fails if the configuration's own authority does not vouch for the certificate.
 func (c *Certificate) Check() error { return cmp.Or(c.CheckDates(), c.issuerErr) }
 
-// checkBothEnds returns an error unless a server with the same configuration would accept the certificate both when
-// it dials and when it is dialed.
+// checkBothEnds returns an error unless a peer with the same TLS configuration would accept the certificate both as a client
+// certificate and as a server certificate.
 func (c *Certificate) checkBothEnds() error {
 	if c.issuerErr != nil {
 		return c.issuerErr

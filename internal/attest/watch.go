@@ -16,7 +16,7 @@ import (
 // so without these checks the expiry would show only when a restarted server can't connect.
 
 const (
-	// Patience is how long an answer to an operator waits for the certificate to be read again.
+	// Patience is how long a response to an operator's request may be delayed while the certificate is reloaded.
 	Patience = 250 * time.Millisecond
 
 	// maxAge is how old the last reading of the certificate may be before State starts a new one in the background.
@@ -36,8 +36,8 @@ type Checker[ID, C any] interface {
 	CheckCertificate(id ID, patience time.Duration) *C
 }
 
-// Watch reads a server's TLS configuration when it is asked, on a goroutine of its own, because a read may hang. Set
-// the exported fields, and then call Read.
+// Watch loads and checks a server's TLS configuration on demand. Reloads run on a separate goroutine, because reading the
+// files may hang. To use a Watch, set the exported fields and then call Read.
 type Watch struct {
 	Config    func() (*tls.Config, error)
 	Files     Files
@@ -66,7 +66,8 @@ type reading struct {
 	wasTrusted bool
 }
 
-// Read reads the configuration, and returns the error of Config. Calls must not overlap.
+// Read calls w.Config to load the TLS configuration, and checks the certificate. It returns the error of w.Config. Calls
+// must not overlap.
 func (w *Watch) Read() error {
 	var r reading
 	if last := w.last.Load(); last != nil {
@@ -148,8 +149,8 @@ func (r *reading) state(id string) *State {
 	return s
 }
 
-// State returns the state of the certificate of the server id, or nil if w is nil. It waits for the certificate to be
-// loaded again, for at most the duration patience, and otherwise uses the last result.
+// State returns the state of the certificate of the server with the given ID, or nil if w is nil. It waits up to patience
+// for the certificate to be reloaded. If the reload takes longer, State uses the previous result.
 func (w *Watch) State(id string, patience time.Duration) *State {
 	if w == nil {
 		return nil

@@ -79,12 +79,12 @@ func Upload(ctx context.Context, call Caller, r io.Reader) (err error) {
 	return err
 }
 
-// cancelAfter ends a transfer on the server if it has failed with *err.
+// cancelAfter tells the server to cancel a transfer if *err is not nil.
 func cancelAfter(ctx context.Context, call Caller, transfer uint64, err *error) {
 	if *err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 		defer cancel()
-		_, _ = call(ctx, Request{Transfer: transfer, Step: Cancel}) // otherwise the server gives up after maxSilence
+		_, _ = call(ctx, Request{Transfer: transfer, Step: Cancel}) // if this fails, the server still ends the transfer after maxSilence
 	}
 }
 

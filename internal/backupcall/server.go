@@ -69,7 +69,7 @@ func (s *Server) Serve(node Node, stopping <-chan struct{}, req Request) (piece 
 		isOver = len(piece) == 0
 	case req.Step == Push && t.begun == BeginRestore && len(req.Data) == 1:
 		if _, closed := t.w.Write(req.Data[0]); closed != nil {
-			err = t.wait() // nil if only padding was left
+			err = t.wait() // nil if the restore succeeded, and the unread rest of the archive was only padding
 		}
 		isOver = false
 	case req.Step == Finish && t.begun == BeginRestore:
@@ -107,7 +107,7 @@ func (s *Server) begin(node Node, stopping <-chan struct{}, req Request) error {
 			s.end(req.Transfer, t, errStopped)
 		case <-ctx.Done():
 		}
-		_ = t.w.CloseWithError(context.Cause(ctx)) // can't fail, and interrupts both ends
+		_ = t.w.CloseWithError(context.Cause(ctx)) // never fails; unblocks both the reader and the writer of the pipe
 	}()
 	return nil
 }

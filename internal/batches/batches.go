@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// Usable reports whether a stable store's batch write, SetAll, may replace calls of Set without bypassing a
-// wrapper. A store can decide that through SetsAllOf, by returning itself or nil. If that method is missing or
-// inherited, the store's type is inspected. S is the StableStore interface.
+// Usable reports whether a stable store's batch write, SetAll, may replace calls of Set without bypassing a wrapper. A store
+// can answer this itself: its SetsAllOf method returns the store for yes, or nil for no. If that method is missing or
+// inherited, Usable inspects the store's type. S is the StableStore interface.
 func Usable[S any](store S) bool {
 	if says, ok := any(store).(interface{ SetsAllOf() S }); ok {
 		of := any(says.SetsAllOf())
@@ -40,8 +40,8 @@ var (
 	}
 )
 
-// agrees reports whether t declares SetAll itself, or inherits all StableStore methods from a single embedded
-// type for which the same holds.
+// agrees reports whether t's SetAll is consistent with its other StableStore methods. That is the case if t declares SetAll
+// itself, or if t inherits all these methods from a single embedded type that also passes this check.
 func agrees(t reflect.Type) bool {
 	if declares(t, setAll) {
 		return true

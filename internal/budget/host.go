@@ -20,8 +20,9 @@ type Host struct {
 	destinations map[string]*Destination
 }
 
-// Destination holds the separate limits on data in flight to one other host. A slow host therefore holds up no other,
-// and groups that catch up do not hold up those that are current.
+// Destination holds the limits on data in flight to one other host. Each host has its own limits, so a slow host does not
+// delay the others. Catch-up traffic has its own limit too, so groups that are behind do not delay groups that are up to
+// date.
 type Destination struct {
 	Current   *Lane // bytes of entries that were sent from memory
 	CatchUp   *Lane // bytes of entries that were read from the disk

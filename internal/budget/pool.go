@@ -6,9 +6,10 @@ import (
 	"sync/atomic"
 )
 
-// Pool is an amount of memory that many holders share. A holder may take more as long as it holds less than the pool has
-// free. So holders that never release anything still leave room for the others. No holder waits for another: an empty
-// holder may always take one item, whatever its size. The pool is exceeded by at most one such item for each holder.
+// Pool is an amount of memory that many holders share. A holder may take more only while it holds less than the pool's free
+// space. Therefore even holders that never release anything leave room for the others. No holder waits for another, because
+// a holder that has nothing may always take one item of any size. As a result, the pool can exceed its size by at most one
+// item per holder.
 type Pool struct{ size, used atomic.Int64 }
 
 // Resize sets the size of the pool in bytes.

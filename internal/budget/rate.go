@@ -22,7 +22,7 @@ func (r *Rate) Pause(rate int64) time.Duration {
 	return time.Until(r.due)
 }
 
-// Sent records that so many bytes were sent.
+// Sent records that the given number of bytes was sent, which delays the next send according to rate.
 func (r *Rate) Sent(bytes int, rate int64) {
 	if rate == 0 {
 		return

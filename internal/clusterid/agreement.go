@@ -7,7 +7,7 @@ type Agreement struct {
 	// IDs.
 	Tag Tag
 
-	held [2]ID // the first two IDs that members have reported, while the leader asks
+	held [2]ID // up to two distinct cluster IDs that members have reported while Tag is None
 }
 
 // Begin returns the initial Agreement of a new leader. own is the leader's current cluster tag. isFirst says that the
@@ -47,9 +47,9 @@ func (m *Member) Hear(t Tag) {
 	m.Last, m.isUntagged = t, false
 }
 
-// Acknowledged records that a member has acknowledged an entry of the leader's term. sent is the cluster tag in the
-// request, and t the tag in the response. Only the tag in such a response is durable, and known to belong to this cluster's
-// log.
+// Acknowledged records that a member has acknowledged an entry of the leader's term. sent is the cluster tag in the request,
+// and t is the tag in the response. Only such an acknowledgement proves that the member's tag is on disk and that the
+// member's log belongs to this cluster.
 func (a *Agreement) Acknowledged(m *Member, sent, t Tag) {
 	m.kept, m.isDeaf = t, t != Absent && sent.ID() != 0 && t.ID() != sent.ID()
 	switch id := t.ID(); {
@@ -72,7 +72,7 @@ type Census struct {
 	IsCommitted bool // an entry of the leader's term is committed
 	IsWaiting   bool // a member that may hold a cluster ID has not reported yet, and is expected to
 
-	voters, reported, holding, unable int // counts of voters
+	voters, reported, holding, unable int // numbers of voters: in total, that have reported, that hold the leader's ID, that cannot store an ID
 	isIncomplete                      bool
 }
 
@@ -110,7 +110,7 @@ func (a *Agreement) Advance(c Census, draw func() ID) {
 	switch {
 	case a.Tag == Absent:
 	case a.Tag.Bound() != 0:
-		if c.voters-c.unable < quorum { // a later leader might not find the ID
+		if c.voters-c.unable < quorum { // too few voters can store the cluster ID, so a later leader might not learn it
 			a.Tag = a.Tag.ID().Offer()
 		}
 	case !c.IsCommitted:

@@ -1,5 +1,5 @@
-// Package compare has the parts of a comparison of state machines that know nothing of Raft: computing one server's
-// digests, collecting those of all servers, and judging them.
+// Package compare contains the Raft-independent parts of comparing the servers' state machines. It computes one server's
+// digest, collects the digests of all servers, and determines which servers have diverged.
 package compare
 
 import (
@@ -24,8 +24,8 @@ func IsTag(extensions []byte) bool { return bytes.HasPrefix(extensions, []byte(t
 // Sum computes the digest of a captured state.
 type Sum = func(context.Context) ([]byte, error)
 
-// Digester computes the digests of one state machine, one at a time, and keeps the latest. The goroutine that calls the
-// state machine calls Begin, Discard and Interrupt. Any goroutine may call the other methods.
+// Digester computes digests of one state machine, one at a time, and keeps the latest digest. Begin, Discard and Interrupt
+// must be called on the goroutine that calls the state machine. Any goroutine may call the other methods.
 type Digester struct {
 	Capture func() (scheme string, sum Sum)
 	Go      func(func())  // starts a goroutine
@@ -35,7 +35,7 @@ type Digester struct {
 
 	isUnjudged atomic.Bool
 	running    atomic.Int32 // the jobs that have not ended
-	last       *job         // the job that ends last
+	last       *job         // the most recently started job; it ends last, because each job waits for the previous one
 
 	mu     sync.Mutex
 	latest *job // the job for the last comparison in the log; nil if it was skipped, or the state was replaced since
@@ -77,8 +77,8 @@ func (d *Digester) Begin(tag []byte) {
 	})
 }
 
-// compute calls sum once no other group of the host is computing a digest. A cancelled job calls it at once, so that
-// sum can release the captured state.
+// compute calls sum once no other Raft group on this host is computing a digest. If ctx is cancelled, compute calls sum
+// without waiting, so that sum can release the captured state.
 func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Answer {
 	if sum == nil {
 		return Answer{Missing: "Digest has returned no function"}
@@ -97,7 +97,7 @@ func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Ans
 	if err != nil {
 		return Answer{Missing: fmt.Sprintf("computing the digest has failed: %v", err)}
 	}
-	salted := sha256.Sum256(append([]byte(tag), digest...)) // a digest may be the state itself, and of any length
+	salted := sha256.Sum256(append([]byte(tag), digest...)) // hash the digest, because the FSM's digest may reveal the state and have any length
 	return Answer{Scheme: scheme, Sum: salted[:]}
 }
 

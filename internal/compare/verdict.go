@@ -92,7 +92,8 @@ func Judge[ID cmp.Ordered](answers map[ID]Answer, voters []ID) (v Verdict[ID]) {
 		}
 		return n
 	}
-	// split groups members by a part of their answers, and puts the group that counts most first.
+	// split groups members by the key of their answers. It sorts the groups by their number of voters and then by size, largest
+	// first.
 	split := func(members []ID, key func(Answer) string) [][]ID {
 		sets := map[string][]ID{}
 		for _, id := range members {

@@ -37,8 +37,8 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 	if i := slices.Index(a.Servers, self); i >= 0 {
 		own = now[i].Tag
 	}
-	// If the cluster that admitted this server has a new cluster ID by now, this server would reject the cluster's
-	// messages. It must then be admitted again.
+	// The cluster that admitted this server may have changed its cluster ID since. This server would then reject the cluster's
+	// messages, so it must be admitted again.
 	isSuccessor := func(s Introduction) bool { return s.HasLog && own.Refuses(s.Tag, false) }
 	for _, s := range now {
 		if slices.Contains(s.Founders, a.Number) && (!a.isFounder() || isSuccessor(s) && s.Former == 0) {
@@ -66,9 +66,9 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 	return Step{Found: true}
 }
 
-// followersOfOneLeader returns the positions of the servers with a log that follow the same leader, if they are a majority
-// of all servers with a log. This guards against a listed address that now belongs to another cluster. A server does not
-// count if another server's recovery has replaced its cluster ID.
+// followersOfOneLeader looks for a leader that is followed by a majority of the servers that have a log. It returns the
+// positions of that leader's followers in now. Requiring a majority guards against a listed address that has come to belong
+// to another cluster. A server is not counted if another server's recovery has replaced its cluster ID.
 func followersOfOneLeader(now []Introduction) (members []int) {
 	var counted []int
 	for i, s := range now {

@@ -1,5 +1,6 @@
-// Package frames lets many goroutines send messages over one connection without waiting for it. Each encodes its
-// message into a [Frame] and puts that into the connection's [Queue]; one goroutine writes all waiting frames together.
+// Package frames lets many goroutines send messages over one connection without blocking on the connection. Each goroutine
+// encodes its message into a [Frame] and puts the frame into the connection's [Queue]. A single goroutine writes all queued
+// frames together.
 package frames
 
 import (
@@ -126,7 +127,7 @@ func (q *Queue) Run(w *bufio.Writer, stop <-chan struct{}) error {
 		case <-stop:
 			return nil
 		}
-		runtime.Gosched() // senders that are ready to run get their frames into the same system call
+		runtime.Gosched() // let other senders queue their frames first, so that one system call writes them all
 		for f := q.take(); f != nil; f = q.take() {
 			if err := f.writeTo(w); err != nil {
 				return err

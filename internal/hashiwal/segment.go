@@ -14,9 +14,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file reads a segment: a header, then frames at multiples of 8 bytes. A frame has its kind in the first byte and a
-// number in the last four of its first 8 bytes. The number is the length of the data that follows, or in a commit frame
-// the CRC-32C of all bytes since the previous commit frame. Numbers are little-endian.
+// This file reads a segment file of raft-wal. A segment consists of a header followed by frames, which are aligned to 8
+// bytes. Each frame starts with an 8-byte head: byte 0 is the frame's kind, and bytes 4 to 7 hold a little-endian number. In
+// a commit frame, that number is the CRC-32C of all bytes since the previous commit frame. In other frames, it is the length
+// of the data that follows.
 
 const (
 	magic       = 0x58eb6b0d
@@ -46,8 +47,8 @@ func (g *segment) path(dir string) string {
 	return filepath.Join(dir, fmt.Sprintf("%020d-%016x.wal", g.BaseIndex, g.ID))
 }
 
-// read returns the encoded entries of a segment, from BaseIndex on, as far as their checksums are right. A broken last
-// write is no error, because a crash may have torn it.
+// read returns the encoded entries of a segment, from BaseIndex up to the first wrong checksum. An invalid last batch is not
+// an error, because a crash may have interrupted its write.
 func (g *segment) read(dir string) (entries [][]byte, err error) {
 	name := g.path(dir)
 	b, err := os.ReadFile(name)
@@ -99,9 +100,9 @@ func readBatches(b []byte) (entries [][]byte, end int) {
 	return entries[:committed], end
 }
 
-// hasBatchAfter reports whether an intact batch follows the invalid batch at the offset broken. If so, the invalid batch is
-// damaged and not torn by a crash, because each batch is durable before the next is written. The search checksums each byte
-// at most once.
+// hasBatchAfter reports whether an intact batch follows the invalid batch that starts at b[broken]. Each batch is durable
+// before the next is written, so a crash can tear only the last one. An intact later batch therefore proves that the file is
+// damaged. The search checksums each byte at most once.
 func hasBatchAfter(b []byte, broken int) bool {
 	start := 0 // the end of the last frame that looks like a commit
 	for at := broken; at+frameHead <= len(b); at += frameHead {

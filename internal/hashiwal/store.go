@@ -29,7 +29,7 @@ type Store struct {
 	salvage.ReadOnly
 	dir      string
 	db       *bbolt.DB
-	segments []segment // oldest first, without an empty last one
+	segments []segment // oldest first; the last segment is omitted if it is empty
 
 	loaded  *segment // the segment whose entries are in memory
 	entries [][]byte

@@ -78,7 +78,7 @@ func Over(trans *raft.GroupTransport, self raft.ServerID) Caller {
 	}
 }
 
-// isAbsent reports whether err says that a server runs, and does not have the group that was called.
+// isAbsent reports whether err means that the server is running but does not have the requested group.
 func isAbsent(err error) bool { return errors.Is(err, transport.ErrGroupAbsent) }
 
 // Serve passes each request that arrives on the transport of [Group] to the function answer.

@@ -17,8 +17,9 @@ type Answer struct {
 	Err   error
 }
 
-// Survey asks the hosts at the given addresses to describe themselves, and then all other hosts that their groups list.
-// It asks each address once, waits for silent ones until ctx is done, and returns the answers sorted by address.
+// Survey asks the hosts at the given addresses to describe themselves. It then asks every other host that is a member of one
+// of their groups. It asks each address once, waits for unresponsive hosts until ctx is done, and returns the answers sorted
+// by address.
 func Survey(ctx context.Context, call Caller, addresses []raft.ServerAddress) (all []Answer) {
 	asked, answers := map[raft.ServerAddress]bool{}, make(chan Answer)
 	ask := func(address raft.ServerAddress) {

@@ -1,5 +1,5 @@
-// Package inflate expands data in the deflate format (RFC 1951) from memory into memory. That is about twice as fast
-// as package flate, which must not read a byte more than it needs.
+// Package inflate decompresses data in the deflate format (RFC 1951) from one byte slice into another. It is about twice as
+// fast as package flate, which is slowed down by having to avoid reading past the end of the compressed data.
 package inflate
 
 import (
@@ -7,13 +7,15 @@ import (
 	"errors"
 )
 
-// ErrCorrupt reports input that is no deflate data, has bytes behind it, or expands beyond the limit.
+// ErrCorrupt reports input that is not valid deflate data, has trailing bytes, or decompresses to more than the output can
+// hold.
 var ErrCorrupt = errors.New("the compressed data is corrupt")
 
-// Slack is the room that [Decoder.Expand] needs behind its output: the longest match, copied in whole words.
+// Slack is the number of spare bytes that [Decoder.Expand] needs after the end of its output. It allows for the longest
+// match (258 bytes), which is copied 8 bytes at a time.
 const Slack = 258 + 8
 
-// Decoder holds the tables for one call at a time. The zero value is ready for use.
+// Decoder holds the Huffman tables for decompression. It is not safe for concurrent use. The zero value is ready for use.
 type Decoder struct {
 	in                  input
 	literals, distances code
@@ -47,7 +49,7 @@ func (d *Decoder) Expand(dst, src []byte) (n int, err error) {
 	return n, nil
 }
 
-// input is a stream of bits, the lowest of each byte first. Zeros follow its end.
+// input reads src as a stream of bits, starting with the lowest bit of each byte. Reads past the end of src return zeros.
 type input struct {
 	src   []byte
 	next  int    // the offset of the first input byte that is not loaded yet
@@ -113,7 +115,7 @@ func (d *Decoder) readCodes() bool {
 	for _, symbol := range []int{16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15}[:listed] {
 		ofLengths[symbol] = uint8(d.in.take(3))
 	}
-	c := &d.distances // borrowed: the distance code is not set until the lengths are read
+	c := &d.distances // use the distance table as scratch space; it is not needed until the code lengths have been read
 	if literals > 286 || distances > 30 || !c.set(ofLengths[:], literalSymbols[:]) {
 		return false
 	}
@@ -150,7 +152,7 @@ func (d *Decoder) expandBlock(dst []byte, n int) (int, bool) {
 			next, bits, count = load(src, next, bits, count)
 		}
 		s := d.literals.short[bits%shortCodes]
-		for s&isLiteral != 0 && count >= maxLength { // at most 50 rounds, so within Slack
+		for s&isLiteral != 0 && count >= maxLength { // writes at most 50 bytes, which fit in Slack
 			bits, count = bits>>s.length(), count-s.length()
 			dst[n] = byte(s.value())
 			n++

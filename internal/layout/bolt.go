@@ -24,7 +24,8 @@ const (
 
 var order = binary.NativeEndian
 
-// isBoltLog reports whether a file has both buckets of raft-boltdb, or is known to have had them.
+// isBoltLog reports whether the file at path is a raft-boltdb log. Such a file has the buckets "logs" and "conf", or has
+// this library's file of reserved disk space next to it (see HasReserve).
 func isBoltLog(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
