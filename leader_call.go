@@ -13,11 +13,11 @@ import (
 // maxLeaderCall limits how long the leader works on one such call.
 const maxLeaderCall = time.Hour
 
-// callFailure says how a call on the leader has failed. It travels as the Number of a response that has a Reason.
+// callFailure is a set of flags that say why a call failed on the leader. It is sent in the Number field of a failed response.
 type callFailure uint64
 
 const (
-	failedByDeposition callFailure = 1 << iota // another leader may succeed
+	failedByDeposition callFailure = 1 << iota // the leader is giving up or has lost leadership; retry with the next one
 	failedByOldMember                          // the error matches ErrOldVersion
 	failedWithEffect                           // the error does not match ErrNoEffect
 )
@@ -95,8 +95,8 @@ func timeLeft(ctx context.Context) uint64 {
 	return 0
 }
 
-// serveAsLeader executes a RequireVersion or CompareStates request on the leader. A follower forwards a request from
-// AskToCompare to its leader, and rejects all others.
+// serveAsLeader executes a RequireVersion or CompareStates request on the leader. On a follower, it forwards the request
+// to the leader if the request came from AskToCompare, and rejects the request otherwise.
 func (r *Raft) serveAsLeader(ctx context.Context, req *ForwardRequest) *ForwardResponse {
 	timeout := maxLeaderCall
 	if req.Session > 0 {
@@ -151,7 +151,7 @@ func (r *ForwardResponse) callError() (err error) {
 	return failure
 }
 
-// whileRunning returns a context that also ends after a timeout, and when the node stops.
+// whileRunning derives a context from ctx that is canceled when the timeout expires or the node stops.
 func (s *shared) whileRunning(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	go func() {

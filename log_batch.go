@@ -60,8 +60,8 @@ func getLogs(logs LogStore, first, last uint64, visit func(*Log) bool) error {
 // errOutOfOrder means that a store reported success without returning the requested entry.
 var errOutOfOrder = errors.New("the store returned another entry or none")
 
-// readEntries reads up to n entries starting at lo, and at least one. It stops early once their size reaches
-// maxBytes, or at a missing entry after the first.
+// readEntries reads between 1 and n entries, starting at index lo. It stops early once their total size reaches maxBytes,
+// or if an entry other than the first is missing.
 func readEntries(logs LogStore, lo uint64, n, maxBytes int) ([]*Log, error) {
 	b := entryBatch{next: lo, left: n, room: maxBytes}
 	var err error

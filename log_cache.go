@@ -12,10 +12,9 @@ import (
 // cacheBytes limits the total size of the entries in a LogCache, as measured by logSize.
 const cacheBytes = 64 << 20
 
-// LogCache keeps the newest entries of a [LogStore] in memory, so that reading
-// them does not reach the store. It is bounded by a number of entries and by 64
-// MiB, whichever is reached first. An entry is in the cache only once the store
-// has it, and leaves it before the store deletes or overwrites it.
+// LogCache keeps the newest entries of a [LogStore] in memory, so that reading them does not reach the store. It is
+// bounded by a number of entries and by 64 MiB, whichever is reached first. An entry is cached only after the store has
+// stored it, and is evicted before the store deletes or overwrites it.
 //
 // It is safe for concurrent use if the store is.
 type LogCache struct {
@@ -29,8 +28,8 @@ type LogCache struct {
 	recent ring.Ring[Log]
 }
 
-// NewLogCache returns a cache of up to capacity entries above store. A capacity
-// below 1 is an error.
+// NewLogCache returns a cache that wraps store and holds up to capacity entries. It returns an error if capacity is less
+// than 1.
 func NewLogCache(capacity int, store LogStore) (*LogCache, error) {
 	if capacity <= 0 {
 		return nil, errors.New("capacity must be positive")
@@ -88,8 +87,8 @@ func (c *LogCache) ReadLogs(first, last uint64, visit func(*Log) bool) error {
 	return nil
 }
 
-// lookup returns the cached entry at first. On a miss it returns nil and the end of the uncached range, at most
-// last.
+// lookup returns the cached entry at index first. If that entry is not cached, lookup returns nil and the index at which
+// the run of uncached entries ends, capped at last.
 func (c *LogCache) lookup(first, last uint64) (e *Log, missing uint64) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

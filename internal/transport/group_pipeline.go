@@ -11,7 +11,7 @@ import (
 type groupPipeline struct {
 	group    *Group
 	id, addr string
-	mayBlock atomic.Bool // a call has been sent whose Owner may block in Publish (see Call.IsPrompt)
+	mayBlock atomic.Bool // true after sending a call whose Owner.Publish may block (see Call.IsPrompt)
 
 	mu           sync.Mutex
 	changed      sync.Cond  // signaled when a call is done, or the pipeline has ended

@@ -17,9 +17,8 @@ const (
 	requestTime = 2 * time.Minute
 	requestStep = streamBuffer
 
-	// countedStep is how much memory a request may allocate before it is added to the transport's total.
-	// Votes and heartbeats stay below it, so they never count toward the limit and never touch the shared
-	// counter.
+	// countedStep is how much memory a request may allocate before that memory is added to the transport's total. Votes and
+	// heartbeats need less than this, so they never count toward the limit and never touch the shared counter.
 	countedStep = 16 << 10
 )
 
@@ -31,13 +30,13 @@ type requestReader struct {
 	conn *serverConn
 	msgpack.Budget
 	isReceiving bool  // a request is partly read; false between requests
-	dueAt       int64 // bytes of the request that must arrive before the read deadline; 0 if no deadline is set
+	dueAt       int64 // the deadline is renewed once this many bytes of the request have arrived; 0 if no deadline is set
 
 	counted atomic.Int64 // bytes of this request counted toward the transport's memory limit
 }
 
-// read decodes a request whose type byte has been read. The request's memory counts toward the limit until
-// release.
+// read decodes a request whose type byte has been read. The request's memory counts toward the limit until release is
+// called.
 func (r *requestReader) read(t byte) (any, error) {
 	r.begin()
 	defer r.end()
@@ -66,8 +65,8 @@ func (r *requestReader) release() {
 	}
 }
 
-// Read reads from the connection, under a deadline while a request is partly received. Between two requests it
-// waits without bound.
+// Read reads from the connection. A deadline applies while a request is partly received. Between requests there is no
+// deadline.
 func (r *requestReader) Read(p []byte) (int, error) {
 	if r.isReceiving && r.Received >= r.dueAt {
 		r.dueAt = r.Received + requestStep

@@ -73,8 +73,8 @@ func (c *serverConn) answerAlone(x *exchange) error {
 	return nil
 }
 
-// pass hands a request to the node through the function take. No goroutine waits for the response: the goroutine that calls
-// Respond writes it, if the earlier responses are written by then.
+// pass hands a request to the node by calling take. No goroutine waits for the response. Instead, the goroutine that
+// calls Respond writes the response, provided that all earlier responses have been written by then.
 func (c *serverConn) pass(x *exchange, req any, take Taker) {
 	x.dispatched = time.Now()
 	c.unanswered.Add(x.Cost)
@@ -95,10 +95,10 @@ func (x *exchange) Respond(resp any, err error) {
 	}
 }
 
-// writeFrom writes responses in request order, beginning with the response to x, or with the next queued one if x is nil.
-// It returns when all requests are answered, or when it reaches a request for which the node has yet to call Respond; that
-// call then continues the writing. If isHurried is set, writeFrom never blocks, and starts a goroutine for any work that
-// might.
+// writeFrom writes responses in request order. It begins with the response to x, or with the next queued request if x is
+// nil. It returns when all requests are answered, or when it reaches a request that the node has not responded to yet. In
+// the latter case, the node's call of Respond resumes the writing. If isHurried is set, writeFrom never blocks: it hands
+// any work that might block to a new goroutine.
 func (c *serverConn) writeFrom(x *exchange, isHurried bool) {
 	for {
 		if x == nil {

@@ -58,7 +58,7 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string)
 	c.DynamicRecordSizingDisabled = true // small records don't help: only whole messages are useful
 	conn := tls.Client(raw, c)
 	if err = conn.HandshakeContext(ctx); errors.Is(err, io.EOF) {
-		err = errHungUp // callers take io.EOF to mean that the peer does not support pre-vote
+		err = errHungUp // don't return io.EOF: callers take it to mean that the peer does not support pre-vote
 	}
 	return conn, peer, err
 }
@@ -166,9 +166,9 @@ func (l *tlsLayer) peek(raw net.Conn, timeout time.Duration) (*peekedConn, error
 	return &peekedConn{raw, buf[:n]}, err
 }
 
-// dismiss closes a refused connection so that the peer can still read the reason. It discards input until the peer
-// closes or refusalLinger has passed, because closing with unread data would reset the connection. The write side
-// closes first, so that a peer that has pooled the connection does not wait for another response.
+// dismiss closes a refused connection in a way that lets the peer read the reason. It closes the write side first, so
+// that a peer that has pooled the connection does not wait for another response. It then discards input until the peer
+// closes or refusalLinger has passed, because closing with unread data would reset the connection.
 func (l *tlsLayer) dismiss(conn net.Conn) {
 	if c, ok := conn.(interface{ CloseWrite() error }); ok {
 		_ = c.CloseWrite()

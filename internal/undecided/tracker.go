@@ -52,7 +52,7 @@ type Tracker struct {
 
 	mu                  sync.Mutex
 	waiting             map[uint64][]Command // the waiting commands, by log index
-	sweepAt             int                  // the number of indexes in waiting at which abandoned commands are removed
+	sweepAt             int                  // abandoned commands are removed when len(waiting) reaches this value
 	lastIndex, lastTerm uint64               // the last applied entry that the FSM runner has reported
 	closed              error                // not nil once the node has shut down
 
@@ -162,7 +162,7 @@ func (t *Tracker) reached(index, term uint64) {
 	}
 }
 
-// end fails with err, and stops tracking, every waiting command for which isOver returns true.
+// end removes every waiting command for which isOver returns true, and completes the command with err.
 func (t *Tracker) end(err error, isOver func(Command) bool) {
 	for index, commands := range t.waiting {
 		left := slices.DeleteFunc(commands, func(c Command) bool {

@@ -12,8 +12,8 @@ import (
 // This file distinguishes a broken disk, whose content is unknown, from a full disk, which is a temporary and
 // harmless condition.
 
-// Broken marks err as a disk failure by wrapping it together with syscall.EIO, which makes a node stop. Use it
-// for every failed fsync, whatever the errno: ENOSPC there means that the device lost data that it had
+// Broken marks err as a disk failure by wrapping it together with syscall.EIO, which makes a node stop. Use Broken for
+// every failed fsync, whatever the errno. Even ENOSPC from an fsync means that the device has lost data that it had
 // accepted.
 func Broken(err error) error {
 	if err == nil || errors.Is(err, syscall.EIO) {
@@ -22,9 +22,9 @@ func Broken(err error) error {
 	return fmt.Errorf("%w: %w", err, syscall.EIO)
 }
 
-// IsBroken reports whether an error of a store means that its disk is broken: the error wraps syscall.EIO, comes
-// from [os.File.Sync], or has one of the deviceErrors. Network errors with these numbers do not count, because
-// some stores are remote.
+// IsBroken reports whether a store's error means that the store's disk is broken: the error wraps syscall.EIO, comes from
+// [os.File.Sync], or wraps one of the deviceErrors. A network error does not count even if its errno is among the
+// deviceErrors, because some stores are remote.
 func IsBroken(err error) bool {
 	if err == nil || errors.Is(err, syscall.EIO) {
 		return err != nil

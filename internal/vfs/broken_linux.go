@@ -12,7 +12,7 @@ var deviceErrors = []syscall.Errno{
 	syscall.ENODEV,    // the device is offline
 	syscall.ENOLINK,   // the transport has failed
 	syscall.ENXIO,     // the device was removed
-	syscall.EREMOTEIO, // the device refused
+	syscall.EREMOTEIO, // the device rejected the request
 	syscall.ETIME,     // the command exceeded its duration limit
 	syscall.ETIMEDOUT, // the device does not answer
 	syscall.EBADMSG,   // a checksum of the file system is wrong

@@ -27,13 +27,13 @@ type extentMap struct {
 const (
 	ioctlFiemap = 0xC020660B // FS_IOC_FIEMAP
 
-	// extentUnwritten combines the flags FIEMAP_EXTENT_UNWRITTEN and FIEMAP_EXTENT_DELALLOC. Which of the two an extent has
-	// after its first write has failed depends on the kernel version.
+	// extentUnwritten combines the flags FIEMAP_EXTENT_UNWRITTEN and FIEMAP_EXTENT_DELALLOC. If the first write to an extent
+	// fails, the extent has one of these flags. The kernel version determines which one.
 	extentUnwritten = 0x800 | 0x4
 )
 
-// unwrittenIn returns the parts of a span that have an extent, and no data on the disk yet. If the query fails on a file
-// system that offers it, any part may be unwritten, so the whole span is returned.
+// unwrittenIn returns the parts of a span that belong to an extent but have not been written to the disk yet. If the file
+// system supports the query and the query fails, any part may be unwritten, so unwrittenIn returns the whole span.
 func unwrittenIn(fd uintptr, s span) (unwritten []span) {
 	for at := s.from; at < s.to; {
 		m := extentMap{start: uint64(at), length: uint64(s.to - at)}
@@ -75,7 +75,7 @@ func (f osFile) Fill(at, size, piece int64) error {
 			if err := WriteNoise(f, at, size); err != nil {
 				return err
 			}
-			_ = unix.SyncFileRange(int(f.Fd()), at, size, unix.SYNC_FILE_RANGE_WRITE) // a failure only makes the pieces larger
+			_ = unix.SyncFileRange(int(f.Fd()), at, size, unix.SYNC_FILE_RANGE_WRITE) // after a failure, several pieces may share an extent, which is harmless
 		}
 		return nil
 	}

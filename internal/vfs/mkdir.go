@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 )
 
-// MkdirDurable creates dir and any missing parents, and syncs them so that files stored there survive a
-// crash. It syncs the parent even if dir exists, because its creator may not have done so.
+// MkdirDurable creates dir and any missing parents, and syncs them so that files stored there survive a crash. It syncs
+// the parent even if dir already exists, because whoever created dir may not have synced the parent.
 func MkdirDurable(fsys FS, dir string) error {
 	parent := filepath.Dir(dir)
 	err := fsys.Mkdir(dir)

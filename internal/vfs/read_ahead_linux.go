@@ -9,8 +9,9 @@ import (
 // readAheadStep is the default readahead window of a device. Linux silently cuts each request down to the window.
 const readAheadStep = 128 << 10
 
-// ReadAhead asks the kernel to prefetch a file sequentially, for a caller that will read all of it in random
-// order. It stops at half of the machine's memory, where the end of the file would begin to evict its start.
+// ReadAhead asks the kernel to prefetch a file sequentially, for a caller that will read all of it in random order. It
+// prefetches no more than half the size of the machine's memory. Beyond that, later parts of the file would evict earlier
+// parts from the cache.
 func ReadAhead(f *os.File) {
 	var machine unix.Sysinfo_t
 	info, err := f.Stat()

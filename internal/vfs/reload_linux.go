@@ -14,12 +14,12 @@ import (
 // Reload makes the disk match the cached pages of a file that is about to be opened for writing. The caller must
 // hold a lock that excludes other writers, and must not have mapped the file yet.
 //
-// After a failed fsync Linux keeps the unwritten pages in its cache and marks them clean. Readers then see data
-// that a reboot loses, and on ext4 later writes to these pages are lost too, even after a successful fsync.
-// Earlier releases may have acknowledged data that exists only in the cache. Reload writes such pages with
-// O_DIRECT, which stores them, repairs their extents and drops them from the cache. It works in place, because
-// other processes may be waiting for a lock on the file, and opens no second descriptor, because on SMB the lock
-// keeps every other descriptor out. The caller must not use f meanwhile.
+// After a failed fsync Linux keeps the unwritten pages in its cache and marks them clean. Readers then see data that a
+// reboot loses, and on ext4 later writes to these pages are lost too, even after a successful fsync. Earlier releases may
+// have acknowledged data that exists only in the cache. Reload writes such pages with O_DIRECT, which stores them,
+// repairs their extents and drops them from the cache. Reload does not replace the file with a copy, because other
+// processes may be waiting for a lock on the file. It does not open a second descriptor, because on SMB the lock blocks
+// access through any other descriptor. The caller must not use f meanwhile.
 func Reload(f *os.File) error {
 	// The first fsync may report an error left by an earlier process, so only a second failure counts.
 	if f.Sync() != nil {
@@ -37,7 +37,7 @@ func Reload(f *os.File) error {
 	return nil // the file system has no O_DIRECT
 }
 
-// directFile reads and writes a file past the page cache, by setting O_DIRECT for the length of each call.
+// directFile reads and writes a file while bypassing the page cache. It sets O_DIRECT for the duration of each call.
 type directFile struct{ f *os.File }
 
 func (d directFile) readAt(b []byte, at int64) (int, error)  { return d.do(d.f.ReadAt, b, at) }
@@ -64,10 +64,10 @@ const pieceSize = 2048
 
 var pageSize = int64(os.Getpagesize())
 
-// storeCached writes the cached content of a file to the disk wherever the two differ. It works from the end of the file to
-// its start. A power cut midway then leaves a file with a gap, which a store refuses. In the other direction it would leave
-// a file that looks intact but lacks the newest data. Only pages marked in cached can differ; if cached is nil, any page
-// can.
+// storeCached writes the cached content of a file to the disk wherever the two differ. It works backwards from the end of
+// the file, so that a power cut midway leaves a file with a gap, which a store refuses to open. If storeCached worked
+// forwards, a power cut would leave a file that looks intact but lacks the newest data. Only pages marked in cached can
+// differ; if cached is nil, any page can.
 func storeCached(f *os.File, disk directFile, cached []bool) error {
 	info, err := f.Stat()
 	if err != nil || info.Size() == 0 {
@@ -106,7 +106,7 @@ type piece struct {
 	written      bool // whether any piece has been written
 }
 
-// store compares the part of the file at an offset, as the page cache has it, with the disk, and rewrites it if
+// store compares the cached content of the piece at offset at with the content on the disk, and rewrites the piece if
 // necessary.
 func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	size := min(int64(len(p.read)), p.fileSize-at)
@@ -135,10 +135,10 @@ func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	return nil
 }
 
-// storeRun makes the disk match the pages [from, to) of the buffer, all of which have been read through the
-// page cache. If the disk differs or is unreadable, it writes the whole run at once. Otherwise it writes only
-// the cached zeros whose extent is still marked as unwritten: ext4 would lose later writes to these. An intact file must
-// not be written to, because writing takes time, and needs free space on a copy-on-write file system.
+// storeRun makes the disk match the pages [from, to) of the buffer, all of which have been read through the page cache.
+// If the disk differs or is unreadable, it writes the whole run at once. Otherwise it writes only the cached pages of
+// zeros whose extent is still marked as unwritten, because ext4 would lose later writes to those pages. storeRun must not
+// write to an intact file, because writing takes time, and needs free space on a copy-on-write file system.
 func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) error {
 	if from >= to {
 		return nil
@@ -157,7 +157,7 @@ func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) err
 		if !anyCached(from, to, isCached) {
 			continue
 		}
-		if err := p.write(p.read[from*pageSize:to*pageSize], at+from*pageSize); err != nil && !IsFull(err) { // a full disk means that the pages cover a hole
+		if err := p.write(p.read[from*pageSize:to*pageSize], at+from*pageSize); err != nil && !IsFull(err) { // if the disk is full, the pages are a hole in the file and hold no data
 			return err
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"io/fs"
 )
 
-// FS is a file system. Only synced changes are sure to survive a crash: the bytes of a file after its Sync, a
-// created, renamed or removed name after SyncDir of its directory.
+// FS is a file system. Only synced changes are sure to survive a crash. A file's content is durable after File.Sync. The
+// creation, renaming or removal of a file is durable after SyncDir on its directory.
 type FS interface {
 	// Mkdir creates one directory. It returns fs.ErrExist if the name exists, and fs.ErrNotExist if the parent
 	// is missing.
@@ -39,8 +39,8 @@ type FS interface {
 	// SyncDir makes the names in a directory durable.
 	SyncDir(dir string) error
 
-	// Reload ensures that a closed file reads as the disk holds it, and that later writes to it reach the disk.
-	// Neither is certain after an fsync has failed in an earlier process.
+	// Reload ensures that reading a file returns what is on the disk, and that later writes to the file reach the disk.
+	// Neither is certain if an fsync has failed in an earlier process. The file must be closed.
 	Reload(name string) error
 }
 
@@ -70,8 +70,8 @@ type File interface {
 
 // Filler is a File that can allocate disk space in the way that suits its file system.
 type Filler interface {
-	// Fill extends the file from an offset by size bytes that take their full space. Truncating the file to a multiple of
-	// piece frees the rest.
+	// Fill extends the file by size bytes, starting at offset at, and allocates disk space for all of those bytes. If the
+	// file is later truncated to a multiple of piece bytes, the space beyond the new end is freed.
 	Fill(at, size, piece int64) error
 }
 

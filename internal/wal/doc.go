@@ -1,6 +1,6 @@
 // Package wal keeps a directory of append-only segment files. Package raftwal builds the log of one node on it, and
-// package sharedlog that of many groups. They define what records mean; this package makes records durable, tells a
-// crash from damage, and stops writing when the disk fails.
+// package sharedlog that of many groups. Those packages define what records mean. This package makes records durable,
+// distinguishes a write torn by a crash from corruption, and stops writing when the disk fails.
 //
 // # Format
 //
@@ -23,8 +23,8 @@
 // # Crashes
 //
 // A segment gets its name only when its first record is durable, and each record is durable before the next is written.
-// So a crash can tear only the last record of the last segment. An invalid record is damage if a valid one follows it,
-// or if the next segment or the mark says that the segment ends later. The mark is the file [MarkName], which is
-// overwritten after the fsync of each record; see mark.go. Open fails on damage, unless the log can limit the damage to
-// some of its data (mend.go).
+// So a crash can tear only the last record of the last segment. After the fsync of each record, the log's end is written
+// to the file [MarkName], called the mark; see mark.go. An invalid record counts as damage if a valid record follows it,
+// or if the next segment or the mark shows that the segment ends later. Open fails on damage, unless the caller can
+// confine the damage to part of its data (see mend.go).
 package wal

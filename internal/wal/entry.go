@@ -25,9 +25,9 @@ func CheckFollows(logs []*raft.Log, next uint64) error {
 	return nil
 }
 
-// IsVital reports whether entries may use the disk space that is reserved for votes. No-ops may, because a new leader
-// cannot commit until its no-op is stored, and the log cannot be compacted to free space without commits. Configurations
-// may, so that a server with a full disk can be removed.
+// IsVital reports whether entries may use the disk space that is reserved for votes. No-ops may use it, because a new
+// leader cannot commit until its no-op is stored, and without commits the log cannot be compacted to free space.
+// Configuration entries may use it too, so that a server with a full disk can be removed.
 func IsVital(logs []*raft.Log) bool {
 	for _, e := range logs {
 		if e.Type != raft.LogNoop && e.Type != raft.LogConfiguration {
@@ -40,8 +40,8 @@ func IsVital(logs []*raft.Log) bool {
 // FrameSize returns an upper bound for the bytes that a log entry takes in a segment file.
 func FrameSize(e *raft.Log) int { return FrameHead + 40 + len(e.Extensions) + len(e.Data) }
 
-// Fitting returns how many of the first entries fit into limit bytes when encoded, at least one, and an upper
-// bound for their encoded size.
+// Fitting returns the number n of leading entries whose encoding fits into limit bytes, and an upper bound for their
+// encoded size. The first entry is always included, even if it exceeds the limit.
 func Fitting(logs []*raft.Log, limit int) (n, size int) {
 	for n < len(logs) && (n == 0 || size+FrameSize(logs[n]) <= limit) {
 		size += FrameSize(logs[n])

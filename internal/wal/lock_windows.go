@@ -9,8 +9,8 @@ import (
 // sharingViolation is ERROR_SHARING_VIOLATION: the file is open elsewhere.
 const sharingViolation = syscall.Errno(32)
 
-// lock locks a file against other processes and other callers in this one, by opening it without sharing. The error
-// wraps errLocked if it is taken.
+// lock takes an exclusive lock on a file by opening it without sharing. That excludes other processes and other callers
+// in this process. If the lock is already held, the error wraps errLocked.
 func lock(name string, errLocked error) (unlock func() error, err error) {
 	path, err := syscall.UTF16PtrFromString(name)
 	if err != nil {

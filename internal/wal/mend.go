@@ -8,8 +8,9 @@ import (
 // This file lets Open tolerate some damage, for logs that set Config.Mend. No file is changed: each Open finds the
 // damage again, until the segment is removed.
 
-// Mend is a callback for a damaged record: the record at g.End was once durable, but the checksum of its body is not the
-// stored value sum. The callback may repair the body, and reports whether the record can be applied despite the damage.
+// Mend is a callback that Open calls for a damaged record, which begins at g.End. The record was once durable, but its
+// body no longer matches the stored checksum sum. The callback may repair the body. It reports whether the record can be
+// applied despite the damage.
 type Mend func(g *Segment, body []byte, sum uint32) bool
 
 // mendBit flips the bit of b that makes isValid true, and reports whether there is one. It tries every bit, so it suits
@@ -24,7 +25,7 @@ func mendBit(b []byte, isValid func() bool) bool {
 	return false
 }
 
-// parseHeader decodes the header of a segment. isMended says that it had a flipped bit.
+// parseHeader decodes the header of a segment. isMended is true if parseHeader had to correct a flipped bit.
 func (d *Dir) parseHeader(b []byte) (h Header, isMended, ok bool) {
 	parse := func() bool {
 		h, ok = ParseHeader(b, d.Magic)
@@ -58,7 +59,7 @@ func (r *scanner) mend(isSealed bool) (h Head, body []byte, err error) {
 	if !isBodyWhole && (r.endsLog(h) || !g.dir.Mend(g, body, h.Sum)) {
 		return h, nil, ErrTorn
 	}
-	g.IsMended = g.IsMended || !isHeadWhole || !isBodyWhole // a running server may just have finished the record
+	g.IsMended = g.IsMended || !isHeadWhole || !isBodyWhole // both may be intact if a running server has just finished writing the record
 	r.seek(g.End + h.Size())
 	return h, body, nil
 }

@@ -9,9 +9,10 @@ import (
 // Kind says what the body of a record holds.
 type Kind byte
 
-// The kinds of records. All but the last are described as raftwal uses them.
+// The kinds of records. The comments describe how raftwal uses each kind, except for KindOperations, which only the
+// shared log uses.
 const (
-	KindState      Kind = iota + 1 // begins every segment: all stable values; the log is [First, Index)
+	KindState      Kind = iota + 1 // the first record of a segment; holds all stable values and the log's index range [First, Index)
 	KindEntries                    // one frame for each entry from Index on
 	KindValues                     // some stable values
 	KindTruncate                   // deletes the entries from Index on
@@ -22,7 +23,7 @@ const (
 const (
 	HeadSize  = 48 // the size of an encoded record header
 	FrameHead = 8  // the size of the length and the checksum that precede an entry
-	ValueHead = 32 // the most that a stable value takes besides its key and its bytes
+	ValueHead = 32 // the maximum encoding overhead of a stable value, in addition to its key and data
 	Alignment = 8  // records begin at multiples of this
 )
 
@@ -30,11 +31,11 @@ const (
 type Head struct {
 	Kind   Kind
 	Length uint32 // the size of the body, without padding
-	Sum    uint32 // checksum of the body; for KindEntries, whose frames have their own, the number of frames
+	Sum    uint32 // the checksum of the body; for KindEntries, the number of frames, as each frame has its own checksum
 
 	// Flags of KindState. Versions that predate a flag ignore it.
 	Settled  bool // all earlier segments were durable when this one was created
-	Complete bool // the segment was created with two more records, which therefore cannot be torn
+	Complete bool // the next two records were written when the segment was created, so a crash cannot have torn them
 
 	// Index, First and Commit are positions in the log, which this package stores but does not interpret. For
 	// raftwal they are the record's entry index, the log's first index and the commit index.
@@ -69,7 +70,7 @@ func (h Head) Finish(record []byte, salt uint64, offset int64) []byte {
 	return append(record, make([]byte, int(h.Size())-len(record))...)
 }
 
-// Put encodes h into the first HeadSize bytes of b, for a record at an offset of the segment with that salt.
+// Put encodes h into the first HeadSize bytes of b. The segment's salt and the record's file offset seed the checksum.
 func (h Head) Put(b []byte, salt uint64, offset int64) {
 	clear(b[:HeadSize])
 	binary.LittleEndian.PutUint64(b[40:], salt)
@@ -96,7 +97,7 @@ const (
 // ParseHead decodes and verifies the head of the record at an offset.
 func ParseHead(b []byte, salt uint64, offset int64) (Head, error) {
 	if len(b) < HeadSize || binary.LittleEndian.Uint64(b[40:]) != salt {
-		return Head{}, ErrTorn // comparing the salt first saves most checksums in checkTorn
+		return Head{}, ErrTorn // checking the salt first lets checkTorn skip most checksum computations
 	}
 	if crc32.Update(seed(salt, uint64(offset)), table, b[4:HeadSize]) != binary.LittleEndian.Uint32(b) {
 		return Head{}, ErrTorn

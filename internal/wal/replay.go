@@ -9,9 +9,9 @@ import (
 	"slices"
 )
 
-// Apply is a callback that rebuilds the caller's state from each stored record, the one at g.End, while a log
-// is opened. body is valid until it returns. It returns ErrTorn if a frame does not verify; any other error
-// means that the log is damaged.
+// Apply is a callback through which Open lets the caller rebuild its state. Open calls it for each stored record; g.End
+// is that record's offset. body is valid only until the callback returns. The callback returns ErrTorn if a frame has a
+// wrong checksum. Any other error means that the log is damaged.
 type Apply func(g *Segment, h Head, body []byte) error
 
 // ErrMisplaced reports a record that verifies but contradicts itself or the records before it.
@@ -50,7 +50,7 @@ const readSize = 1 << 20
 // first torn one.
 func (r *scanner) replay(end int64, apply Apply) error {
 	g, d := r.g, r.g.dir
-	initial := 1       // records that were durable when the file got its name
+	initial := 1       // how many records were written together with the segment's header, and so cannot be torn
 	reread := int64(0) // offset of the last record that was read twice
 	g.End = HeaderSize
 	r.seek(g.End)
@@ -94,8 +94,8 @@ func (r *scanner) replay(end int64, apply Apply) error {
 
 func (r *scanner) seek(at int64) { r.buffered.Reset(io.NewSectionReader(r.f, at, r.g.written-at)) }
 
-// record reads the record at g.End. The body is valid until the next call. The error is ErrTorn if there is no valid
-// record, or else that of a read.
+// record reads the record at g.End. The body is valid until the next call. record returns ErrTorn if there is no valid
+// record. Any other error comes from reading the file.
 func (r *scanner) record() (Head, []byte, error) {
 	var b [HeadSize]byte
 	if _, err := io.ReadFull(r.buffered, b[:]); err != nil {

@@ -42,7 +42,7 @@ func (q *Queue[T]) Next() *T {
 	}
 	x := q.waiting[0]
 	if q.waiting[0] = nil; len(q.waiting) == 1 {
-		q.waiting = q.waiting[:0:1] // a lone item after this one needs no allocation
+		q.waiting = q.waiting[:0:1] // keep the slot, so that adding the next item needs no allocation
 	} else {
 		q.waiting = q.waiting[1:]
 	}
