@@ -7,10 +7,10 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// This file is a fast path for a linearizable read that has no concurrent reads (a lone read), if the leader and one other
-// voter form a majority. The caller's goroutine reads the leader's state between two steps of the main loop, sends that voter
-// an ordinary heartbeat, and reads the answer. No step is taken and no goroutine is woken, on either side. The heartbeat is
-// sent after the read was requested, so R14 holds. After anything but a prompt success the read goes to the readQueue.
+// This file is a fast path for a linearizable read that has no concurrent reads (a lone read). It applies if the leader and
+// one other voter form a majority. The caller's goroutine reads the leader's state while the main loop is idle, sends that
+// voter a heartbeat, and reads the answer. Neither server runs its main loop or wakes a goroutine. The heartbeat is sent
+// after the read was requested, so R14 holds. If the heartbeat fails or is slow, the read falls back to the readQueue.
 
 // loneReadPatience is how long a lone read waits for the response to its heartbeat. The heartbeat goes only to a voter
 // whose last round trip took less than a fifth of this time.
@@ -27,9 +27,9 @@ type loneReads struct {
 	isBarred atomic.Bool
 }
 
-// enable lets reads bypass the read queue if the node has a NetworkTransport with a connection to spare. A
-// ServerAddressProvider rules that out: it would be called on the goroutine of the read's caller, which might hold a lock that
-// the provider needs.
+// enable lets reads bypass the read queue if the node has a NetworkTransport with a spare connection and no
+// ServerAddressProvider. A provider would be called on the goroutine that requested the read. That could deadlock,
+// because the goroutine might hold a lock that the provider needs.
 func (a *loneReads) enable(n *node) {
 	if t, ok := n.trans.(*NetworkTransport); ok && t.provider == nil && t.core.HasSpareConnections() {
 		a.node, a.trans = n, &t.core
@@ -59,7 +59,7 @@ func (a *loneReads) begin() *loneRead {
 	return &loneRead{loneReads: a, index: n.commit, voter: p.server, heartbeat: n.leading.heartbeatFor(p)}
 }
 
-// loneConfirmer returns the nearest voter whose answer alone would complete a read at the commit index, or nil.
+// loneConfirmer returns the fastest voter whose heartbeat response is enough to confirm a read at the commit index, or nil.
 func (l *leadership) loneConfirmer() (nearest *peer) {
 	if l == nil || quorumSize(len(l.voters)) != 2 || !l.isVoter() || l.commit < l.start || l.applied() < l.commit || l.asksPromises(l.conf()) {
 		return nil
@@ -93,7 +93,7 @@ func (r *loneRead) confirm() bool {
 // as a read whose index is not needed.
 type verifyFuture struct {
 	future
-	alone atomic.Pointer[loneRead] // the first call of Error sends this read's heartbeat, since VerifyLeader must not block
+	alone atomic.Pointer[loneRead] // the read whose heartbeat the first call of Error sends; VerifyLeader itself must not block
 }
 
 func (f *verifyFuture) Error() error {

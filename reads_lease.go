@@ -48,8 +48,8 @@ const (
 // leasePromise is this voter's promise to its leader neither to vote nor to campaign for a time.
 type leasePromise struct {
 	until    time.Time     // when the promise ends
-	longest  time.Duration // upper bound, saved in the StableStore, of any promise that this node may have made
-	released bool          // the current leader has released its voters, so none promises again in this term
+	longest  time.Duration // an upper bound on the length of any promise that this node has made; saved in the StableStore
+	released bool          // the current leader has given up its lease, so this node makes no more promises in this term
 }
 
 // promise handles the lease request in a leader's heartbeat. If asked is true, this follower promises neither to vote nor to

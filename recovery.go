@@ -41,8 +41,8 @@ type RecoveryPlan struct {
 	// Cluster is the ID of the server's cluster, as in [Status].
 	Cluster ClusterID
 
-	// RecoveryTerm is the term of the earlier recovery that gave this server its cluster ID, or 0 if no recovery did.
-	// FormerCluster is the ID that the recovery replaced, or 0 if there was none.
+	// RecoveryTerm is the term of the earlier recovery that generated this server's cluster ID, or 0 if there was no such
+	// recovery. FormerCluster is the cluster ID from before that recovery, or 0 if there was none.
 	RecoveryTerm  uint64
 	FormerCluster ClusterID
 }
@@ -139,8 +139,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		return err
 	}
 	if last.index == 0 {
-		// The server has a term but no log. The snapshot takes the place of the bootstrap entry, so that the
-		// leader sends it to empty servers.
+		// The server has a term but no log. Put the snapshot at index 1, in place of the bootstrap entry, so that the leader
+		// sends the snapshot to empty servers.
 		last = entryID{1, 1}
 	}
 	if err := checkRecovered(stable, snaps, last); err != nil {
@@ -158,7 +158,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	}
 	if lacking, err := loadUnrestored(stable); err == nil {
 		lacking.base, lacking.marks = snapshot, forkMarks{}
-		_ = lacking.save(stable) // best effort: without it the next start logs that entries were lost
+		_ = lacking.save(stable) // best effort: if this fails, the next start merely logs that entries were lost
 	}
 	if err := admitWithoutLeader(stable); err != nil {
 		return err
@@ -171,8 +171,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	return deleteLog(logs)
 }
 
-// recoveryStep is the minimum by which a recovery raises the term: more than the lost servers can have
-// advanced, and little enough for a new server to accept (R28).
+// recoveryStep is the minimum amount by which a recovery raises the term. It exceeds any growth of the term on the lost
+// servers, but is small enough that a new server accepts the jump (R28).
 const recoveryStep = termStep / 2
 
 // recoverInLog makes this server the only member of its cluster by appending a configuration entry.
@@ -233,8 +233,8 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	return admitWithoutLeader(stable)
 }
 
-// renewedClusterID returns the write that gives a server a new cluster ID as of a recovery's entry. It returns no write
-// if the StableStore refuses the cluster ID's key.
+// renewedClusterID returns the StableStore values that give a server a new cluster ID, valid from the recovery's log
+// entry on. It returns no values if the StableStore does not support the cluster ID's key.
 func renewedClusterID(stable StableStore, plan RecoveryPlan, entry entryID) ([]StableValue, error) {
 	old, err := keysOf(stable).OpenCluster()
 	if err != nil || old.Tag == clusterid.Absent {
@@ -323,7 +323,7 @@ func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error
 	if err != nil {
 		return fmt.Errorf("failed to list snapshots: %w", err)
 	}
-	lacking, _ := loadUnrestored(stable) // a store that rejects this key has no such record
+	lacking, _ := loadUnrestored(stable) // ignore the error: a store that rejects the key lists no unrestored snapshots
 	list, _, _ = lacking.inForce(list, 0)
 	if newest := historyFromSnapshots(snaps, list, lacking).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
 		return fmt.Errorf("snapshot %s can't be used, and this server has no other copy of its data: the log ends at %d; "+
@@ -332,8 +332,8 @@ func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error
 	return nil
 }
 
-// raiseTerm raises the stored term to that of the recovery snapshot. A start would reject a snapshot from a
-// later term than the stored one (checkTerm).
+// raiseTerm raises the stored term to that of the recovery snapshot. Otherwise the server would reject the snapshot at
+// its next start, because the snapshot's term would be above the stored term (see checkTerm).
 func raiseTerm(stable StableStore, term uint64) error {
 	known, err := keysOf(stable).Term()
 	if err == nil && known > 0 && known < term {
@@ -359,7 +359,7 @@ func jumpTerm(stable StableStore, last uint64) error {
 	}
 	leaped := hardState{term: max(known, last) + recoveryStep}
 	var values []StableValue
-	if r.Tag.Bound() != 0 && r.Term >= known { // otherwise a start would conclude that an older version has raised the term (R38)
+	if r.Tag.Bound() != 0 && r.Term >= known { // update the cluster ID's term too, or the next start would attribute the jump to an older release (R38)
 		r.Term = leaped.term
 		values = append(values, StableValue{Key: stablekeys.Cluster, Bytes: r.Encode()})
 	}

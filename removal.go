@@ -8,9 +8,9 @@ import "time"
 
 // ownRemoval is the state of a leaderless server's inquiry into whether it has been removed.
 type ownRemoval struct {
-	asked time.Duration // the current interval between asking the members whether this server was removed
+	asked time.Duration // the current pause between two inquiries; it doubles each time
 	askAt time.Time     // when to ask next; zero if there is a leader or nobody to ask
-	index uint64        // the index of a committed configuration reported to omit this server; 0 if none
+	index uint64        // the index of a committed configuration that omits this server, as reported by a member; 0 if none
 }
 
 const (

@@ -16,9 +16,9 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// This file checks the page structure of a database before bbolt uses it. bbolt trusts its pages: a damaged or
-// missing one ends the process, perhaps days later, by a signal or by a panic on one of bbolt's goroutines. The
-// values in the pages are checked elsewhere: entries by package logentry, the rest by seal.go.
+// This file checks the page structure of a database before bbolt uses it. bbolt does not validate pages, so a damaged
+// or missing page would crash the process, perhaps days later, with a signal or with a panic on one of bbolt's
+// goroutines. The values in the pages are checked elsewhere: entries by package logentry, the rest by seal.go.
 
 // verify returns an error if a file is not an intact database.
 func verify(f *os.File) error {
@@ -50,8 +50,8 @@ const (
 	leafPage     = 2
 	freelistPage = 0x10
 
-	bucketHead  = 16 // header of a bucket value: its root page, 0 if the page is inline
-	isBucket    = 1  // flag of an element
+	bucketHead  = 16 // size of a bucket value's header, which holds the root page's number, or 0 for an inline bucket
+	isBucket    = 1  // element flag: the value is a bucket
 	noFreelist  = math.MaxUint64
 	metaSize    = 64 // the last 8 bytes are the checksum
 	metaMagic   = 0xED0CDAED
@@ -60,7 +60,7 @@ const (
 
 var order = binary.NativeEndian
 
-// pages is a database file that is being checked. The pages below end are allocated.
+// pages is a database file that is being checked for damage. The field end is the number of allocated pages.
 type pages struct {
 	f    io.ReaderAt
 	size int64

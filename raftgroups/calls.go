@@ -18,7 +18,8 @@ func init() {
 	hostcall.CallerOf = func(host any) hostcall.Caller { return host.(*Host).hostCalls.call }
 }
 
-// hostCalls sends and answers the requests that concern a whole host, which package hostcall defines.
+// hostCalls sends and answers the requests that concern a whole host rather than one group. Package hostcall defines
+// these requests.
 type hostCalls struct {
 	host   *Host
 	remote hostcall.Caller
@@ -39,7 +40,8 @@ func (d *hostCalls) open(h *Host) error {
 	return nil
 }
 
-// call sends a request. A request to this host itself needs no connection, so it works also after the disk has failed.
+// call sends a request to the host at target. A request to this host itself needs no connection, and therefore works
+// even after a disk failure has closed the host's port.
 func (d *hostCalls) call(ctx context.Context, target raft.ServerAddress, req hostcall.Request) (hostcall.Page, error) {
 	if string(target) == d.host.Address() {
 		return d.answer(req)

@@ -8,6 +8,6 @@
 //	...
 //	result, index, err := node.Propose(ctx, command)
 //
-// All servers of a group must be on hosts; servers of hashicorp/raft and of package raftnode take no part.
-// docs/groups.md has the costs and limits, and examples/shards is a whole service.
+// Every server of a group must run on a Host. Standalone servers of hashicorp/raft or package raftnode can't be
+// members. See docs/groups.md for the costs and limits, and examples/shards for a complete service.
 package raftgroups

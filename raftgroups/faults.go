@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// This file reports the replicas that have failed or diverged, also after the host has freed their nodes.
+// This file reports the replicas that have failed or diverged. It keeps reporting them after the host has freed their
+// nodes.
 
 // Fault names a group in a [Status] whose replica has failed or diverged, and gives the reason.
 type Fault struct {
@@ -16,8 +17,8 @@ type Fault struct {
 	Reason string `json:"reason"`
 }
 
-// faults holds the reasons why Status lists a replica as Failed or Diverged. If a reason is empty, the replica is not
-// in that list.
+// faults holds the reasons why Status lists a replica as Failed or Diverged. An empty string means that the replica has
+// not failed, or has not diverged.
 type faults struct{ failure, divergence string }
 
 func faultsOf(node raft.Status) (f faults) {

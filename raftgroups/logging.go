@@ -95,5 +95,5 @@ func isRoutine(r slog.Record) bool {
 		return strings.HasSuffix(attr("error"), "no cluster has taken it in")
 	}
 	isRefusal := strings.HasPrefix(r.Message, "rejecting ") && strings.Contains(r.Message, "vote request")
-	return isRefusal && attr("leader-id") != "" && attr("leader-id") == attr("candidate-id") // the candidate has won meanwhile
+	return isRefusal && attr("leader-id") != "" && attr("leader-id") == attr("candidate-id") // the candidate has already won the election
 }

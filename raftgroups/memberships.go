@@ -16,8 +16,9 @@ import (
 // that [Host.Groups] does not list.
 //
 // hosts has one or more addresses. Memberships also asks all hosts that share a group with those hosts, and waits for
-// them until ctx is done, or for Config.Silence at most. An error means that groups may be missing, because a host did
-// not answer or a group ran nowhere. The result then has the groups that were found: join those, and ask again later.
+// them until ctx is done, or for Config.Silence at most. An error means that the result may be incomplete, because a
+// host did not answer or a group was not running on any host that answered. The result then has the groups that were
+// found: join those, and ask again later.
 func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]string, error) {
 	var addresses []raft.ServerAddress
 	for _, address := range h.others(hosts) {
@@ -38,8 +39,8 @@ func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]s
 	return found, nil
 }
 
-// membershipsOf returns the groups in which the other hosts' answers list self as a member. Its error says why there
-// may be more such groups.
+// membershipsOf returns the groups that have self as a member, according to the other hosts' answers. If the result may
+// be incomplete, it also returns an error that says why.
 func membershipsOf(self raft.ServerID, answers []hostcall.Answer) (map[string][]string, error) {
 	answers = slices.DeleteFunc(answers, func(a hostcall.Answer) bool { return a.ID == self })
 	var gaps []error

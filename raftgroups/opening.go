@@ -50,7 +50,7 @@ func (r replica) keep(o opening) (opening, error) {
 	case o.mode == asBefore:
 		return opening{strings.FieldsFunc(list, func(c rune) bool { return c == '\n' }), joinMode(mode)}, nil
 	case o.mode == asksToJoin && (r.store.IsEmpty() || joinMode(mode) == onlyJoins && term == 0):
-		o.mode = onlyJoins // the node has never been a member, and asks by itself
+		o.mode = onlyJoins // the node has never been a member, so it asks to be added without the host's help
 	}
 	others := strings.Join(o.others, "\n")
 	values := []raft.StableValue{{Key: keyJoin, Bytes: append([]byte{}, others...)}, {Key: keyJoinMode, Number: uint64(o.mode)}}

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file finds out which other hosts answer. Only leaders send heartbeats, so two hosts that are both followers
-// would otherwise know nothing about each other.
+// This file pings the other hosts to find out which of them are reachable. Only leaders send heartbeats, so without the
+// pings two hosts that lead no groups would know nothing about each other.
 
 // silentAfter is how many calls in a row a host must leave unanswered to count as silent. A single call may fail on a
 // connection that has just been replaced.
@@ -25,7 +25,8 @@ type peerKey struct {
 	address raft.ServerAddress
 }
 
-// update sets the list of hosts to call, and returns those among them that do not answer.
+// update sets the list of hosts to ping, and returns those among them that have missed at least silentAfter pings in a
+// row.
 func (r *rollCall) update(peers []Peer) (silent []raft.ServerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

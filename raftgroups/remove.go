@@ -20,16 +20,16 @@ import (
 // matches the last index, so the replica no longer counts as being removed.
 var keyRemoved = []byte("Removed")
 
-// Remove deletes this host's log, vote and snapshots of a group, whose node must be shut down. Unless the whole group is
-// to be deleted, first remove this host from the group's members. Otherwise the group still counts on the deleted data, as
-// if this host had lost its disk.
+// Remove deletes the log, the vote and the snapshots that this host stores for a group. The group's node must be shut
+// down first. Unless the whole group is to be deleted, first remove this host from the group's members. Otherwise the
+// group still counts on the deleted data, as if this host had lost its disk.
 //
 // After a crash during Remove the replica is either whole, and listed by [Host.Groups], or gone. After an error call
 // Remove again.
 func (h *Host) Remove(group string) error {
 	err := h.reserve(group, func() error {
-		// On a full disk the removal mark can't be written until the deletion has freed space. If a deletion without
-		// the mark is interrupted, checkWhole refuses to start what remains. A damaged replica needs no mark, because
+		// On a full disk the removal mark can't be written, so the deletion goes ahead without the mark. If that deletion is
+		// interrupted, checkWhole prevents the partly deleted replica from starting. A damaged replica needs no mark, because
 		// it is never started.
 		if err := h.withReplica(group, replica.markRemoved); err != nil && !vfs.IsFull(err) && !errors.Is(err, sharedlog.ErrDamaged) {
 			return err

@@ -57,15 +57,15 @@ var (
 	// same purpose, because package raft does not update keyReceived when a later compaction empties the log.
 	keyBase = []byte("EmptiedFor")
 
-	// These are keys of package raft. The first line of the value of keyReceived is the ID of the last snapshot that was
-	// received, or that emptied the log at once.
+	// Package raft writes these StableStore keys. The first line of keyReceived's value is a snapshot ID. It names the
+	// last snapshot that was received from a leader, or that emptied the log as soon as it was stored.
 	keyTerm     = []byte("CurrentTerm")
 	keyReceived = []byte("UnrestoredSnapshot")
 )
 
 const noBase = "none"
 
-// text returns a stable value, or "" if there is none.
+// text returns the StableStore's value for key as a string, or "" if the key is missing.
 func (r replica) text(key []byte) (string, error) {
 	value, err := r.store.Get(key)
 	if errors.Is(err, sharedlog.ErrKeyNotFound) {
@@ -74,7 +74,7 @@ func (r replica) text(key []byte) (string, error) {
 	return string(value), err
 }
 
-// number returns a stable value, or 0 if there is none.
+// number returns the StableStore's value for key as an integer, or 0 if the key is missing.
 func (r replica) number(key []byte) (uint64, error) {
 	value, err := r.store.GetUint64(key)
 	if errors.Is(err, sharedlog.ErrKeyNotFound) {
@@ -112,7 +112,7 @@ func (r replica) newestSnapshot(upTo uint64) (string, error) {
 	return id, err
 }
 
-// noteBase stores which snapshot takes the place of a log that is about to be emptied.
+// noteBase is called just before the log is emptied. It stores the ID of the snapshot that replaces the log's entries.
 func (r replica) noteBase(last uint64) error {
 	id, err := r.newestSnapshot(last)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -152,11 +152,11 @@ func (r replica) hasLostBase(newest position, hasDir bool, conf *raft.Config) (b
 	received, receivedErr := r.text(keyReceived)
 	term, termErr := r.number(keyTerm)
 	received, _, _ = strings.Cut(received, "\n")
-	// A server that bootstrapped its group may have voted before storing its first entry. It has a term but no log and
-	// no snapshot, and must still start, because the group may need its vote. A replica that has lost its snapshot looks
-	// the same. If an earlier release stored the replica, keyBase is missing, and the replica is accepted only if two
-	// conditions hold. Its snapshot directory must exist. TrailingLogs must be above 0, because then the replica's own
-	// snapshots can't have emptied the log.
+	// An empty log with a term but no snapshot is ambiguous. The replica may have lost its snapshot. Or it may have
+	// bootstrapped its group and voted before storing its first entry. In that case it must start, because the group may
+	// need its vote. keyBase tells the two cases apart, but earlier releases did not write it. Without keyBase, the
+	// replica is accepted only if its snapshot directory exists and TrailingLogs is above 0. With that setting, the
+	// replica's own snapshots can't have emptied the log.
 	isSuspect := term > 1 && newest == position{} && (!hasDir || base == "" && conf.TrailingLogs == 0)
 	return isSuspect || newest.isBefore(positionOf(base)) || newest.isBefore(positionOf(received)), errors.Join(baseErr, receivedErr, termErr)
 }

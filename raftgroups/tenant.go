@@ -14,8 +14,8 @@ import (
 )
 
 // This file frees space on a nearly full disk. The group that holds the most bytes in the shared log takes a snapshot
-// and compacts its log. Snapshots older than the one that a group's log continues (its base) are deleted. Groups take
-// turns, so the disk needs room for only one more snapshot, not one for each group.
+// and compacts its log. A group's base is the snapshot after which its log continues. Snapshots older than the base are
+// deleted. Groups take turns, so the disk needs room for only one more snapshot, not one for each group.
 
 const (
 	// minHeld is how many bytes a group must hold in the shared log for a snapshot to be worthwhile. Below that, the
@@ -38,12 +38,12 @@ type tenant struct {
 	snapshots *snapdir.Store
 	node      *raftnode.Node // set before the tenant is registered with keeper
 
-	base   atomic.Pointer[string] // the ID of the snapshot that the log continues; nil if there is none
+	base   atomic.Pointer[string] // the ID of the snapshot after which the log continues; nil if there is none
 	isBusy atomic.Bool            // the node is still taking its snapshot or compacting its log
 
 	// Only the goroutine of spaceKeeper.run uses these fields.
-	sized, pruned *string // the values of base when its size was last read, and when older snapshots were last deleted
-	expected      int64   // the expected size of the next snapshot: somewhat more than that of the snapshot base
+	sized, pruned *string // sized is the last base whose size was read; pruned is the last base whose older snapshots were deleted
+	expected      int64   // the expected size of the next snapshot: the size of the base snapshot plus an eighth
 	goal          uint64  // the last compaction counts as successful once the log begins at this index
 	retryAt       time.Time
 	turns         again.Backoff
@@ -92,7 +92,7 @@ func (k *spaceKeeper) all() []*tenant {
 	return slices.Collect(maps.Values(k.tenants))
 }
 
-// readSizes updates the expected size of each group's next snapshot, if any group's log now continues a newer snapshot.
+// readSizes updates the expected size of each group's next snapshot. It does nothing unless hasNewBase is set.
 func (k *spaceKeeper) readSizes() {
 	if !k.hasNewBase.Swap(false) {
 		return
@@ -117,7 +117,7 @@ func (k *spaceKeeper) endPauses() {
 type chores struct {
 	prune   *tenant           // the group whose old snapshots are deleted
 	compact *tenant           // the group that takes a snapshot and compacts its log
-	held    sharedlog.Holding // the entries that the group compact has in the shared log
+	held    sharedlog.Holding // the entries that the compacting group has in the shared log
 	aside   int64             // the bytes that commands must leave free for the snapshots of waiting groups
 }
 
@@ -194,7 +194,7 @@ func (k *spaceKeeper) giveTurn(t *tenant, held sharedlog.Holding) {
 		defer t.isBusy.Store(false)
 		vfs.CompactLog(t.node.Raft)
 		if s := t.node.Status(); s.SnapshotIndex+1 < (held.First+held.Next+1)/2 && s.AppliedIndex > s.SnapshotIndex {
-			_ = t.node.Snapshot().Error() // the node logs a failure
+			_ = t.node.Snapshot().Error() // if the snapshot fails, the node logs the error
 		}
 	}()
 	select {

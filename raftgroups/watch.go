@@ -22,8 +22,8 @@ const (
 	// disk stall.
 	stallLooks = 8
 
-	// recoveryLooks is the number of periodic disk checks after a stall during which the host still avoids
-	// leadership.
+	// recoveryLooks is how long the host keeps avoiding leadership after a disk stall has ended, counted in periodic disk
+	// checks.
 	recoveryLooks = 20 * looksPerSilence
 
 	// housekeepingInterval is the time between reports of gauges and of repeated log messages.
@@ -86,7 +86,7 @@ func (h *Host) abandon(cause error) {
 	_ = h.network.Close()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	go h.Close(ctx) // Close waits for the calling goroutine; a later call of Close returns the error
+	go h.Close(ctx) // in a new goroutine, because Close waits for this one; a later call of Close returns the error
 }
 
 func (h *Host) reportDisk(stats sharedlog.Stats) {
@@ -119,7 +119,7 @@ type diskJudge struct {
 	// Owned by watch.
 	flushes  uint64 // the number of finished fsyncs at the last check
 	waited   int    // how many checks have found the current fsync unfinished
-	recovery int    // how many more periodic checks the disk counts as stalled for
+	recovery int    // the number of periodic checks left until the disk stops counting as stalled
 }
 
 // look decides from the log's latest statistics whether the disk counts as stalled, and reports whether that

@@ -26,7 +26,7 @@ func (t *Transport) CheckCertificate(id raft.ServerID, patience time.Duration) *
 
 var errNoConfig = errors.New("WithCertificateWatch needs a Config that returns the server's certificate")
 
-// watchCertificate reads the certificate for the first time.
+// watchCertificate sets up the monitoring of the TLS certificate's expiry, and reads the certificate once.
 func (t *Transport) watchCertificate(source raft.TransportTLS) {
 	t.certificate = &attest.Watch{
 		Files: attest.Files{Certificate: source.CertificateFile, Authority: source.AuthorityFile}, Logger: t.logger,

@@ -18,8 +18,8 @@ const (
 	// fit.
 	minMessage = 1 << 10
 
-	// maxLimits bounds the number of servers whose limit is remembered. With more servers than that, all remembered limits
-	// are dropped and learned again.
+	// maxLimits bounds the number of servers whose limit is remembered. When that number is reached, all remembered
+	// message size limits are dropped and must be learned again.
 	maxLimits = 1000
 )
 

@@ -222,7 +222,7 @@ func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 // countPiece adds n received bytes to t.pieces, the total held for reassembling large requests. request is the size so
 // far of the request to which the bytes belong. countPiece fails if that size or the total exceeds its limit.
 func (t *Transport) countPiece(n, request int) error {
-	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // the largest request continues, or it could never complete
+	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // exempt a request that holds half of the bytes, or it might never complete
 		return status.Error(codes.ResourceExhausted, "this server has reached its memory limit while receiving other large requests; try again")
 	}
 	if request > maxRequest {

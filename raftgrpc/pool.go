@@ -32,7 +32,7 @@ type conn struct {
 	id         raft.ServerID // the intended server
 	addr       raft.ServerAddress
 	piped      bool      // the connection belongs to a pipeline
-	generation int       // the pool's generation at the dial; the connection is not reused once that changes
+	generation int       // connPool.generation when this connection was dialed; if they differ, it is not reused
 	kept       time.Time // when the connection last became idle
 
 	open context.Context // canceled when the connection is closed
@@ -136,7 +136,7 @@ func (p *connPool) dropUnused(since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, idle := range p.idle {
-		used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) }) // sorted by kept
+		used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) }) // idle is sorted by the time kept, oldest first
 		if used < 0 {
 			p.dropIdle(id)
 			continue

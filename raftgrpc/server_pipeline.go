@@ -108,7 +108,7 @@ func (p *receivedPipeline) readOne() error {
 		p.from = string(req.Body.ID)
 		p.t.sources.Add(p.from)
 	}
-	alone := isHeartbeat(req.Body) && p.unanswered.IsEmpty() // peers send heartbeats one at a time
+	alone := isHeartbeat(req.Body) && p.unanswered.IsEmpty() // answer a heartbeat on this goroutine: the peer waits for the response before sending the next
 	answer, err := p.t.dispatch(p.ctx, req.Body, nil)
 	if err != nil {
 		return err

@@ -103,5 +103,5 @@ func (t *Transport) appendByStream(c *conn, req, answer message) (err error) {
 		}
 	}
 	c.appends = s
-	return s.exchange(req, answer) // after an error s.ctx is done
+	return s.exchange(req, answer) // an error cancels s.ctx, so the next call opens a new stream
 }

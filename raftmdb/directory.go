@@ -47,8 +47,8 @@ type directory struct {
 	file vfs.File // data.mdb, opened before the first write so that its Sync reports every writeback error
 }
 
-// openDirectory locks the directory of an environment. It creates directory and environment if they are missing,
-// durably if sync is set.
+// openDirectory locks the directory of an LMDB environment. It creates the directory and the environment if they are
+// missing. If sync is true, it also fsyncs what it creates.
 func openDirectory(path string, sync bool) (*directory, error) {
 	if err := makeDir(path, sync); err != nil {
 		return nil, fmt.Errorf("raftmdb: %w", err)
@@ -80,7 +80,8 @@ func lockDir(path string, kind int) (*os.File, error) {
 	return dir, nil
 }
 
-// prepare creates the environment if it is missing, and makes the disk match its cached pages.
+// prepare creates the environment if it is missing. If sync is true, it also makes sure that data.mdb has the same
+// content on disk as in the page cache.
 func (d *directory) prepare(sync bool) error {
 	if err := d.lockOthers(); err != nil {
 		return err

@@ -20,8 +20,9 @@ import (
 // failed write the content of the disk is unknown, and the page cache may show data that was never stored. The
 // store then fails every call and writes nothing until it is reopened (R16).
 
-// write calls f in a transaction that is durable if write returns nil, and is rolled back otherwise. On a full
-// disk write releases the reserve and calls f again. It serves all writes except new entries.
+// write calls f in a transaction that is durable if write returns nil, and is rolled back otherwise. If the disk is
+// full, write frees the reserved disk space and calls f again. All writes go through this method, except those that
+// store log entries.
 func (s *MDBStore) write(f func(txn) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -43,9 +44,9 @@ func (s *MDBStore) writeEntries(logs []*raft.Log, f func(txn) error) error {
 	return s.transact(f)
 }
 
-// ensureReserve returns an error unless space for term and vote remains after logs are stored, either in the database's
-// free pages or in the file that reserves disk space. It looks at the free pages first, because on a full disk each
-// attempt to reserve space is slow.
+// ensureReserve returns an error if storing logs would leave no disk space for the term and vote. That space may be in
+// the database's free pages or in the reserve file. ensureReserve checks the free pages before it tries to create the
+// reserve file, because that attempt is slow on a full disk.
 func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 	if s.reserve.IsKept() {
 		return nil
@@ -65,7 +66,7 @@ func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 	if err := s.reserve.Keep(); isFull(err) {
 		return fmt.Errorf("raftmdb: refusing to store entries: the disk is too full to reserve space for the term and vote: %w", err)
 	}
-	return nil // any other problem of the disk fails the transaction as well
+	return nil // ignore other disk errors here: the transaction will run into them too
 }
 
 // transact runs a write transaction, and marks the store as unusable if the disk is broken. The caller holds
@@ -120,8 +121,8 @@ func isFull(err error) bool {
 	return !vfs.IsBroken(err) && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EFBIG))
 }
 
-// guard calls f and turns a fault in the mapped file, a page that the disk can't read, into an error. That works
-// for Go code only: a fault within LMDB ends the process.
+// guard calls f and returns an error if f causes a memory fault, which happens when the disk can't read a page of the
+// mapped file. Only faults in Go code can be caught. A fault inside LMDB ends the process.
 func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

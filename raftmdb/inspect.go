@@ -34,7 +34,7 @@ type readOnlyStore struct {
 	dir *os.File // holds a shared flock, which keeps an MDBStore from opening the directory
 }
 
-// reader has the methods of a store that only read.
+// reader is the read-only subset of a store's methods.
 type reader interface {
 	FirstIndex() (uint64, error)
 	LastIndex() (uint64, error)

@@ -68,7 +68,7 @@ const (
 
 func (e lmdbError) Error() string { return C.GoString(C.mdb_strerror(C.int(e))) }
 
-// Unwrap returns EIO for an environment that has become unusable, so that the node stops.
+// Unwrap returns EIO if e says that the environment has become unusable. A Raft node stops when its store returns EIO.
 func (e lmdbError) Unwrap() error {
 	if e == errPanic {
 		return syscall.EIO
@@ -117,7 +117,7 @@ func openEnvWith(dir string, mapSize uint64, flags C.uint) (env, error) {
 	path := C.CString(dir)
 	defer C.free(unsafe.Pointer(path))
 	flags |= C.MDB_NOTLS // goroutines move between threads, and threads outnumber reader slots
-	// These fail only for an environment that is open.
+	// The next two calls can fail only if the environment is already open, so their results are ignored.
 	C.mdb_env_set_maxdbs(e.c, C.MDB_dbi(len(databaseNames)))
 	C.mdb_env_set_maxreaders(e.c, maxReaders+1)
 	C.mdb_env_set_mapsize(e.c, C.size_t(mapSize))
@@ -128,7 +128,7 @@ func openEnvWith(dir string, mapSize uint64, flags C.uint) (env, error) {
 	return e, nil
 }
 
-// close unmaps the file. There must be no transaction.
+// close closes the environment and unmaps its file. No transaction may be open.
 func (e env) close() { C.mdb_env_close(e.c) }
 
 // flushes reports whether a transaction is durable when it is committed.
@@ -160,8 +160,8 @@ func (e env) read(f func(txn) error) error {
 	return f(tx)
 }
 
-// write calls f in a transaction that is durable if write returns nil, and is rolled back otherwise. Write
-// transactions run one at a time, under a lock of LMDB that belongs to the OS thread.
+// write calls f in a transaction that is durable if write returns nil, and is rolled back otherwise. LMDB serializes
+// write transactions with a lock that is owned by an OS thread, so write pins the goroutine to its thread.
 func (e env) write(f func(txn) error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

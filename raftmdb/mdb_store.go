@@ -215,8 +215,8 @@ func (s *MDBStore) runOnce(transaction func(func(txn) error) error, f func(txn) 
 	return transaction(f)
 }
 
-// remap waits for all transactions and multiplies the size of the map by times. If times is 0 it takes the size
-// that is recorded in the file.
+// remap waits for all transactions to end, and then enlarges the memory map by the factor times. If times is 0, it uses
+// the map size that is recorded in the file.
 func (s *MDBStore) remap(times uint64) error {
 	s.mapped.Lock()
 	defer s.mapped.Unlock()

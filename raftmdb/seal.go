@@ -8,9 +8,10 @@ import (
 	"hash/crc32"
 )
 
-// The seal is a checksum that Close writes over the data that has no checksum of its own: term and vote, the commit index,
-// and the indexes of the entries. The seal is checked only if it was the file's last transaction. A program that does not
-// update the seal, such as raft-mdb, can therefore write to the file without making it look damaged.
+// The seal is a checksum that Close writes over the data that has no checksum of its own: term and vote, the commit
+// index, and the indexes of the entries. The seal is checked only if nothing was written to the file after it. A
+// program that does not update the seal, such as raft-mdb, can therefore write to the file without making it look
+// damaged.
 
 var (
 	keySeal  = []byte("seal")
@@ -18,8 +19,8 @@ var (
 )
 
 // seal stores a checksum of the stable values and log indexes, from which the next open detects damage. The ID of the
-// transaction is stored with the checksum. LMDB's two meta pages describe the last two transactions. Since this
-// transaction changes nothing else, either page then leads to all stored data.
+// transaction is stored with the checksum. LMDB's two meta pages describe the last two transactions. This transaction
+// writes only the checksum, so afterwards all stored data is reachable from either meta page.
 func (s *MDBStore) seal(tx txn) error {
 	sum, err := s.sumOf(tx)
 	if err != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file checks the page structure of a data file before LMDB uses it. LMDB trusts its pages: a damaged or
-// missing one ends the process by a signal, perhaps days later. The values in the pages are checked elsewhere:
-// entries by package logentry, the rest by seal.go.
+// This file checks the page structure of a data file before LMDB uses it. LMDB does not validate pages, so a damaged or
+// missing page would crash the process with a signal, perhaps days later. The values in the pages are checked
+// elsewhere: entries by package logentry, the rest by seal.go.
 
 // verify returns an error if a data file is damaged. The caller must keep writers away.
 func verify(path string) error {
@@ -178,7 +178,7 @@ func verifyPages(f *os.File) error {
 	return nil
 }
 
-// tree is the state of the check for damage of one LMDB database, a B+tree.
+// tree holds the progress of checking one LMDB database, a B+tree, for damage.
 type tree struct {
 	dbRecord
 	name  string
@@ -273,8 +273,8 @@ func (p *pages) checkFree(key []byte, _ uint16, read func() ([]byte, error)) err
 	return nil
 }
 
-// use marks count pages from id on as referenced, and fails if one is out of range or marked already. A page
-// may be referenced only once, by a tree or by the free list.
+// use marks count consecutive pages, starting at page id, as referenced. It fails if one of them is out of range or
+// already marked. A page may be referenced only once, by a tree or by the free list.
 func (p *pages) use(id, count uint64) error {
 	if id > p.last || count > p.last-id+1 {
 		return fmt.Errorf("page %d is out of range: the last page is %d", id, p.last)

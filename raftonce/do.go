@@ -32,7 +32,7 @@ var (
 
 // A Result is the answer of [Do]. An FSM can return it as its response.
 type Result struct {
-	Value    []byte // a copy of the first result of apply; nil if that was empty
+	Value    []byte // a copy of what apply returned when the ticket was first used; nil if that was empty
 	Repeated bool   // the command had been applied before
 	Refusal  error  // ErrForgotten or ErrBadTicket if this entry was not applied and there is no Value
 }
@@ -73,9 +73,9 @@ func Do(s Store, t Ticket, index uint64, apply func() ([]byte, error)) (Result, 
 	return Result{Value: valueOf(record)}, nil
 }
 
-// SetLimit sets how many tickets the Store keeps, and forgets the oldest beyond that. A limit of 0 means [DefaultLimit].
-// Call it only from FSM.Apply, with a number from the command, so that all servers change at the same entry. Treat an
-// error like one of [Do].
+// SetLimit sets how many tickets the Store keeps, and forgets the oldest beyond that. A limit of 0 means
+// [DefaultLimit]. Call it only from FSM.Apply, and take the limit from the command, so that all servers change their
+// limit at the same log entry. Handle an error as you would an error from [Do].
 func SetLimit(s Store, limit uint64) error {
 	h, err := readHead(s)
 	if err != nil {
@@ -87,7 +87,7 @@ func SetLimit(s Store, limit uint64) error {
 
 // head describes the queue of used tickets that a Store still remembers. They are numbered in the order of their use.
 type head struct {
-	first, next uint64 // the numbers of the oldest kept ticket, and of the next new one
+	first, next uint64 // the sequence numbers of the oldest ticket kept and of the next ticket to be recorded
 	limit       uint64
 	horizon     uint64 // the highest log index in any ticket that has been forgotten
 }

@@ -8,8 +8,8 @@ import (
 // A Store holds the records of used tickets, and nothing else. It is part of the FSM's state: snapshots include it,
 // Restore replaces it, and on disk it is written in the command's transaction.
 //
-// Keys are at most 49 bytes of ASCII, and values are never empty. This package does not change a slice that it has passed
-// to Put or got from Get, and is done with the result of Get before its next call.
+// Keys are at most 49 bytes of ASCII, and values are never empty. This package never modifies a slice that it has
+// passed to Put or received from Get. It uses a result of Get only until it next calls the Store.
 type Store interface {
 	Get(key []byte) ([]byte, error) // nil and no error for a missing key
 	Put(key, value []byte) error
@@ -22,7 +22,7 @@ type Store interface {
 type Map map[string][]byte
 
 // Clone returns a copy for FSM.Snapshot, which may be encoded while Apply goes on with the original.
-func (m Map) Clone() Map { return maps.Clone(m) } // no value is changed in place
+func (m Map) Clone() Map { return maps.Clone(m) } // a shallow copy is enough: values are never modified in place
 
 // Get returns a copy of the key's value, or nil.
 func (m Map) Get(key []byte) ([]byte, error) { return bytes.Clone(m[string(key)]), nil }

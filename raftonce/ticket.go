@@ -8,8 +8,8 @@ import (
 	"fmt"
 )
 
-// A Ticket identifies a command and all its repetitions. Its text, also in JSON, is 48 hexadecimal digits, which a
-// service may hand to its own clients. The zero Ticket is refused.
+// A Ticket identifies a command and all its repetitions. As text and in JSON, a Ticket is 48 hexadecimal digits. A
+// service may hand that text to its own clients. The zero Ticket is refused.
 type Ticket [24]byte
 
 // NewTicket returns a unique ticket that every server accepts. It calls [raft.Raft.ReadIndex], and blocks and fails as

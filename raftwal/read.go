@@ -59,7 +59,8 @@ type piece struct {
 // pieceSize limits the bytes of entries that are read in one step, unless a single entry is larger.
 const pieceSize = 256 << 10
 
-// readPiece reads the entry at index and some that follow, up to last. It reuses the memory of old.
+// readPiece reads the entry at index and, in the same read, some of the following entries, but none beyond last. It
+// reuses the buffers of old.
 func (s *Store) readPiece(index, last uint64, old piece) (piece, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
