@@ -15,7 +15,7 @@ import (
 type snapshotRetry struct {
 	wasted        again.Backoff // the backoff, which grows with each failed transfer
 	needsSnapshot bool          // the peer asks for a snapshot, although it may lack no entry: its FSM has no usable state, or its history has forked
-	offerAt       time.Time     // the earliest time to interrupt replication for such a peer
+	offerAt       time.Time     // the earliest time to interrupt replication and send a snapshot, if needsSnapshot is set
 	awaitsNewer   bool          // the peer has refused a snapshot, and this leader is taking another
 }
 

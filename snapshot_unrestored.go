@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file keeps a durable record of the stored snapshots that the FSM has not restored yet: those received
-// from a leader and those passed to Restore. Without the record, a start could assume that an FSM which keeps
-// its own state includes such a snapshot, or could fail because the FSM refuses it.
+// This file keeps a durable record of the stored snapshots that the FSM has not restored yet: those received from a
+// leader and those passed to Restore. Without the record, a restarting node could wrongly assume that a DurableFSM
+// already has such a snapshot's state. The node could also fail to start because the FSM refuses the snapshot.
 
 // unrestored is the record, kept in the StableStore, of the stored snapshots that the FSM has not restored. It
 // identifies snapshots by ID, not by index and term, because some stores list the FSM's live state at the same
@@ -20,7 +20,7 @@ import (
 type unrestored struct {
 	base      string    // the ID of the log's base snapshot, or empty
 	snapshots []string  // the IDs of snapshots that are not restored yet, or were refused
-	marks     forkMarks // the facts about a forked history, stored here so that they change atomically with the base snapshot's ID
+	marks     forkMarks // state about a forked history; stored here so that it changes atomically with base
 }
 
 // storedSnapshots is the main loop's knowledge of the snapshots in the store.
@@ -48,12 +48,13 @@ func (u *unrestored) has(listed *SnapshotMeta) bool {
 	return slices.Contains(u.snapshots, listed.ID) || slices.Contains(u.snapshots, closingID(entryID{listed.Index, listed.Term}))
 }
 
-// inForce returns the listed snapshots that may be the log's base, and the record's lines for the snapshots that it
-// leaves out because the FSM has refused them. isVoid says that the stored log is an unfinished copy, and must be
-// discarded.
+// inForce filters the listed snapshots. usable has those that may be the log's base. refused has the lines of
+// u.snapshots for those that were left out because the FSM has refused them. If isVoid is true, the stored log is an
+// unfinished copy and must be discarded.
 //
 // After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot now would discard those
-// acknowledged entries. So a refused snapshot is usable only if the store has deleted the log's base snapshot in its favor.
+// acknowledged entries. So a refused snapshot is usable only if the store has deleted the log's base snapshot and kept the refused
+// one.
 func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused []string, isVoid bool) {
 	listed, isVoid = u.marks.atStart(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
@@ -67,8 +68,8 @@ func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*Sna
 	return usable, refused, isVoid
 }
 
-// checkRefused returns an error if a start would use a snapshot that the FSM has refused, although the log has since got
-// entries that conflict with that snapshot.
+// checkRefused returns an error if the node would start from a snapshot that the FSM has refused, and entries that were
+// appended to the log after the refusal conflict with that snapshot.
 func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
 	for _, meta := range usable {
 		if !slices.Contains(u.snapshots, refusedPrefix+meta.ID) {
@@ -142,8 +143,8 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 	return u, nil
 }
 
-// noteUnrestored replaces old by id in the list of snapshots that the FSM has not restored, and queues the list
-// for writing. Either may be empty.
+// noteUnrestored replaces old with id in the list of snapshots that the FSM has not restored, and queues the list for
+// writing. Both old and id may be empty.
 func (n *node) noteUnrestored(old, id string) {
 	snapshots := slices.DeleteFunc(slices.Clone(n.unrestored), func(line string) bool { return line == refusedPrefix+old })
 	if i := slices.Index(snapshots, old); i >= 0 { // remove only the first match: two sinks with the same closingID may be closing
@@ -166,9 +167,9 @@ type snapshotClosedEvent struct {
 	done     func(snapshot string, err error)
 }
 
-// closeUnrestored durably records a snapshot as not restored, then closes its sink, and calls done in the main
-// loop with its ID. If the FSM refuses the snapshot it stays in the record, since it may stay in the
-// store.
+// closeUnrestored durably records that a snapshot is not restored yet, and then closes the sink. Finally the main loop
+// calls done with the snapshot's ID. A snapshot that the FSM refuses stays recorded, because the store may keep that
+// snapshot.
 func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot string, err error)) {
 	n.noteUnrestored("", closingID(id))
 	w := &n.work
@@ -183,9 +184,9 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 			isBroken := false
 			if err == nil {
 				if err = closeOnTrial(sink); err != nil && n.isListed(sink.ID()) {
-					// A third-party store may return an error because it failed to remove an old snapshot. The
-					// new one cannot be ignored: the next start would use it in place of the entries appended
-					// meanwhile.
+					// A third-party store may return an error because it failed to remove an old snapshot. The new
+					// snapshot cannot be ignored: after a restart it would replace the entries appended in the
+					// meantime.
 					if isBroken = vfs.IsBroken(err); !isBroken {
 						n.logger.Warn("the snapshot store reports an error and has the snapshot, which is used", "snapshot", sink.ID(), "error", err,
 							"hint", "closing the snapshot failed, but the store lists the snapshot, so this server uses it")
@@ -239,9 +240,9 @@ type trialSink interface {
 	// closeOnTrial finishes the snapshot, but keeps all older snapshots in case the FSM rejects this one.
 	closeOnTrial() error
 
-	// endTrial cleans up after the FSM has tried this snapshot. If good is set it removes the snapshots beyond
-	// the store's retention, and otherwise this one. It returns an error only if this snapshot may have
-	// survived its removal.
+	// endTrial cleans up after the FSM has tried to restore this snapshot. If good is set, endTrial removes the old
+	// snapshots that exceed the store's retention limit. Otherwise it removes this snapshot. It returns an error only
+	// if this snapshot should have been removed but may still exist.
 	endTrial(good bool) error
 
 	// reconfigure replaces the configuration of a snapshot that is not closed yet. It does not block: trans is
@@ -253,8 +254,8 @@ type trialSink interface {
 	self() SnapshotSink
 }
 
-// trialOf returns sink as a trialSink, one that can keep older snapshots until the FSM accepts the new one, if
-// it implements that interface itself and not by embedding.
+// trialOf returns sink as a trialSink, which can keep older snapshots until the FSM accepts the new one. ok is false if
+// sink does not implement trialSink, or only inherits the methods from an embedded sink.
 func trialOf(sink SnapshotSink) (trial trialSink, ok bool) {
 	trial, ok = sink.(trialSink)
 	if !ok || trial.self() != sink {

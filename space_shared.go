@@ -5,9 +5,9 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file handles a filling disk (R35) for a node that shares the disk with many others. Their host measures the
-// disk, decides whether it is tight, low or full (its stage), and asks for snapshots. The node reads the stage whenever
-// it needs it, so an idle node is never woken for it.
+// This file handles a filling disk (R35) for a node that shares the disk with many others. The host of these nodes
+// measures the disk, decides on the disk's stage (tight, low or full), and asks for snapshots. A node reads the stage
+// on demand, so a change of stage never wakes an idle node.
 
 func init() {
 	snapdir.Of = func(snapshots any) *snapdir.Store { return &snapshots.(*FileSnapshotStore).files }
@@ -22,7 +22,7 @@ func (w *spaceWatch) hostDisk() vfs.SharedDisk {
 	return w.store.Watch.Shared
 }
 
-// followHost copies from the host whether a shared disk is tight, low or full, and reports whether the disk is shared.
+// followHost copies a shared disk's stage (tight, low or full) from the host. It reports whether the disk is shared.
 func (w *spaceWatch) followHost() bool {
 	if w.hostStage == nil && w.hostDisk() != nil {
 		w.hostStage = w.hostDisk().Stage()
@@ -34,7 +34,7 @@ func (w *spaceWatch) followHost() bool {
 	return w.hostStage != nil
 }
 
-// flushShared tells the host how many bytes the node has appended, and which snapshot its log continues.
+// flushShared tells the host how many bytes the node has appended, and which snapshot is the base of the node's log.
 func (w *spaceWatch) flushShared(disk vfs.SharedDisk, v storageView) {
 	if w.appended > w.spent {
 		disk.Spend(w.appended - w.spent)

@@ -19,7 +19,7 @@ type status struct {
 	last      entryID
 	durable   uint64
 	commit    uint64
-	confirmed uint64 // the commit index, or 0 while it rests on a tentative snapshot (R39)
+	confirmed uint64 // the commit index; 0 while that index comes from a snapshot that the leader has not confirmed (R39)
 	disputed  uint64 // the last committed entry, if the leader contradicts it; otherwise 0
 	told      uint64 // the leader's last reported commit index; see Status.LeaderCommitIndex
 	snap      entryID
@@ -80,8 +80,8 @@ func (n *node) publish() {
 	}
 }
 
-// leaderInfo describes the current leader, and returns old, the previous description, if nothing has changed. old
-// may be nil.
+// leaderInfo describes the current leader. old is the previous description, or nil. If nothing has changed, the result
+// is old.
 func (n *node) leaderInfo(old *LeaderInfo) *LeaderInfo {
 	var term uint64
 	if n.leader != (serverRef{}) {
@@ -116,7 +116,7 @@ func (p *published) freeze() *status {
 	return st
 }
 
-// appendStatus appends to a slice the replication state of each peer that is still a member. It returns nil if
+// appendStatus appends the replication state of each peer that is still a member to the given slice. It returns nil if
 // l is nil.
 func (l *leadership) appendStatus(to []peerStatus) []peerStatus {
 	if l == nil {

@@ -42,7 +42,7 @@ type sleeper struct {
 // mainLoop has the methods that wait for a node's events and take its steps.
 type mainLoop struct{ *node }
 
-// openMailbox sets up the mailbox, and chooses the goroutine that handles the events that their senders only queue.
+// openMailbox sets up the mailbox, and chooses which goroutine handles an event when the sender does not handle it itself.
 func (n mainLoop) openMailbox() {
 	n.summons = make(chan struct{}, 1)
 	n.wakeups.signal = func() { n.events.Post(n.wakeups) }
@@ -83,7 +83,7 @@ func (s *shared) report(e any) (taken bool) {
 	return false
 }
 
-// drop disposes of an event whose sender does not wait, after the node has ended.
+// drop disposes of an event that can no longer be handled because the node has ended. The event's sender is not waiting for it.
 func (s *shared) drop(e any) {
 	switch e := e.(type) {
 	case *appendRequestEvent:
@@ -186,7 +186,7 @@ func (n mainLoop) stepNow(e any) {
 	n.step(e, now)
 	n.prepareWait()
 	if n.state != role {
-		n.summon() // the node's own goroutine changes to the loop of the new role
+		n.summon() // wake the node's own goroutine, so that it enters the loop of the new role
 	}
 }
 

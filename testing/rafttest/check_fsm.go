@@ -41,7 +41,7 @@ func FSMState(state func(raft.FSM) any) CheckOption {
 	return func(o *checkOptions) { o.fsmState = state }
 }
 
-// fsmSuite returns the checks of CheckFSM. They use t for virtual time and child processes, not to report
+// fsmSuite returns the checks of CheckFSM. The checks use t only for virtual time and child processes, not to report
 // failures.
 func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, o *checkOptions) suite {
 	beVictim(t, command, o)

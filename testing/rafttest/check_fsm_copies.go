@@ -41,8 +41,8 @@ func (m *fsmProbe) effectLater(age time.Duration, log []*raft.Log) (e effect) {
 	return e
 }
 
-// later calls do in a synctest bubble whose clock has advanced by age, and then closes the FSMs that do has created.
-// later does not wait for goroutines that an FSM leaves running after Close.
+// later calls the function do in a synctest bubble whose clock has advanced by age. Afterwards it closes the FSMs that
+// the function created. It does not wait for goroutines that an FSM leaves running after Close.
 func (m *fsmProbe) later(age time.Duration, do func()) {
 	done := make(chan struct{})
 	go func() {
@@ -84,8 +84,8 @@ func (m *fsmProbe) checkClock() {
 	}
 }
 
-// effectsApart applies the same log with the functions one and other. It describes the first command after which their
-// results or states differ, or returns "" if they agree.
+// effectsApart applies the same log twice, once with each of the two given functions. It describes the first command
+// after which the results or states differ, or returns "" if they agree.
 func effectsApart(log []*raft.Log, one, other func([]*raft.Log) effect) string {
 	a, b := one(log), other(log)
 	if diff := resultsApart(log, a.results, b.results); diff != "" {

@@ -143,9 +143,9 @@ func (m *fsmProbe) checkDigestMoment() {
 	m.sameDigest("that was computed after later commands", m.compute(scheme, sum), want)
 }
 
-// checkDigestFollows checks that digests differ exactly when states differ. Two FSMs start from the same state and apply
-// different commands at the same index, so that their snapshots differ only by the commands' effects, and not by a stored
-// log index or entry count.
+// checkDigestFollows checks that digests differ exactly when states differ. Two FSMs start from the same state and
+// apply different commands at the same index. Their snapshots can then differ only in the commands' effects, not in a
+// stored log index or entry count.
 func (m *fsmProbe) checkDigestFollows() {
 	a, b := m.newFSM(), m.newFSM()
 	others := m.log(2, 100)

@@ -236,8 +236,8 @@ func beVictim(t *testing.T, command func(rng *rand.Rand) []byte, o *checkOptions
 	t.Fatal(err)
 }
 
-// live is the work of a child process: it opens the FSM, calls it repeatedly, and kills the process in the
-// middle of a call. It returns only on an error.
+// live is the main function of a child process. It opens the FSM, calls the FSM repeatedly, and kills the process in
+// the middle of a call. It returns only on an error.
 func (v victim) live(log []*raft.Log, o *checkOptions) error {
 	fsm, err := o.openFSM(v.Directory)
 	if err != nil {

@@ -26,8 +26,8 @@ func (s *openStore[S]) kill() {
 	s.openNow()
 }
 
-// copyAtRest copies a directory in which a store may be doing background work. It retries until no file
-// changes during the copy, because a killed process leaves the files of a single moment.
+// copyAtRest copies a directory in which a store may be doing background work. It retries until no file changes during
+// the copy, because a killed process leaves all its files as they were at one instant.
 func copyAtRest(to, from string) error {
 	const timeout = 10 * time.Second
 	for start := time.Now(); ; time.Sleep(pollInterval) {

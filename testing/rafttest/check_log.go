@@ -454,8 +454,7 @@ func (l *logProbe) checkConcurrency() {
 		keep   = 40 // entries that stay when a prefix is deleted
 		redone = 4  // entries that are deleted from the end, and written anew
 	)
-	// The entries from index low to index high always exist. No entry exists at or below the index gone, or above the
-	// index top.
+	// The entries in the range [low, high] always exist. Any entry that exists is in the range (gone, top].
 	var low, high, gone, top atomic.Uint64
 	var stop atomic.Bool
 	low.Store(1)

@@ -62,9 +62,9 @@ func fullRequestVote() *raft.RequestVoteRequest {
 	return fill(new(raft.RequestVoteRequest), 1<<40)
 }
 
-// fullInstall returns a sample InstallSnapshot request with its data and response. arrived is the byte offset
-// at which the transfer resumes, or 0. Only a transport that implements [raft.WithForwarding] is sent a nonzero
-// offset.
+// fullInstall returns a sample InstallSnapshot request with its data and response. arrived is the byte offset at which
+// the transfer resumes, or 0. The checks use a nonzero offset only with a transport that implements
+// [raft.WithForwarding].
 func fullInstall(data []byte, seed uint64, arrived int64) exchange {
 	req := fill(new(raft.InstallSnapshotRequest), seed)
 	req.Size, req.Offset = arrived+int64(len(data)), arrived
@@ -164,7 +164,8 @@ func (n *transportProbe) diff(got, want any) string {
 	return diffMessage(got, want)
 }
 
-// withoutMissing returns a copy of the message want, and clears in the copy each optional field that is zero in got.
+// withoutMissing returns a copy of the expected message, want. An optional field that is zero in got is also zero in
+// the copy.
 func withoutMissing(got, want reflect.Value, isOptional func(reflect.StructField) bool) any {
 	less := reflect.New(want.Type())
 	less.Elem().Set(want)

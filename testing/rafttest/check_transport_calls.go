@@ -52,8 +52,8 @@ func (n *transportProbe) checkConcurrentCalls() {
 	}
 }
 
-// checkEcho verifies that a call gets its own response: it sends a term to a peer that must answer with the
-// same term.
+// checkEcho verifies that a call gets its own response and not that of another call. It sends a term to a peer, which
+// must answer with the same term.
 func (n *transportProbe) checkEcho(from, to int, term uint64) {
 	var got uint64
 	var err error

@@ -72,7 +72,7 @@ func (n *transportProbe) verifyRPC(rpc raft.RPC) {
 	}
 }
 
-// errNotSupported is the error of send for a request that the transport can't carry.
+// errNotSupported is the error that send returns for a request that the transport cannot carry.
 var errNotSupported = errors.New("the transport does not have the extension for this request")
 
 func (n *transportProbe) unsupported(request any) bool {

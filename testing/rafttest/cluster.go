@@ -119,9 +119,8 @@ func MakeClusterCustom(t *testing.T, opts *MakeClusterOpts) *Cluster {
 	return c
 }
 
-// MakeClusterCustomWithErr starts a cluster. With opts.PropagateError it returns
-// the error of the first server that does not start, and a cluster that is closed
-// already.
+// MakeClusterCustomWithErr starts a cluster. If a server fails to start and opts.PropagateError is set, it closes the
+// cluster and returns it together with that server's error.
 func MakeClusterCustomWithErr(t *testing.T, opts *MakeClusterOpts) (*Cluster, error) {
 	t.Helper()
 	c, err := newCluster(t, opts)

@@ -9,7 +9,7 @@ import (
 
 // This file injects faults into the writes of a Disk: latency, hangs, errors and crashes.
 
-// boot tracks the calls in progress on a Disk's stores from one crash to the next.
+// boot represents the period between two crashes of a Disk. It tracks the store calls that are in progress.
 type boot struct {
 	dead   chan struct{}  // closed when the crash begins, under the Disk's lock
 	over   chan struct{}  // closed when the crash has finished changing the stores
@@ -81,7 +81,7 @@ func (d *Disk) write(b *boot, w *write, count *int) error {
 	if !ok {
 		return ErrCrashed
 	}
-	time.Sleep(latency) // avoids a timer with a channel, because a synctest bubble copes badly with many such timers
+	time.Sleep(latency) // sleep instead of selecting on a timer, because a synctest bubble handles many timer channels badly
 	d.gate.Pass(b.dead)
 	how, err := d.reach(b, w)
 	if err == ErrCrashed {
@@ -157,8 +157,8 @@ func (d *Disk) remember(w *write) (revert func()) {
 	return w.prepare()
 }
 
-// cache keeps revert, a function that undoes an acknowledged write, for a crash that comes within lieTime. A
-// nil revert makes all earlier writes durable.
+// cache saves revert, a function that undoes an acknowledged write. A crash within lieTime may call that function. If
+// revert is nil, all earlier writes become durable.
 func (d *Disk) cache(revert func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -220,8 +220,8 @@ func (d *Disk) end(powerLost bool) {
 	close(b.over)
 }
 
-// kill begins a crash: it makes the stores obtained so far refuse further calls. It returns their shared state,
-// or nil if another crash is in progress.
+// kill begins a crash: it makes the stores obtained so far refuse further calls. It returns the boot that those stores
+// belong to, or nil if another crash is in progress.
 func (d *Disk) kill() *boot {
 	d.mu.Lock()
 	defer d.mu.Unlock()

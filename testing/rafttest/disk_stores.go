@@ -248,8 +248,8 @@ func (s *diskStable) SetUint64(key []byte, value uint64) error {
 	return s.write(func() error { return s.disk.stable.SetUint64(key, value) }, raft.StableValue{Key: key, Number: value})
 }
 
-// write runs do, which sets values in the stable store, as one atomic write that is subject to the disk's
-// faults.
+// write calls the function do, which sets values in the stable store. The call counts as one atomic write and is
+// subject to the disk's faults.
 func (s *diskStable) write(do func() error, values ...raft.StableValue) error {
 	return s.disk.write(s.boot, &write{
 		do:      whole(do),

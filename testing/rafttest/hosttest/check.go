@@ -18,8 +18,8 @@ import (
 // This file has the checks at the end of a simulation of hosts.
 
 const (
-	// balanceWithin is how long the leaders may take to return to their preferred hosts. The time is long because after
-	// several leadership transfers a leader waits longer before it tries the next.
+	// balanceWithin is how long the leaders may take to return to their preferred hosts. The limit is high because a
+	// leader backs off after several leadership transfers.
 	balanceWithin = 20 * time.Minute
 
 	// quietTime is how long the leaders must stay in office once clients and faults have ended.
@@ -139,7 +139,8 @@ func (m *machine) checkStatus() error {
 	return nil
 }
 
-// checkResources returns nil if an idle host uses none of its memory budget, and its log has little garbage.
+// checkResources returns an error if an idle host still uses some of its memory budget, or if its log holds too much
+// garbage.
 func (m *machine) checkResources() error {
 	const garbage = 16 * hostSegment // the log keeps four segments, and a segment may exceed its size limit by one batch
 	p := m.running()

@@ -30,8 +30,8 @@ const (
 	FaultRefusedBackup rafttest.Fault = "refused backup" // the FSM refuses a backup, and loses its state in the attempt
 )
 
-// AllFaults returns the kinds of faults that [Simulate] injects. The faults of package rafttest hit a whole host, except
-// FaultSlowFSM. FaultCrash kills a process, and FaultWriteCrash and FaultPowerFailure cut the power.
+// AllFaults returns the kinds of faults that [Simulate] injects. Each fault from package rafttest affects a whole host;
+// the exception is FaultSlowFSM. FaultCrash kills a process. FaultWriteCrash and FaultPowerFailure cut the power.
 func AllFaults() (all []rafttest.Fault) {
 	for _, k := range hostFaults {
 		all = append(all, k.fault)
@@ -217,7 +217,7 @@ func (f *fleet) failPower(in injection) {
 	for _, m := range in.group.members {
 		if p := m.running(); p != nil {
 			p.disk.opsToPowerCut.Store(1)
-			_, _ = p.disk.ReadDir(hostDir) // this operation triggers the power cut, between two operations of the host
+			_, _ = p.disk.ReadDir(hostDir) // triggers the power cut now, without waiting for the host's next disk operation
 		}
 	}
 }
