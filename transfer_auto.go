@@ -11,34 +11,33 @@ import (
 
 // This file implements the leadership transfers that a leader starts on its own.
 //
-// R25: a leader transfers leadership unasked only on evidence that another server would do better.
+// R25: a leader starts a transfer on its own only if it has evidence that another server would be a better leader.
 //
-// Stalled disk. A write has stalled when it has run for ten times the usual duration and for 300 ms (or three
-// tenths of a HeartbeatTimeout below one second). The leader transfers if a majority without itself proves
-// faster (see autoTransfer); its own vote would wait behind the write. If the first target does not campaign,
-// the next is tried. Without evidence the leader stays for five election timeouts. If the write completes
-// within two HeartbeatTimeout (two seconds at most), the transfer was wasted, and this server's threshold
-// doubles, up to that limit. The threshold is reset by a worthwhile transfer, or a day after the last stall.
-// Calls for entries that a former leader cannot write fail with ErrLeadershipLost.
+// Stalled disk. A write has stalled once it has run for ten times the usual duration, and for at least 300 ms (or three tenths of
+// HeartbeatTimeout, if that is less). The leader transfers if followers that form a majority prove to write faster (see autoTransfer).
+// The leader does not count toward that majority, because its vote would wait behind the stalled write. If the first target does not
+// campaign, the next is tried. Without such evidence the leader stays for five election timeouts. If the write completes within twice
+// HeartbeatTimeout (two seconds at most), the transfer was wasted. This server's stall threshold then doubles, up to that same time. A
+// transfer that was not wasted resets the threshold, and so does a day without a stall. If a former leader cannot write an entry, the
+// call that proposed the entry fails with ErrLeadershipLost.
 //
-// Config.AvoidLeadership. The leader transfers to a voter that has kept up for a while and reports smaller
-// drawbacks in its heartbeat responses. A disk that is slow, or has stalled in the last minute (up to an hour
-// after repeated long stalls), ranks worse than avoiding leadership. The order is strict, so transfers cannot
-// cycle. A server with drawbacks delays its campaign by a HeartbeatTimeout, but only once, because its log may
-// be the only one that can win.
+// Config.AvoidLeadership. Servers report their drawbacks, the reasons why they should not lead, in heartbeat responses. The leader
+// transfers to a voter that has smaller drawbacks and has kept up with the log for a while. A disk that is slow, or has stalled in the
+// last minute (up to an hour after repeated long stalls), is a greater drawback than AvoidLeadership. Drawbacks are strictly ordered,
+// so transfers cannot cycle. A server with drawbacks delays its campaign by a HeartbeatTimeout. It does so only once, because it may
+// be the only server whose log is recent enough to win.
 //
-// Disk space. A leader that is low on space (R35) transfers in the same way. A low disk ranks worse than one that
-// stalls, and a full disk worst. Neither delays a campaign, because the disks of a cluster tend to fill together.
+// Disk space. A leader that is low on space (R35) transfers in the same way. Low space is a greater drawback than stalls, and a full
+// disk is the greatest. Neither delays a campaign, because the disks of a cluster tend to fill together.
 
 // autoTransfer decides whether another server would be a better leader, and starts the transfer.
 //
-// A slow write alone proves nothing: the followers may share the disk or have equally slow ones. So the leader
-// tests them by appending a no-op entry. If a majority of the voters, not counting the leader, stores it in
-// less than half the age of the leader's write, they can elect a faster leader. Otherwise the test is repeated
-// when the write is twice as old.
+// A slow write alone proves nothing: the followers may share the disk or have equally slow ones. So the leader tests them by appending
+// a no-op entry. Suppose that its own write has run for a time T by then. If followers that form a majority of the voters store the
+// no-op within T/2, they can elect a faster leader. Otherwise the leader repeats the test when its write has run for 2T.
 //
-// Most disks pause occasionally and recover. A leader change costs a service more than such a pause, so a
-// server whose disk recovered soon after a transfer waits longer the next time.
+// Most disks pause occasionally and recover. A leader change costs a service more than such a pause, so a server whose disk recovered
+// soon after a transfer waits longer the next time.
 type autoTransfer struct {
 	*leadership
 
@@ -46,31 +45,29 @@ type autoTransfer struct {
 	question uint64     // index of the no-op entry of the running test, 0 if there is none
 	tried    []ServerID // transfer targets already tried during the current write
 
-	isChosen  bool // a caller's transfer has made this server the leader, so priorities do not move it
+	isChosen  bool // a caller chose this leader by an explicit transfer, so a peer with a higher priority does not replace it
 	electedAt time.Time
-	drainAt   time.Time // the earliest time for the next transfer while the Coordinator drains, or the FSM is unusable or diverged
+	drainAt   time.Time // the earliest next transfer; applies while the Coordinator drains, or the FSM is unusable or diverged
 }
 
 const (
-	// minStall and maxStall bound the least time after which a write counts as stalled.
+	// minStall and maxStall bound the result of leastStall, the minimum duration of a stalled write.
 	minStall = 10 * time.Millisecond
 	maxStall = 300 * time.Millisecond
 
 	// stallFactor is the multiple of the usual write time at which a write counts as stalled.
 	stallFactor = 10
 
-	// stallMemory is how long a server reports DiskStalls after a stall. It doubles with each stall that
-	// justified a transfer, so that two servers with bad disks do not keep alternating as leader while a good
-	// one is available.
+	// stallMemory is how long a server reports DiskStalls after a stall. The time doubles with each stall that justified a transfer.
+	// Otherwise two servers with bad disks could keep alternating as leader although a server with a good disk is available.
 	stallMemory    = time.Minute
 	maxStallMemory = time.Hour
 
-	// backoffMemory is how long after its last disk stall a server forgets the earlier stalls and resets its
-	// backoff.
+	// backoffMemory is how long a disk must run without a stall before the server forgets the earlier stalls and resets its backoff.
 	backoffMemory = 24 * time.Hour
 
-	// firstYieldPause is the minimum time between two transfers by a server with AvoidLeadership that is
-	// re-elected. It doubles each time, because a successor that reports itself fit to lead may keep losing the leadership.
+	// firstYieldPause is the minimum time between two transfers by a server that has AvoidLeadership set but is elected again. The pause
+	// doubles with each transfer, because a successor may report itself fit to lead and yet keep losing the leadership.
 	firstYieldPause = time.Minute
 	maxYieldPause   = 1 << 10 * firstYieldPause
 )
@@ -91,9 +88,9 @@ func (o *autoTransfer) deadline() time.Time {
 // worthMoving returns how long a write must hang to justify the cost of a leader change.
 func worthMoving(c *Config) time.Duration { return min(2*c.HeartbeatTimeout, minHung) }
 
-// checkDisk appends a no-op entry if the leader's own disk write has stalled, to test whether the followers
-// write faster. It skips the test unless the live followers form a majority by themselves, since the leader could not store its
-// vote for a successor until the stalled write ends.
+// checkDisk appends a no-op entry if the leader's own disk write has stalled, to test whether the followers write faster. The test
+// runs only if the live followers form a majority by themselves. The leader cannot help to elect a successor, because it cannot store
+// its vote until the stalled write ends.
 func (o *autoTransfer) checkDisk() {
 	if due := o.deadline(); due.IsZero() || o.now.Before(due) {
 		return
@@ -109,7 +106,7 @@ func (o *autoTransfer) checkDisk() {
 	}
 }
 
-// others returns the voters, other than the leader, for which a condition holds.
+// others returns the voters, other than the leader, that satisfy the given predicate.
 func (o *autoTransfer) others(is func(*peer) bool) (found []*peer) {
 	for _, p := range o.peers {
 		if p.server.Suffrage == Voter && !p.removed() && is(p) {
@@ -139,15 +136,15 @@ func (o *autoTransfer) advance() {
 	}
 }
 
-// withholdsState reports whether this leader can give no follower a snapshot, because its FSM has no usable state or has
-// diverged. If the majority needs such a follower, nothing commits until another server leads.
+// withholdsState reports whether this leader cannot send snapshots, because its FSM has no usable state or has diverged. If there is
+// no majority without a follower that needs a snapshot, nothing commits until another server leads.
 func (o *autoTransfer) withholdsState() bool { return o.work.broken || o.isDiverged() }
 
 // strandedTimeouts is the number of election timeouts for which a leader without a usable state waits for a successor.
 const strandedTimeouts = 20
 
-// checkStranded stops a leader whose FSM has no snapshot to go back to, if no voter that answers has a usable state
-// either. Only a restart, which applies the log to a new FSM, can then give the cluster a state again.
+// checkStranded stops the leader if its FSM is unusable, there is no snapshot to restore, and no reachable voter has a usable FSM
+// either. In that case only a restart gives the cluster a state again, because a restart applies the log to a new FSM.
 func (o *autoTransfer) checkStranded() {
 	c := o.conf()
 	if !o.work.broken || !errors.Is(o.work.cause, errStranded) || o.now.Sub(o.electedAt)/strandedTimeouts < c.ElectionTimeout {
@@ -205,8 +202,8 @@ func (o *autoTransfer) leaveDisk() {
 	o.beginTransfer(&transfer{target: best.server, future: newFuture(), own: true}, age)
 }
 
-// yield starts a leadership transfer to a voter that has kept up with the log for a while and has less reason
-// not to lead (AvoidLeadership, a slow or full disk), if there is one.
+// yield starts a leadership transfer to a voter with smaller drawbacks (AvoidLeadership, a slow or full disk) than this leader, if
+// there is one. The voter must have kept up with the log for a while.
 func (o *autoTransfer) yield() {
 	space := o.space.capabilities() & drawbackCapabilities
 	own, timeout := o.drawbacks(), o.conf().HeartbeatTimeout
@@ -214,7 +211,7 @@ func (o *autoTransfer) yield() {
 		keepsUp := o.keepsUp(p)
 		isUrgent := o.conf().Coordinator.isWellIntoStall(p.drawbacksAt) && p.progress.Match >= o.commit && p.seemsAlive(o.now, timeout)
 		if space != 0 && !p.watchesDisk {
-			return false // the peer's disk may be just as full
+			return false // the peer does not measure its disk space, so its disk may be as full as the leader's
 		}
 		isBetter := p.drawbacks < own || o.work.broken || o.isDiverged() && p.drawbacks&DiskFull == 0
 		return p.heartbeatRound > 0 && !p.needsSnapshot && p.state&StateDiverged == 0 && isBetter && (isUrgent || keepsUp)
@@ -234,7 +231,7 @@ func (o *autoTransfer) yield() {
 	switch e := &o.election; {
 	case o.conf().Coordinator.drains() || o.work.broken:
 		o.drainAt = o.now.Add(2 * o.conf().ElectionTimeout)
-	case o.isDiverged(): // retried without limit, so leave most of the time for writes
+	case o.isDiverged(): // a transfer blocks writes and is retried without limit, so pause longer between attempts
 		o.drainAt = o.now.Add(10 * o.conf().ElectionTimeout)
 	default:
 		e.yieldAt = nextYield(&e.yields, e.yieldAt, o.now)

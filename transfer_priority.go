@@ -4,18 +4,18 @@ import "slices"
 
 // This file implements Config.LeaderPriority, the weakest of the reasons for an automatic leadership transfer (R25).
 //
-// Each server announces its own priority in its answers to heartbeats, so all servers see one order, and transfers cannot
+// Each server announces its own priority in its heartbeat responses. All servers therefore see the same order, and transfers cannot
 // cycle. A server that announces no priority, such as a server of an earlier release, is never a target.
 //
-// Priorities never replace a leader that a caller has chosen by an explicit transfer. TimeoutNow has no field that marks a
-// transfer as automatic, so the old leader announces that in a round of heartbeats first. An unannounced transfer counts as a
-// caller's choice.
+// Priorities never replace a leader that a caller has chosen by an explicit transfer. TimeoutNow has no field that marks a transfer as
+// automatic. So before an automatic transfer, the old leader announces it in a round of heartbeats. The target treats an unannounced
+// transfer as a caller's choice.
 
 // priorityShift is the position of a priority within Capabilities.
 const priorityShift = 32
 
-// announcePriority returns the Capabilities that tell a leader this server's priority. They are 0 unless this server or
-// the leader has set a priority.
+// announcePriority returns the Capabilities that tell a leader this server's priority. The result is 0 if neither this server nor the
+// leader has set a priority.
 func (c *Config) announcePriority(leaders Capabilities) Capabilities {
 	if c.LeaderPriority == 0 && leaders&HasPriority == 0 {
 		return 0
@@ -23,7 +23,7 @@ func (c *Config) announcePriority(leaders Capabilities) Capabilities {
 	return HasPriority | Capabilities(uint32(c.LeaderPriority))<<priorityShift
 }
 
-// ranking holds the facts from a peer's last heartbeat response that rank the peer as the next leader.
+// ranking holds the facts that determine how suitable a peer is as the next leader. They come from its last heartbeat response.
 type ranking struct {
 	hasPriority bool
 	priority    int
@@ -35,7 +35,7 @@ func rankingOf(c Capabilities) ranking {
 	return ranking{c&HasPriority != 0, int(int32(c >> priorityShift)), c&Replays != 0, c&WatchesDisk != 0}
 }
 
-// farBehind is the number of unapplied entries from which a server would keep its clients waiting if it became the leader.
+// A server with farBehind or more unapplied entries would keep its clients waiting if it became the leader.
 const farBehind = 256
 
 // replayCapability returns Replays if the FSM is far behind the log's last index, and otherwise 0.
@@ -46,7 +46,7 @@ func (w *fsmWork) replayCapability(applied, last uint64) Capabilities {
 	return 0
 }
 
-// priorityOffers returns the Capabilities of a heartbeat that concern priorities.
+// priorityOffers returns the priority-related Capabilities that this leader sends in its heartbeats.
 func (o *autoTransfer) priorityOffers() (c Capabilities) {
 	if o.conf().LeaderPriority != 0 {
 		c |= HasPriority
@@ -57,7 +57,7 @@ func (o *autoTransfer) priorityOffers() (c Capabilities) {
 	return c
 }
 
-// announceTransfer starts the round of heartbeats that tells the target whether a caller has chosen it.
+// announceTransfer starts a round of heartbeats that tells the transfer's target whether a caller explicitly chose that target.
 func (o *autoTransfer) announceTransfer() {
 	if slices.ContainsFunc(o.peers, func(p *peer) bool { return p.hasPriority }) {
 		o.transfer.announcedIn = o.reads.round + 1
@@ -75,8 +75,8 @@ func (o *autoTransfer) outranks(p *peer) bool {
 // its election may not be over, and clients have just had one interruption.
 const settleTimeouts = 10
 
-// wantsToBalance reports whether a peer outranks this leader, and neither this leader's election nor an earlier
-// transfer is too recent.
+// wantsToBalance reports whether this leader should transfer leadership because a peer outranks it. It returns false for a while after
+// this leader's election, and after an earlier transfer for the same reason.
 func (o *autoTransfer) wantsToBalance() bool {
 	return slices.ContainsFunc(o.peers, o.outranks) &&
 		o.now.Sub(o.electedAt)/settleTimeouts >= o.conf().HeartbeatTimeout && !o.now.Before(o.election.balanceAt)

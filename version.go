@@ -13,18 +13,19 @@ import (
 	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
-// This file keeps servers whose state machines are too old away from commands that they do not understand.
+// This file keeps commands away from servers whose state machines are too old to understand them.
 //
-// R42: Entries and snapshots travel only with their sender's required version, and only to a server that has announced
-// that version since its last failure. The receiver stores the required version first (R19). RequireVersion takes four steps:
+// R42: Entries and snapshots always carry their sender's required version. They are sent only to a server that has announced at least
+// that version since the last failed request to it. The receiver stores the required version before the data (R19). RequireVersion
+// takes four steps:
 //
-//  1. Every member announces the version in a new round of heartbeats. A failure up to here has no effect.
-//  2. In another round every member stores the version as its floor. A server does not start below its floor.
-//  3. The leader stores it as the required version. No member can go back now, so no leader lacks a majority for it.
-//  4. A no-op is committed. Every later leader has that entry, and so the required version.
+//  1. Every member announces that it has the version, in a new round of heartbeats. A failure up to here has no effect.
+//  2. In another round, every member stores the version as its floor. A server refuses to start with a version below its floor.
+//  3. The leader stores the version as required. No member can be downgraded now, so any leader has a majority with that version.
+//  4. A no-op is committed. Every later leader has that entry, and therefore has also stored the required version.
 
-// ErrOldVersion reports a server whose Config.Version is below the version that its cluster requires, or is to require.
-// The errors of [Raft.RequireVersion], [NewRaft], [RecoverCluster] and the calls that add a server may match it.
+// ErrOldVersion reports a server whose Config.Version is below the version that its cluster requires or is about to require. The
+// errors of [Raft.RequireVersion], [NewRaft], [RecoverCluster] and the calls that add a server may match it.
 var ErrOldVersion = errors.New("a server is older than the required version")
 
 // versions holds a server's own version and the version that its cluster requires (R42). Only the main loop changes
@@ -32,9 +33,9 @@ var ErrOldVersion = errors.New("a server is older than the required version")
 type versions struct {
 	floor    atomic.Uint64 // the lowest Config.Version with which this server may start
 	required atomic.Uint64 // the version that receivers of entries must have; never above floor
-	lacked   atomic.Uint64 // a version that the leader requires, and this server does not have
+	lacked   atomic.Uint64 // the version that the leader requires, if this server is too old for it
 
-	own       uint64        // the announced version: Config.Version, or 0 if the StableStore cannot store floor
+	own       uint64        // the version to announce: Config.Version, or 0 if the StableStore cannot store the floor
 	satisfied atomic.Uint64 // the highest version for which RequireVersion has succeeded here
 }
 
@@ -42,7 +43,7 @@ func encodeVersions(floor, required uint64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, floor), required)
 }
 
-// readVersions reads the stored floor and required version, and fails if conf is below them.
+// readVersions reads the stored floor and required version. It fails if conf.Version is below the floor.
 func readVersions(s StableStore, conf *Config) (floor, required uint64, err error) {
 	value, _, err := keysOf(s).ReadAdded(stablekeys.RequiredVersion)
 	switch {
@@ -76,8 +77,8 @@ func (v *versions) load(e *environment) error {
 	return err
 }
 
-// raise queues a write that raises the required version, or floor, the lowest version with which this server may start.
-// This server's own version must be at least as high as both.
+// raise raises the floor (the lowest version with which this server may start) and the required version, and queues a write of both.
+// Neither argument may exceed this server's own version.
 func (v *versions) raise(w *writer, floor, required uint64) {
 	required = max(required, v.required.Load())
 	floor = max(floor, required, v.floor.Load())
@@ -105,8 +106,8 @@ func (v *versions) hear(n *node, proposed, required uint64) error {
 	return nil
 }
 
-// explainWait extends err, from a failed wait for the FSM, if this server is older than the cluster's required version.
-// The added text says that the server gets no entries.
+// explainWait takes err, the error of a wait for the FSM. If this server is older than the cluster's required version, explainWait
+// adds to the error that the server gets no entries until it is upgraded.
 func (v *versions) explainWait(self ServerID, err error) error {
 	if required := v.lacked.Load(); err != nil && err != ErrRaftShutdown && required > 0 {
 		return fmt.Errorf("%w: this server gets no entries until it is upgraded: %v", err, errTooOld(self, v.own, required))
@@ -118,15 +119,14 @@ func errTooOld(id ServerID, has, needs uint64) error {
 	return fmt.Errorf("%w: %s has version %d, and needs %d", ErrOldVersion, id, has, needs)
 }
 
-// RequireVersion permanently makes version the lowest Config.Version allowed in the cluster. Call it before proposing a
-// command that older binaries cannot apply. From then on no older server joins or gets entries, and [NewRaft] in an
-// older binary refuses a member's files. It works on every server, waits while there is no leader, and returns at once
-// after its first success.
+// RequireVersion permanently makes version the lowest Config.Version allowed in the cluster. Call it before proposing a command that
+// older binaries cannot apply. From then on no older server joins or gets entries, and [NewRaft] in an older binary refuses a member's
+// files. RequireVersion works on every server, and waits while there is no leader. After one success, repeated calls return at once.
 //
-// Every member must respond, unless the version is required already. If one does not, or is older, the error names it and
-// matches [ErrOldVersion]. It also matches [ErrNoEffect], unless a server may already have stored the version, and so can no
-// longer be downgraded. hashicorp/raft and earlier releases of this library count as version 0, and ignore a stored version
-// when they start.
+// Unless the version is already required, every member must respond. If a member is silent or too old, the error names that member and
+// matches [ErrOldVersion]. The error also matches [ErrNoEffect] if no server can have stored the version yet. A server that has stored
+// the version can no longer be downgraded. hashicorp/raft and earlier releases of this library count as version 0, and ignore a stored
+// version when they start.
 func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
 	if version == 0 || r.shared != nil && version <= r.versions.satisfied.Load() {
 		return nil
@@ -164,7 +164,8 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if err == nil && len(r.status().latest.config.Servers) > 1 { // a further entry could keep a single server from merging into another cluster (R24)
+	// A single server skips the no-op, because an extra entry could keep that server from merging into another cluster (R24).
+	if err == nil && len(r.status().latest.config.Servers) > 1 {
 		if _, err = r.appendNoop(ctx, nil); err != nil {
 			return fmt.Errorf("%w: %v", errNotCommitted, err)
 		}
@@ -175,7 +176,7 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	return err
 }
 
-// errNotCommitted reports a required version that this server has stored, and that a leader still has to commit.
+// errNotCommitted reports that this server has stored the required version, but no leader has committed it yet (step 4 of R42).
 var errNotCommitted = errors.New("the required version is stored, but not committed")
 
 // versionCall is a call of RequireVersion on the leader, while the members announce and store the version.
@@ -194,7 +195,7 @@ func (c *versionCall) respond(err error) { c.result <- err }
 // versionGate holds a leader's calls of RequireVersion, which run one at a time.
 type versionGate struct{ calls []*versionCall }
 
-// proposed returns the version that the members are to store as the lowest with which they may start, or 0.
+// proposed returns the version that the members must now store as their floor (step 2 of R42), or 0 if there is none.
 func (g *versionGate) proposed() uint64 {
 	if len(g.calls) == 0 || !g.calls[0].isStoring {
 		return 0
@@ -208,7 +209,7 @@ func (g *versionGate) advance(l *leadership) {
 	}
 }
 
-// end fails the calls of a leader that has stepped down.
+// end fails the pending RequireVersion calls when the leader steps down.
 func (g *versionGate) end() {
 	for _, c := range g.calls {
 		if c.isStoring {
@@ -255,7 +256,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 func (c *versionCall) beginRound(l *leadership) {
 	c.round, c.deadline = l.reads.round+1, l.now.Add(l.conf().answerTime())
 	if c.isStoring {
-		c.deadline = c.deadline.Add(l.conf().hungAfter()) // the answer waits for a disk
+		c.deadline = c.deadline.Add(l.conf().hungAfter()) // each member must write to its disk before it answers
 	}
 	if end, ok := c.ctx.Deadline(); ok { // leave time to tell the caller which member is silent
 		c.deadline = sooner(c.deadline, l.now.Add(end.Sub(l.now)/4*3))
@@ -289,8 +290,8 @@ func (c *versionCall) poll(l *leadership) (isComplete bool, err error) {
 	return isComplete, err
 }
 
-// announcedVersion is the version in a peer's last answer to a heartbeat. A failed request invalidates it, because the
-// peer may run another binary when it is back.
+// announcedVersion is the version in a peer's last heartbeat response. A failed request to the peer invalidates the version, because
+// the peer may restart with a different binary.
 type announcedVersion struct {
 	number  uint64
 	isKnown bool
@@ -298,9 +299,9 @@ type announcedVersion struct {
 
 var unannounced announcedVersion
 
-// checkJoinerVersion returns an error if the cluster has a required version, and the server that is to be added does not
-// show that it has that version. Without WithForwarding the leader cannot ask for the version, and an old server is added
-// but gets no entries. The result is the version that the server has shown, for [versions.checkStillJoins].
+// checkJoinerVersion asks a server that is about to be added for its version, and returns the answer for [versions.checkStillJoins].
+// If the cluster has a required version, the check fails for a server that is too old or does not answer. Without WithForwarding the
+// leader cannot ask, so an old server is added but gets no entries.
 func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address ServerAddress) (shown uint64, err error) {
 	floor, st := s.versions.floor.Load(), s.status()
 	if s.forwarder == nil {
@@ -321,8 +322,8 @@ func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address Se
 	}
 }
 
-// checkStillJoins returns an error if a call that adds a server was still waiting when the cluster began to require a
-// higher version.
+// checkStillJoins returns an error if the cluster began to require a higher version while a call to add the server was waiting. The
+// argument shown is the result of checkJoinerVersion.
 func (v *versions) checkStillJoins(id ServerID, shown uint64, latest Configuration) error {
 	if _, isMember := latest.find(id); isMember || shown >= v.floor.Load() {
 		return nil

@@ -17,8 +17,7 @@ const (
 	wakeForCalls
 )
 
-// next removes one reason for waking the main loop from the set, which must not be empty, and returns the
-// corresponding event.
+// next removes one reason for waking the main loop from the set, and returns the corresponding event. The set must not be empty.
 func (w *wakeup) next() interface{} {
 	reason := *w & -*w
 	*w &^= reason

@@ -51,7 +51,7 @@ type Model struct {
 	// their text and other values with [reflect.DeepEqual].
 	Equal func(a, b any) bool
 
-	unmarked bool // a replay strips the entries' Extensions, because the cluster's FSMs did not see them
+	unmarked bool // the cluster's FSMs did not see the entries' Extensions, so a replay strips them too
 }
 
 // apply applies an entry to fsm and returns the response. It first strips the Extensions if the cluster's FSMs
@@ -158,7 +158,8 @@ func (c *logCheck) acknowledged() {
 	}
 }
 
-// order checks that a write follows, in the log, every write that returned before it was called.
+// order checks that the log respects real time: if write A returned before write B was called, A must precede B in the
+// log.
 func (c *logCheck) order() {
 	last := newest(c.writes, c.place)
 	for _, op := range c.writes {
@@ -191,15 +192,16 @@ func newest(ops []*Operation, index func(*Operation) uint64) func(call uint64) (
 	}
 }
 
-// readPoint is a read with the range of states that it may have observed: those after the entries lo to hi.
+// readPoint is a read and the range of states that the read may have observed. The range runs from the state after entry
+// lo to the state after entry hi.
 type readPoint struct {
 	op     *Operation
 	lo, hi uint64
-	tried  bool // lo is final: it accounts for earlier reads as well as writes
+	tried  bool // readAt has tried this read, and has raised lo to account for earlier reads
 }
 
-// readPoints returns for each read the range of log indexes whose state it may have seen, given the writes that
-// precede and follow it in real time.
+// readPoints returns, for each read, the range of states that the read may have seen, as log indexes. The range is
+// bounded by the writes that precede and follow the read in real time.
 func (c *logCheck) readPoints() []*readPoint {
 	points := make([]*readPoint, len(c.reads))
 	last := newest(c.writes, c.place)
@@ -230,7 +232,7 @@ func (c *logCheck) lastIndex() uint64 {
 	return c.log[len(c.log)-1].Index
 }
 
-// replay applies the log to a fresh FSM and compares responses and reads with it.
+// replay applies the log to a fresh FSM, and compares the recorded responses and read results with those of that FSM.
 func (c *logCheck) replay() {
 	byIndex := make(map[uint64]*Operation, len(c.writes))
 	for _, op := range c.writes {
@@ -255,7 +257,7 @@ func (c *logCheck) replay() {
 // reads that remain pending. A read that does not match, and cannot have seen a later state, is a violation.
 func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*readPoint {
 	kept := points[:0]
-	limit := ^uint64(0) // the earliest return among the reads that remain pending
+	limit := ^uint64(0) // the earliest Return of any read that remains pending
 	for i, p := range points {
 		if p.lo > index || p.op.Call > limit {
 			// This read needs a later state, and so does every read called after it.

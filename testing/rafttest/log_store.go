@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// MockMonotonicLogStore is an in-memory [raft.MonotonicLogStore]. It refuses an
-// entry that would overwrite another or leave a gap, so a test with it shows
-// whether the rules for such stores are kept. Its zero value is an empty store.
+// MockMonotonicLogStore is an in-memory [raft.MonotonicLogStore]. It refuses an entry that would overwrite another entry
+// or leave a gap. A test can use it to check that the code under test never attempts such a write. The zero value is an
+// empty store.
 type MockMonotonicLogStore struct {
 	once  sync.Once
 	store *raft.InmemStore

@@ -39,7 +39,7 @@ type Network struct {
 
 // fabric holds the servers, faults and counters of a Network. Merged Networks share one.
 type fabric struct {
-	mu          sync.Mutex // guards all fields, and those fields of endpoint that are marked as guarded by the network's lock
+	mu          sync.Mutex // guards all fields, and the fields of endpoint under "Guarded by the lock of the network"
 	rng         *rand.Rand
 	latency     span
 	loss        float64
@@ -91,7 +91,7 @@ func NewNetwork(seed uint64) *Network {
 	return n
 }
 
-// lock acquires the network's mutex and returns the state that it guards. The caller must unlock it.
+// lock acquires the network's mutex and returns the fabric that the mutex guards. The caller must unlock the fabric's mu.
 func (n *Network) lock() *fabric {
 	for {
 		f := n.fabric.Load()
@@ -245,8 +245,8 @@ func (n *Network) Counts() NetworkCounts {
 	return f.counts
 }
 
-// merge moves the servers of the network other into n. The two groups of servers stay partitioned until Heal. The cuts
-// and stalls of other remain in force, and its remaining faults are dropped.
+// merge moves all servers from other into n. The moved servers stay partitioned from n's own servers until Heal. The cuts
+// and stalls that were set on other remain in force. Its latency, loss and duplication settings and its Intercept hook are dropped.
 func (n *Network) merge(other *Network) error {
 	if n.fabric.Load() == other.fabric.Load() {
 		return nil
@@ -314,8 +314,9 @@ func (f *fabric) send(p *packet) {
 	time.AfterFunc(latency, s.next)
 }
 
-// next is called when the latency timer of any packet of the stream fires. It delivers the oldest packet, even if the
-// timer belongs to another, which keeps the packets in order. No packet arrives sooner than the minimum latency.
+// next is called when the latency timer of any packet of the stream fires. To keep the packets in order, next always
+// delivers the oldest packet, even if the timer belongs to another packet. Even so, no packet arrives sooner than the
+// minimum latency.
 func (s *stream) next() {
 	f := s.net.lock()
 	defer f.mu.Unlock()

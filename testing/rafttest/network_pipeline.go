@@ -12,16 +12,16 @@ import (
 // its future is sent to the Consumer channel.
 const pipelineWindow = 128
 
-// pipeline is a connection for AppendEntries requests, which keeps requests and responses in order. One
-// goroutine, run, completes the futures.
+// pipeline is a connection for AppendEntries requests. It keeps requests and responses in order. A single goroutine,
+// which executes the run method, completes the futures.
 type pipeline struct {
 	// Immutable.
 	endpoint *endpoint
 	to       raft.ServerAddress
 
-	there, home *stream // carry requests and responses; guarded by the network's lock
+	there, home *stream // there carries requests, and home carries responses; guarded by the network's lock
 
-	slots    chan struct{}    // a semaphore: each request holds a slot until its future is sent to the channel finished
+	slots    chan struct{}    // a semaphore: each request holds a slot until its future is sent on p.finished
 	sent     chan *pipeAppend // the unanswered requests; buffered for a whole window
 	finished chan raft.AppendFuture
 	broken   chan struct{} // closed when the pipeline fails or is closed
@@ -138,8 +138,8 @@ func (p *pipeline) failure() error {
 	return p.err
 }
 
-// run sends each response back through the network, completes its future on arrival, and passes the future to
-// the consumer, all in the order of the requests.
+// run sends each response back through the network. When the response reaches the sender, run completes the request's
+// future and passes the future to the consumer. Each of these steps follows the order of the requests.
 func (p *pipeline) run() {
 	var queue []*pipeAppend // sent and not finished
 	answered := 0           // how many requests at the head of queue have a response in flight
@@ -163,7 +163,7 @@ func (p *pipeline) run() {
 		case r := <-answer:
 			queue[answered].reply(r)
 			answered++
-		case r := <-back: // a refusal by a server that is down skips the case above
+		case r := <-back: // if the server is down, its refusal arrives here without passing through answer
 			queue[0].finish(copyAnswer(r, queue[0].resp))
 			done = append(done, queue[0])
 			queue, answered = queue[1:], max(answered-1, 0)

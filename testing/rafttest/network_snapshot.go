@@ -86,7 +86,7 @@ func (s *snapshotStream) obstacle() <-chan struct{} {
 	return nil
 }
 
-// failures returns the channel for an error of the sender's reader. A nil stream has a nil channel.
+// failures returns the channel that receives the first error of the sender's reader. It returns nil if s is nil.
 func (s *snapshotStream) failures() <-chan error {
 	if s == nil {
 		return nil

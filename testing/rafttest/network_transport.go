@@ -65,22 +65,22 @@ func (e *endpoint) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte {
 
 func (e *endpoint) DecodePeer(b []byte) raft.ServerAddress { return raft.ServerAddress(b) }
 
-// SetHeartbeatHandler makes cb answer heartbeats, each on a goroutine of its own.
+// SetHeartbeatHandler sets cb as the handler for heartbeats. Each call of cb runs on a new goroutine.
 func (e *endpoint) SetHeartbeatHandler(cb func(raft.RPC)) {
 	f := e.net.lock()
 	defer f.mu.Unlock()
 	e.heartbeat = cb
 }
 
-// SetConnectionLossHandler sets the function that is called when a server that has sent AppendEntries here
-// closes its connection. Each call of cb runs on a new goroutine.
+// SetConnectionLossHandler sets the function to call when a peer closes its connection. Only peers that have sent
+// AppendEntries to this endpoint are reported. Each call of cb runs on a new goroutine.
 func (e *endpoint) SetConnectionLossHandler(cb func(raft.ServerID)) {
 	f := e.net.lock()
 	defer f.mu.Unlock()
 	e.lost = cb
 }
 
-// SetForwardHandler makes cb answer forwarded requests, each on a new goroutine.
+// SetForwardHandler sets cb as the handler for forwarded requests. Each call of cb runs on a new goroutine.
 func (e *endpoint) SetForwardHandler(cb func(raft.RPC)) {
 	f := e.net.lock()
 	defer f.mu.Unlock()
@@ -187,7 +187,7 @@ func (e *endpoint) pump() {
 		}
 		f = e.net.lock()
 		e.backlog = slices.Delete(e.backlog, 0, 1)
-		more = len(e.backlog) > 0 // once the backlog is empty, put starts another pump
+		more = len(e.backlog) > 0 // if the backlog is empty, this goroutine exits; put starts a new one when needed
 		f.mu.Unlock()
 	}
 }
@@ -274,8 +274,8 @@ type roundTrip struct {
 	data     *snapshotStream // nil unless the request is followed by a snapshot
 
 	there, home *stream
-	answer      chan raft.RPCResponse // buffered; receives the response at the receiver
-	back        chan raft.RPCResponse // buffered; receives the response when it is back at the sender
+	answer      chan raft.RPCResponse // buffered; the receiving server puts its response here
+	back        chan raft.RPCResponse // buffered; gets the response once it has traveled back to the sender
 }
 
 func newRoundTrip(e *endpoint, to raft.ServerAddress, args any, there, home *stream) *roundTrip {
@@ -297,7 +297,7 @@ func (x *roundTrip) begin() error {
 	return nil
 }
 
-// send puts the request on the network, and possibly a duplicate.
+// send puts the request on the network, and may also send a duplicate.
 func (x *roundTrip) send() {
 	f := x.endpoint.net.lock()
 	defer f.mu.Unlock()

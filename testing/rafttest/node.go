@@ -63,7 +63,7 @@ func (n *Node) FSM() raft.FSM {
 	return n.fsm
 }
 
-// Disk returns the server's present disk.
+// Disk returns the server's current disk.
 func (n *Node) Disk() *Disk {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -149,8 +149,8 @@ func (n *Node) Stop() error {
 	return err
 }
 
-// Crash simulates a power failure of the server: it disconnects the server and crashes its disk, see
-// [Disk.Crash]. Pending futures fail, unless they can complete without disk and network.
+// Crash simulates a power failure of the server: it disconnects the server and crashes its disk, see [Disk.Crash].
+// Pending futures fail, except those that need neither the disk nor the network to complete.
 func (n *Node) Crash() {
 	r := n.takeDown()
 	if r == nil {
@@ -164,13 +164,13 @@ func (n *Node) Crash() {
 	n.cluster.ending = append(n.cluster.ending, r.raft.Shutdown())
 }
 
-// Wipe gives the server, which must be down, a new, empty disk.
+// Wipe replaces the server's disk with a new, empty one. The server must be down.
 func (n *Node) Wipe() {
 	n.cluster.t.Helper()
 	if n.Up() {
 		n.cluster.FailNowf("server %s is up and can't be wiped", n.id)
 	}
-	defer n.cluster.t.Cleanup(n.cluster.end) // registered last, so that the servers stop before their directories are removed
+	defer n.cluster.t.Cleanup(n.cluster.end) // cleanups run in reverse order, so the servers stop before their directories are removed
 	disk, err := n.cluster.newDisk(n.id)
 	if err != nil {
 		n.cluster.FailNowf("disk of server %s: %v", n.id, err)

@@ -25,17 +25,17 @@ type SimulateOptions struct {
 	Clients  int           // the number of clients; 5 if 0
 	Pace     time.Duration // the average time between a client's calls; 100 ms if 0
 
-	// NewFSM makes an empty FSM at every start of a server, even for a [raft.DurableFSM]. An FSM that is an
-	// [io.Closer] is closed after its last use. SameState compares two FSMs; if it is nil, equal states must
-	// produce identical snapshots.
+	// NewFSM returns an empty FSM. It is called at every start of a server, and the FSM must be empty even if it is a
+	// [raft.DurableFSM]. An FSM that is an [io.Closer] is closed after its last use. SameState compares two FSMs; if
+	// SameState is nil, equal states must produce identical snapshots.
 	NewFSM    func() raft.FSM
 	SameState func(a, b raft.FSM) bool
 
 	// Command returns a random command for a client to write. It is called from many goroutines.
 	Command func(rng *rand.Rand, client int) []byte
 
-	// Query returns a random query for a client, and Read answers the query from an FSM, concurrently with
-	// Apply. If both are nil, clients only write.
+	// Query returns a random query for a client, and Read answers the query from an FSM. Read runs concurrently with the
+	// FSM's Apply. If both are nil, clients only write.
 	Query func(rng *rand.Rand, client int) any
 	Read  func(fsm raft.FSM, query any) any
 
@@ -56,8 +56,8 @@ type SimulateOptions struct {
 	// change LocalID. If it sets Group, each server gets a [raft.Coordinator].
 	Configure func(*raft.Config)
 
-	// MakeStores makes the empty stores of a server, once for a new server and again when it is wiped. The stores must
-	// work in a synctest bubble. Nil means stores in memory.
+	// MakeStores returns empty stores for a server. It is called for each new server, and again when a server is wiped. The
+	// stores must work in a synctest bubble. If MakeStores is nil, in-memory stores are used.
 	MakeStores func(id raft.ServerID) (Stores, error)
 
 	// Logger receives the servers' logs; nil discards them.
@@ -88,7 +88,7 @@ type SimulateHooks struct {
 	Started func(id raft.ServerID, r *raft.Raft) error
 	Looked  func(id raft.ServerID, r *raft.Raft) error
 
-	// Wrote lets the test check the server r after a client's write by ApplyLog has succeeded there; an error
+	// Wrote is called after a client's ApplyLog has succeeded on server r, so that the test can check that server. An error
 	// fails the simulation.
 	Wrote func(op *Operation, r *raft.Raft) error
 }

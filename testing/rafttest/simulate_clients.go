@@ -15,7 +15,7 @@ import (
 // maxPending limits the number of outstanding calls of one client.
 const maxPending = 8
 
-// enqueueTimeout is how long a call waits to be taken up by a busy leader.
+// enqueueTimeout is how long a call waits for a busy leader to accept it.
 const enqueueTimeout = time.Second
 
 // simClient is a simulated client, which sends random reads and writes to the servers, mostly to the leader.
@@ -24,7 +24,7 @@ const enqueueTimeout = time.Second
 type simClient struct {
 	*simulation
 	number  int
-	rng     *rand.Rand // used only by the goroutine that runs work
+	rng     *rand.Rand // used only by the goroutine that runs simClient.work
 	pending atomic.Int32
 	wrote   atomic.Bool // the write that tests the cluster's recovery has succeeded
 }
@@ -89,8 +89,8 @@ func (c *simClient) draw(server *simServer, rng *rand.Rand) simWrite {
 // proposeTimeout is the average timeout of a client's call of Propose.
 const proposeTimeout = 5 * time.Second
 
-// propose submits a command with Propose on a server that need not be the leader, and adds the outcome to the
-// history.
+// propose submits a command by calling Propose, and records the outcome in the history. The server need not be the
+// leader.
 func (c *simClient) propose(w simWrite, timeout time.Duration) {
 	if w.life == nil || !c.passesGate(w) {
 		return
@@ -151,8 +151,8 @@ func (c *simClient) write(w simWrite) Outcome {
 	return outcome
 }
 
-// readMethods are the ways to make a read linearizable. Each wait function returns the server whose FSM may
-// then be read.
+// readMethods are the ways to make a read linearizable. Each method's wait function returns the server whose FSM is safe
+// to read afterwards.
 var readMethods = []struct {
 	name string
 	wait func(s *simulation, asked, other *life) (*life, error)

@@ -9,21 +9,21 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// This file checks the results when the servers of a simulation compare the digests of their states.
+// This file checks the results of the state digest comparisons that the servers make during a simulation.
 
 // The values of Violation.Property for the comparisons of a raft.ComparableFSM.
 const (
 	restoredWhileSumming = "Restore called while a digest is computed"
 )
 
-// simDigests adds the method of raft.ComparableFSM to a simFSM.
+// simDigests adds Digest to a simFSM, so that the wrapper implements raft.ComparableFSM.
 type simDigests struct {
 	fsm  *simFSM
 	user raft.ComparableFSM
 }
 
-// Digest calls the user's FSM. The returned sum function has the same injected delay as the
-// server's snapshots.
+// Digest calls Digest on the user's FSM. If a fault slows down the server's snapshots, the returned function that
+// computes the digest is delayed by the same time.
 func (d simDigests) Digest() (string, func(context.Context) ([]byte, error)) {
 	f := d.fsm
 	f.checkNotHalted("Digest")
@@ -46,8 +46,8 @@ func (d simDigests) Digest() (string, func(context.Context) ([]byte, error)) {
 	}
 }
 
-// checkVerdict inspects a request that tells a member the result of a comparison of state digests, and fails the
-// simulation if the states differ. Any goroutine may call it.
+// checkVerdict fails the simulation if req reports that the servers' states differ. req is the request that tells a
+// member the result of a comparison of state digests. Any goroutine may call checkVerdict.
 func (s *simulation) checkVerdict(req *raft.ForwardRequest) {
 	var c raft.Comparison
 	s.check(json.Unmarshal(req.Commands[0], &c))

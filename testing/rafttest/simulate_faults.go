@@ -11,13 +11,13 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// Fault is a kind of event that [Simulate] injects. Faults that have a duration end after a random time. The
-// kinds from FaultAddVoter on are an operator's actions.
+// Fault is a kind of event that [Simulate] injects. Faults that have a duration end after a random time. FaultAddVoter
+// and the constants listed after it are actions of an operator.
 type Fault string
 
 const (
 	FaultCut             Fault = "cut"              // two servers cannot reach each other
-	FaultOneWayCut       Fault = "one-way cut"      // a server cannot send to, or receive from, one or all others
+	FaultOneWayCut       Fault = "one-way cut"      // messages to or from a server are lost in one direction, for one peer or for all
 	FaultIsolation       Fault = "isolation"        // one server is cut off from all others
 	FaultDeposition      Fault = "deposition"       // the leader is isolated and then gets many writes
 	FaultPartition       Fault = "partition"        // the cluster is split in two
@@ -47,7 +47,7 @@ const (
 
 	FaultAddVoter    Fault = "add voter" // a new server, a removed server or a nonvoter becomes a voter
 	FaultAddNonvoter Fault = "add nonvoter"
-	FaultJoin        Fault = "join" // AddServer, whose caller may give up before the server is a voter
+	FaultJoin        Fault = "join" // an operator calls AddServer, and may give up before the server is a voter
 	FaultDemotion    Fault = "demotion"
 	FaultRemoval     Fault = "removal"
 	FaultWipe        Fault = "wipe"        // a removed server's disk is erased before it is added again
@@ -88,14 +88,14 @@ type faultKind struct {
 	fault  Fault
 	weight int
 
-	// begin injects the fault with the given server as its target. undo ends the fault, and may be nil. done is false
-	// if the fault is not possible now. If the field later is set, the fault is not counted when begin returns: its
-	// own code counts it when it takes effect.
+	// begin injects the fault with the given server as its target. It returns undo, which ends the fault and may be nil. It
+	// returns done as false if the fault is not possible now. A fault is normally counted when begin returns. If later is
+	// true, the fault takes effect at a later time, and the code that injects it must count it then.
 	begin func(s *simulation, on *simServer) (undo func(), done bool)
 	later bool
 }
 
-// faultKinds lists all kinds of faults. init fills it, to avoid an initialization cycle.
+// faultKinds lists all kinds of faults. It is filled in func init, to avoid an initialization cycle.
 var faultKinds []faultKind
 
 func init() {
@@ -267,8 +267,9 @@ func partition(s *simulation, on *simServer) (func(), bool) {
 	return s.sever("partition", func(from, to *simServer) bool { return side[from] != side[to] })
 }
 
-// sever cuts the network links for which cut returns true; what names the fault in the trace. It returns a function
-// that restores these links, except where another fault has cut them too, and reports whether it has cut any link.
+// sever cuts the network links for which cut returns true. The argument what names the fault in the trace. The returned
+// function restores these links, except those that another fault has cut too. The boolean result reports whether sever
+// has cut any link.
 func (s *simulation) sever(what string, cut func(from, to *simServer) bool) (func(), bool) {
 	var links []link
 	for _, a := range s.servers() {
@@ -470,8 +471,8 @@ func pause(s *simulation, on *simServer) (func(), bool) {
 
 // FSM faults.
 
-// troubleFSM injects a fault into a server's FSM by calling begin on the FSM's fault settings. It returns a function
-// that ends the fault by calling end on those settings. It reports false if the server is down.
+// troubleFSM injects a fault into a server's FSM by calling begin on the FSM's fault settings. The returned function ends
+// the fault by calling end on those settings. The boolean result is false if the server is down.
 func (s *simulation) troubleFSM(on *simServer, what string, begin, end func(*fsmTrouble)) (func(), bool) {
 	life := on.life.Load()
 	if life == nil {
@@ -493,8 +494,8 @@ func slowSnapshot(s *simulation, on *simServer) (func(), bool) {
 		func(t *fsmTrouble) { t.persist, t.restore = 0, 0 })
 }
 
-// The next two faults make a server's next snapshot fail, or its next restore of a leader's snapshot. They stay armed
-// until that snapshot or restore happens.
+// The two faults below make one operation of a server fail: either its next snapshot, or its next restore of a snapshot
+// from the leader. Each fault stays armed until that operation happens.
 
 func failSnapshot(s *simulation, on *simServer) (func(), bool) {
 	_, done := s.troubleFSM(on, "failing snapshot", func(t *fsmTrouble) { t.persists = 1 }, nil)

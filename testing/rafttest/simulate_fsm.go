@@ -39,7 +39,7 @@ type journal struct {
 
 type journalEntry struct {
 	raft.Log
-	number uint64 // how many entries an FSM has applied, including this one
+	number uint64 // the entry's position in the sequence of applied entries, counting from 1
 }
 
 func newJournal(violate func(*Violation)) *journal {
@@ -143,7 +143,8 @@ func readPosition(r io.Reader) (p position, err error) {
 	return position{binary.BigEndian.Uint64(header[:8]), binary.BigEndian.Uint64(header[8:])}, err
 }
 
-// newSimFSM wraps the user's FSM, preserving its BatchingFSM or ConfigurationStore interface, and ComparableFSM.
+// newSimFSM wraps the user's FSM. The wrapper implements ComparableFSM, BatchingFSM and ConfigurationStore if the
+// user's FSM does, except that BatchingFSM takes precedence over ConfigurationStore.
 func newSimFSM(user raft.FSM, j *journal, counts *eventCounts) raft.FSM {
 	f := &simFSM{FSM: user, journal: j, counts: counts}
 	batching, isBatching := user.(raft.BatchingFSM)
@@ -190,8 +191,8 @@ func (f *simFSM) troubles() fsmTrouble {
 	return f.trouble
 }
 
-// fails reports whether the current call should fail. left returns the counter of injected failures that remain for
-// this kind of call; if the counter is positive, fails decrements it and returns true.
+// fails reports whether the current call should fail. The function left selects the counter of remaining injected
+// failures for this kind of call. If that counter is positive, fails decrements it and returns true.
 func (f *simFSM) fails(left func(*fsmTrouble) *int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file delivers a leader's snapshot a second time, when the follower may already have newer entries. The Network
-// duplicates the other kinds of requests.
+// This file delivers a leader's snapshot a second time, at a point when the follower may already have newer entries.
+// Duplicates of other kinds of requests are made by the Network.
 
 // ghost is a made-up address. A simulation uses it as the sender when it delivers a snapshot a second time.
 const ghost raft.ServerAddress = "ghost"

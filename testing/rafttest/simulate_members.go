@@ -13,9 +13,9 @@ import (
 // changeTimeout is how long a membership change waits for the leader to start it.
 const changeTimeout = time.Second
 
-// change asks the leader for a membership change without waiting; done is called later with the entry's index or the
-// error. After an error the outcome is unknown. change returns false if there is no leader or another membership
-// change is pending.
+// change asks the leader for a membership change, and does not wait for the result. The callback done later gets the
+// entry's index or the error. After an error the outcome is unknown. change returns false if there is no leader or
+// another membership change is pending.
 func (s *simulation) change(fault Fault, on *simServer, ask func(*raft.Raft) raft.IndexFuture, done func(index uint64, err error)) bool {
 	leader := s.leader()
 	if s.changing || leader == nil {
@@ -56,7 +56,7 @@ func (s *simulation) configuration() map[raft.ServerID]raft.ServerSuffrage {
 	return members
 }
 
-// spareVoters reports whether the cluster has enough voters to give one up.
+// spareVoters reports whether the cluster has enough voters that one of them can be removed or demoted.
 func (s *simulation) spareVoters() bool { return s.voters() > min(3, s.opts.Nodes) }
 
 // voters counts the voters that have not lost their disk.
@@ -221,7 +221,7 @@ func (s *simulation) lostMember() *simServer {
 	return nil
 }
 
-// tend periodically replaces a member that has lost its disk.
+// tend runs periodically, and replaces any member that has lost its disk.
 func (s *simulation) tend() {
 	s.In(s.plan.heartbeat, s.tend)
 	if sv := s.lostMember(); sv != nil && !s.changing {

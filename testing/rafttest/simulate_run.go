@@ -26,8 +26,8 @@ const (
 	hookFailed   = "hook" // a hook returned an error that is not a Violation
 )
 
-// simulation is the state of one call of Simulate. Its methods run on the goroutine of play unless they say otherwise. The
-// agenda is the queue of work scheduled for that goroutine.
+// simulation is the state of one call of Simulate. Its methods run on the goroutine that runs simulation.play, unless
+// their comments say otherwise. The embedded Agenda is the queue of work scheduled for that goroutine.
 type simulation struct {
 	sim.Agenda
 	opts    SimulateOptions
@@ -208,7 +208,7 @@ func (s *simulation) fail(err error) {
 	}
 }
 
-// hooked fails the simulation with a Violation if err, typically from one of the user's hooks, is not nil.
+// hooked fails the simulation with a Violation if err is not nil. The error typically comes from one of the user's hooks.
 func (s *simulation) hooked(what string, err error) {
 	var v *Violation
 	if err != nil && !errors.As(err, &v) {
@@ -280,8 +280,8 @@ func (s *simulation) leader() (best *simServer) {
 	return best
 }
 
-// anyLeader picks a random server that claims to lead or, occasionally, any server. Any goroutine may call
-// it.
+// anyLeader picks a random server that claims to be the leader. Occasionally it picks from all servers instead. Any
+// goroutine may call it.
 func (s *simulation) anyLeader(rng *rand.Rand) *simServer {
 	all := s.servers()
 	leaders := slices.DeleteFunc(slices.Clone(all), func(sv *simServer) bool {
@@ -294,8 +294,8 @@ func (s *simulation) anyLeader(rng *rand.Rand) *simServer {
 	return leaders[rng.IntN(len(leaders))]
 }
 
-// await runs call on a new goroutine, because any call to a paused server blocks. When call has returned, done is
-// scheduled on the simulation's main goroutine, and gets the error of call.
+// await runs call on a new goroutine, because any call to a paused server blocks. When call has returned, await schedules
+// done to run on the simulation's main goroutine, with the error that call returned.
 func (s *simulation) await(call func() error, done func(error)) {
 	result := make(chan error, 1)
 	s.calls.Add(1)
@@ -349,7 +349,7 @@ func (s *simulation) settle() {
 		missing  func() error
 	}{
 		{notServing, func() error { return s.serves(last) }},
-		{noAnswer, s.answered}, // from here on nothing is written
+		{noAnswer, s.answered}, // once this check passes, no client writes any more
 		{notConverged, s.converged},
 	} {
 		for err := goal.missing(); err != nil; err = goal.missing() {
@@ -444,14 +444,16 @@ func (s *simulation) stopAll() {
 	}
 	s.took = time.Since(s.begin)
 	time.Sleep(time.Minute)
-	// Close the FSMs that the method compare does not need. Their goroutines would keep running during its long sleep.
+	// Close the FSMs that simulation.compare does not need. Otherwise their goroutines would keep running throughout the
+	// long sleep in compare.
 	s.closeFSMs(func(f *simFSM) bool {
 		return !slices.ContainsFunc(s.servers(), func(sv *simServer) bool { return sv.last == f })
 	})
 }
 
-// compare checks that the clients' history is linearizable, and that each member's final FSM equals a replay of
-// the log. The replay runs much later in virtual time, to expose an FSM that reads the clock, however coarsely.
+// compare checks that the clients' history is linearizable, and that each member's final FSM equals a replay of the log.
+// The replay runs much later in virtual time. That exposes an FSM whose state depends on the clock, even if the FSM uses
+// only a coarse value such as the date.
 func (s *simulation) compare() {
 	time.Sleep(muchLater)
 	committed := s.journal.commands()
@@ -498,8 +500,8 @@ func (s *simulation) replay(log []raft.Log) raft.FSM {
 	return fsm
 }
 
-// origin returns a hint at why FSMs have diverged. It replays the log twice, a long time apart. If the two replays
-// differ, it finds the first command that makes them differ.
+// origin returns a hint about why FSMs have diverged. It replays the log twice, a long time apart. If the two replays
+// differ, origin finds the first command that makes them differ.
 func (s *simulation) origin(log []raft.Log) string {
 	differs := func(entries int) bool {
 		early := s.replay(log[:entries])

@@ -72,8 +72,8 @@ func (s *simulation) makeFSM() raft.FSM {
 	return fsm
 }
 
-// begun makes a server that has just started available to clients, observes its elections, counts the start
-// and calls Hooks.Started.
+// begun is called when a server has just started. It makes the server available to clients, registers an observer that
+// counts the server's election wins, counts the start, and calls Hooks.Started.
 func (s *simulation) begun(sv *simServer) {
 	life := &life{sv.Raft(), sv.FSM().(interface{ base() *simFSM }).base()}
 	life.fsm.begin(sv.ID())

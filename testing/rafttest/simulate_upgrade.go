@@ -16,17 +16,17 @@ import (
 
 // This file runs two binaries of a service in one simulated cluster.
 
-// Upgrade makes [Simulate] run an old and a new binary of a service in one cluster. [SimulateOptions] describes the
-// new binary. All servers begin with the old binary, and are then upgraded and rolled back in random order, amid the
-// faults. A server whose old binary fails with [raft.ErrOldVersion] is upgraded again. All servers are upgraded when
+// Upgrade makes [Simulate] run an old and a new binary of a service in one cluster. [SimulateOptions] describes the new
+// binary. All servers begin with the old binary, and are then upgraded and rolled back in random order while faults are
+// injected. A server whose old binary fails with [raft.ErrOldVersion] is upgraded again. All servers are upgraded when
 // the faults end.
 //
-// Up to the last entry that has reached an old FSM, the old and the new FSM must give equal responses and states, and
-// restore each other's snapshots. Otherwise the simulation fails, and names the first command for which Gate must call
-// RequireVersion.
+// The old and the new FSM must agree on the part of the log that any old FSM has received. They must give equal
+// responses, reach equal states, and be able to restore each other's snapshots. Otherwise the simulation fails, and names
+// the first command for which Gate must call RequireVersion.
 //
-// Clients read only from servers that run the new binary. SameState is called only with new FSMs, whereas Equal is
-// called with responses of both old and new FSMs.
+// Clients read only from servers that run the new binary. SameState is called only with new FSMs, whereas Equal is called
+// with responses of both old and new FSMs.
 type Upgrade struct {
 	// OldVersion and NewVersion are the binaries' [raft.Config.Version].
 	OldVersion, NewVersion uint64
@@ -41,7 +41,8 @@ type Upgrade struct {
 	Gate func(ctx context.Context, r *raft.Raft, command []byte) error
 }
 
-// ungated is the Violation.Property for a command or a snapshot that an old FSM gets, and does not understand.
+// ungated is the Violation.Property that is reported when an old FSM receives a command or a snapshot that it does not
+// understand.
 const ungated = "old FSM does not understand the new one"
 
 func (u *Upgrade) validate() error {
@@ -62,8 +63,8 @@ func (s *simulation) setVersion(c *raft.Config) {
 	}
 }
 
-// exchange upgrades a server or, a little less often, rolls one back. It also schedules its own next call, at a pace that
-// has all servers upgraded after about half of the simulation.
+// exchange upgrades a server or, a little less often, rolls one back. It also schedules its own next call. The calls are
+// paced so that all servers run the new binary about halfway through the simulation.
 func (s *simulation) exchange() {
 	if s.healed.Load() {
 		return
@@ -124,7 +125,7 @@ func (s *simulation) passesGate(w simWrite) bool {
 	return u.Gate(ctx, w.raft, w.command) == nil
 }
 
-// reach records that the FSM has received the log up to an index, as an entry or in a snapshot.
+// reach records that the FSM has received the log up to index, either by applying entries or by restoring a snapshot.
 func (f *simFSM) reach(index uint64) {
 	if f.isOld {
 		f.journal.mu.Lock()
@@ -159,8 +160,8 @@ func (s *simulation) checkUpgrade() {
 	}
 }
 
-// binariesApart returns the first difference between an old and a new FSM that apply a log. It compares all responses, and
-// the states after every stride entries and at the end.
+// binariesApart applies a log to an old and a new FSM, and returns their first difference as an error. It compares every
+// response. It compares the states after every stride entries, and at the end.
 func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 	older, newer, model := s.opts.Upgrade.OldFSM(), s.opts.NewFSM(), s.model()
 	defer func() { s.check(errors.Join(sim.CloseFSM(older), sim.CloseFSM(newer))) }()
@@ -188,8 +189,9 @@ func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 	return nil
 }
 
-// exchangeStates checks that snapshots work across an upgrade and a rollback. A new FSM restored from a snapshot of
-// older must equal newer, and a snapshot of newer must lose nothing when it passes through an old FSM.
+// exchangeStates checks that snapshots work across an upgrade and a rollback. The argument older is an FSM of the old
+// binary, and newer is an FSM of the new binary. A new FSM that restores a snapshot of older must equal newer. A snapshot
+// of newer must lose nothing when an old FSM restores it and takes a snapshot again.
 func (s *simulation) exchangeStates(older, newer raft.FSM) error {
 	upgraded, rolledBack, upgradedAgain := s.opts.NewFSM(), s.opts.Upgrade.OldFSM(), s.opts.NewFSM()
 	defer func() {
@@ -219,7 +221,7 @@ func copyState(to, from raft.FSM) error {
 	return restoreAny(to, io.NopCloser(bytes.NewReader(state)))
 }
 
-// caught returns the error of call, or its panic as an error.
+// caught runs call and returns its error. If call panics, caught returns the panic as an error.
 func caught(call func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

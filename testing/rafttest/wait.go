@@ -186,9 +186,9 @@ func (c *Cluster) EnsureLeader(t *testing.T, expect raft.ServerAddress) {
 	})
 }
 
-// EnsureSame waits until the [MockFSM]s of all servers have recorded the same commands and configurations. If one FSM
-// has recorded fewer configurations than another, only that many of the latest are compared, because an FSM restored
-// from a snapshot has not seen the earlier configurations.
+// EnsureSame waits until the [MockFSM]s of all servers have recorded the same commands and configurations. An FSM that
+// was restored from a snapshot has not seen the earlier configurations. So if one FSM has recorded only n configurations
+// and another has more, only the latest n are compared.
 func (c *Cluster) EnsureSame(t *testing.T) {
 	t.Helper()
 	c.waitFor(t, "equal FSMs", func() error {
@@ -215,8 +215,8 @@ func sameFSM(idA, idB raft.ServerID, a, b *MockFSM) error {
 	return nil
 }
 
-// differentCommands is the error for two FSMs with different commands. It computes the difference only when
-// printed, because a wait discards most such errors.
+// differentCommands is the error for two FSMs with different commands. It computes the difference only when it is
+// printed, because waitFor discards most of these errors while it polls.
 type differentCommands struct {
 	idA, idB raft.ServerID
 	a, b     commands

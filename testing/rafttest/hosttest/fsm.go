@@ -39,8 +39,8 @@ func unwrapCommand(e raft.Log) raft.Log {
 const (
 	markBytes = 8
 
-	// refusedMark is a special operation ID. Every FSM refuses to restore a snapshot that carries this ID, and after
-	// the failed restore records it as the ID of its last operation.
+	// refusedMark is a special operation ID. Every FSM refuses to restore a snapshot that carries refusedMark. After the
+	// failed restore, the FSM records refusedMark as the ID of its last operation.
 	refusedMark = math.MaxUint64
 
 	// restoreTime is how long Restore waits before it changes the state, so that faults can occur during a restore.
@@ -118,7 +118,7 @@ func (f *markedFSM) Snapshot() (raft.FSMSnapshot, error) {
 	return markedSnapshot{snapshot, f.state.last}, err
 }
 
-// forNode returns the FSM that a node gets, which is a raft.ComparableFSM if the caller's FSM is one.
+// forNode returns the FSM to pass to a node. The result implements raft.ComparableFSM if the caller's FSM does.
 func (f *markedFSM) forNode() raft.FSM {
 	if user, ok := f.state.FSM.(raft.ComparableFSM); ok {
 		return comparableMarkedFSM{f, user}

@@ -27,7 +27,7 @@ type simGroup struct {
 
 	// Owned by the goroutine that injects faults.
 	members          []*machine
-	joining, leaving *machine          // the hosts that a replica moves to and from; each is nil once its part is done
+	joining, leaving *machine          // a moving replica's new and old host; nil once that host has joined or left
 	chosen           map[*machine]bool // the hosts to which a caller has asked to transfer the leadership
 	isFounded        bool              // all initial members have become voters
 	isWhole          bool              // all members have become voters, and none has lost data since
@@ -87,7 +87,7 @@ func (g *simGroup) runClient(ctx context.Context, rng *rand.Rand, client int) {
 	}
 }
 
-// write proposes a command, with padding that fills the log and the memory budget.
+// write proposes a command. The padding enlarges the entry, so that the log and the host's memory budget fill up.
 func (g *simGroup) write(ctx context.Context, r *simReplica, rng *rand.Rand, client, padding int) error {
 	op := g.history.Begin(rafttest.Operation{Client: client, Server: r.fsm.server, Command: g.fleet.opts.Command(rng, g.name)})
 	result, index, err := r.Propose(ctx, wrapCommand(op, padding))
@@ -112,7 +112,8 @@ func (g *simGroup) read(ctx context.Context, r *simReplica, rng *rand.Rand, clie
 
 var errProcessEnded = errors.New("the process has ended")
 
-// end records the result of a call. If the process has ended, the outcome counts as unknown, as for a real client.
+// end records the result of a call. If the replica's process has ended, the outcome counts as unknown, because a real
+// client would not have received the response.
 func (g *simGroup) end(op *rafttest.Operation, r *simReplica, result any, index uint64, err error) {
 	if r.process.hasEnded() {
 		err = errProcessEnded
@@ -154,7 +155,7 @@ func (g *simGroup) advanceMove() {
 	}
 }
 
-// checkWhole returns nil if every member serves reads, and knows all members as voters.
+// checkWhole returns nil if every member serves reads and has a configuration in which all members are voters.
 func (g *simGroup) checkWhole() error {
 	if g.leaving != nil {
 		return fmt.Errorf("%s has not finished its move from %s%s", g, g.leaving, g.describe())

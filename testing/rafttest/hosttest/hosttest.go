@@ -19,8 +19,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Options configures [Simulate]. NewFSM and Command are required. The callbacks get the name of a group: "g1",
-// "g2" and so on, or "g1.2" for a successor of the deleted "g1". They are called from many goroutines.
+// Options configures [Simulate]. NewFSM and Command are required. The callbacks are called from many goroutines. They get
+// the name of a group: "g1", "g2" and so on. A group that replaces the deleted group "g1" is named "g1.2".
 type Options struct {
 	// Seed determines the hosts' settings, the faults and the commands, but not the order of simultaneous events.
 	Seed uint64
@@ -51,8 +51,8 @@ type Options struct {
 	// Faults selects the kinds of faults to inject, from among [AllFaults].
 	Faults rafttest.Faults
 
-	// SettleWithin is how long the hosts may take, once all faults have ended, until every replica votes and serves reads;
-	// two minutes by default.
+	// SettleWithin is the time limit for recovery after all faults have ended. Within this time, every replica must be a
+	// voter and serve reads. The default is two minutes.
 	SettleWithin time.Duration
 
 	// Configure adjusts a host's configuration at each start. It must not change ID, Dir or Stream. The
@@ -77,18 +77,19 @@ type Report struct {
 	Writes, Reads, Restores int
 }
 
-// Simulate runs the caller's FSMs on hosts of package raftgroups in virtual time, with their real shared log and
-// transport on simulated disks and a simulated network. It injects faults drawn from the seed, and repairs the hosts as a service should.
-// When all faults have ended it checks that
+// Simulate runs the caller's FSMs on hosts of package raftgroups in virtual time. The hosts use their real shared log and
+// transport, on simulated disks and a simulated network. Simulate injects random faults, derived from the seed, and
+// repairs the hosts as a service should. When all faults have ended, it checks that
 //
-//   - each group's writes, reads and restores are linearizable, see [rafttest.Model.Check], and its replicas have the same state;
-//   - each replica votes and serves reads within SettleWithin, and none has stopped without a cause;
-//   - the leaders return to their preferred hosts, and stay;
-//   - each host reports no trouble, knows its memberships, has its whole memory budget back, and has cleaned its log.
+//   - each group's writes, reads and restores are linearizable (see [rafttest.Model.Check]), and its replicas have the same state;
+//   - each replica is a voter and serves reads within SettleWithin, and no replica has stopped unless a fault explains it;
+//   - the leader of each group returns to its preferred host, and stays there;
+//   - each host reports no problems, knows which groups it is a member of, has released all of its memory budget, and has
+//     cleaned its log.
 //
 // If a check fails, Simulate fails t with the seed and the faults. It always returns the report. With the defaults it
-// takes less than a second. It may be called from parallel tests, but not inside a synctest bubble. The FSMs and callbacks
-// must not wait for anything outside the bubble, or sleep.
+// takes less than a second. It may be called from parallel tests, but not inside a synctest bubble. Simulate creates its
+// own bubble, so the FSMs and callbacks must not wait for anything outside that bubble. They must not sleep either.
 func Simulate(t *testing.T, opts Options) *Report {
 	t.Helper()
 	report, err := SimulateWithErr(t, opts)

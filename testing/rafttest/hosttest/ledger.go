@@ -15,7 +15,7 @@ import (
 // This file merges the commands that the replicas of a group have applied into one log. The group's history is checked
 // against that log.
 
-// ledger has every command that any replica of a group has applied.
+// ledger records every command that any replica of a group has applied.
 type ledger struct {
 	mu sync.Mutex
 	at map[uint64]ledgerLine // the commands by log index
@@ -49,10 +49,10 @@ func (l *ledger) add(line ledgerLine) error {
 // viaRestore is the value of Operation.Via for the restore of a backup. The Command of such an operation is the snapshot.
 const viaRestore = "RestoreBackup"
 
-// log returns the commands and the backup restores that have taken effect, in order, and sets the Index of those
-// restores. A restore has taken effect if it has succeeded, or if a command or a read has seen the restored state.
-// Restores do not overlap, so they take effect in the order of their calls. Each restore leaves a gap in the log
-// indexes, and is returned as an entry with an index in that gap.
+// log returns, in order, the commands and the backup restores that have taken effect. A restore has taken effect if its
+// call succeeded, or if a command or a read has seen the restored state. Restores do not overlap, so they take effect in
+// the order of their calls. Each restore leaves a gap in the log indexes. The result represents the restore as an entry
+// with an index in that gap, and the same index is stored in the Index field of the restore's operation.
 func (l *ledger) log(ops []rafttest.Operation) (log []raft.Log, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -32,7 +32,7 @@ type machine struct {
 	// Owned by the goroutine that injects faults.
 	files      *crashtest.Disk // the disk, while the host is down
 	startAt    time.Time       // when the next process starts
-	taken      int             // the bytes of the disk that another program has taken
+	taken      int             // how many bytes of the disk another program occupies
 	isFlipped  bool            // a bit on the disk was corrupted since the last start
 	wasFlipped bool            // a bit on this disk was corrupted at some time
 	unwanted   map[string]bool // the groups whose replicas the service has yet to remove
@@ -161,7 +161,8 @@ func (m *machine) shutDown() {
 	}
 }
 
-// expect reports whether a call has succeeded. An error that no fault of the disk explains fails the simulation.
+// expect reports whether err, the result of the named call, is nil. It fails the simulation if no injected fault explains
+// the error.
 func (m *machine) expect(p *process, err error, call string) bool {
 	if err != nil && !p.hasCause() && !(p.hasHung && isHang(err)) {
 		m.fleet.fail(failedCall, "%s on %s: %v", call, m, err)
@@ -174,7 +175,8 @@ func (m *machine) expect(p *process, err error, call string) bool {
 // isHang reports whether err says that Shutdown gave up waiting for work that hangs.
 func isHang(err error) bool { return strings.Contains(err.Error(), " hang") }
 
-// hasCause reports whether a fault of the disk explains a failure.
+// hasCause reports whether an injected fault explains a failure: the process has ended, or its disk is broken or has been
+// full.
 func (p *process) hasCause() bool { return p.hasEnded() || p.wasFull || p.disk.isBroken.Load() }
 
 // heal cancels a scheduled power cut, kills a process whose disk has failed, and lets the next process start at once.
@@ -265,7 +267,7 @@ func (m *machine) open(p *process, g *simGroup) {
 func (m *machine) close(g *simGroup) {
 	if p := m.process.Load(); p != nil {
 		if r, ok := p.replicas.LoadAndDelete(g); ok {
-			_ = within(0, r.(*simReplica).Shutdown) // checkReplicas judges why a replica has stopped
+			_ = within(0, r.(*simReplica).Shutdown) // the error is ignored: checkReplicas checks why replicas stop
 			r.(*simReplica).close()
 		}
 	}

@@ -38,12 +38,12 @@ type fleet struct {
 	violations []error
 }
 
-// hostsPlan has the random settings, derived from the seed, that all hosts share.
+// hostsPlan holds the settings that all hosts share. They are random values derived from the seed.
 type hostsPlan struct {
 	trailing, threshold uint64
 	budget              int
-	leaseReads          string // the group that has LeaseReads, if any
-	restoresCommitted   string // the group that has RestoreCommittedLogs
+	leaseReads          string // the name of the group that enables LeaseReads, if any
+	restoresCommitted   string // the name of the group that enables RestoreCommittedLogs
 }
 
 const replicasPerGroup = 3
@@ -121,7 +121,8 @@ func (f *fleet) scheduleFaults() {
 	})
 }
 
-// later schedules end, the function that ends a fault. It runs after a random time, or when the simulation ends all faults.
+// later schedules a call of end, the function that ends a fault. The call happens after a random time, or when the
+// simulation ends all faults.
 func (f *fleet) later(in injection, end func()) {
 	once := sync.OnceFunc(func() {
 		f.tell("end of %s at %s", in.fault, in.machine.id)
@@ -152,7 +153,7 @@ func (f *fleet) heal() {
 	}
 }
 
-// settle ends all faults, and reports whether every replica then votes and serves reads in time.
+// settle ends all faults, and reports whether every replica is a voter and serves reads within SettleWithin.
 func (f *fleet) settle() bool {
 	f.tell("waiting for all replicas")
 	f.isHealing = true
