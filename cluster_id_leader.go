@@ -15,8 +15,8 @@ func (l *leadership) beginAgreement() {
 	l.announceTag()
 }
 
-// announceTag puts the leader's cluster tag on its messages, and schedules a request with that tag for each peer. A
-// leader that is still asking its peers for their cluster IDs keeps its stored cluster ID.
+// announceTag sets the cluster tag for the leader's messages, and schedules a request with that tag for each peer.
+// While the leader is still asking the peers for their cluster IDs, its stored cluster ID is left unchanged.
 func (l *leadership) announceTag() {
 	if l.agreement.Tag.ID() != 0 {
 		l.cluster.set(l.agreement.Tag, l.term)
@@ -27,8 +27,8 @@ func (l *leadership) announceTag() {
 	}
 }
 
-// advanceAgreement moves the agreement on the cluster ID forward, as far as the peers' responses allow: the leader offers
-// an ID, makes the ID binding, or makes it an offer again.
+// advanceAgreement takes the next steps in agreeing on the cluster ID, as far as the peers' responses allow. The leader
+// may propose an ID, make the proposed ID final, or turn a final ID back into a proposal.
 func (l *leadership) advanceAgreement() {
 	tag := l.agreement.Tag
 	census := clusterid.Census{IsCommitted: l.commit >= l.start}
@@ -57,9 +57,9 @@ func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
 	}
 }
 
-// hearHeartbeatTag records the cluster ID tag in a peer's heartbeat response. A peer adopts the leader's tag only from a
-// request that matches its log. So if the peer lacks the tag, the leader resends the commit index, which causes such a
-// request.
+// hearHeartbeatTag records the cluster ID tag in a peer's heartbeat response. A peer adopts the leader's tag only from
+// an AppendEntries request that matches the peer's log, not from a heartbeat. If the peer lacks the tag, the leader
+// triggers such a request by resending the commit index.
 func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
 	p.cluster.Hear(clusterid.Tag(field))
 	p.recall = notRecalled
@@ -76,9 +76,9 @@ func (l *leadership) expectedTag(p *peer) clusterid.Tag {
 	return p.cluster.Last
 }
 
-// recall is the state of a recovered leader's attempt to take back a member from before the recovery, which an operator
-// has added with AddVoter or AddNonvoter (rule 7). If the member refuses the new cluster ID, the next heartbeat offers
-// the former ID. A server with exactly that ID then no longer treats its ID as final, and accepts the new ID.
+// recall tracks a leader's attempt to bring back a server that was a member before RecoverCluster. The attempt starts when
+// an operator adds the server with AddVoter or AddNonvoter (rule 7). If the server refuses the new cluster ID, the next
+// heartbeat offers the former ID. A server that has the former ID then stops treating it as final, and accepts the new ID.
 type recall uint8
 
 const (

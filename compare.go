@@ -42,7 +42,7 @@ type Comparison struct {
 	// that the states have diverged.
 	Equal [][]ServerID `json:"equal"`
 
-	// Missing maps each member that was not compared to the reason.
+	// Missing lists the members that were not compared, each with the reason.
 	Missing map[ServerID]string `json:"missing,omitempty"`
 
 	// Diverged lists the members that differ from a majority of all voters. Without such a majority it is empty.
@@ -104,7 +104,7 @@ func (r *Raft) compareOnRequest(ctx context.Context) ([]byte, error) {
 // compareInTurn runs one comparison on the leader, and then lets the next comparison start.
 func (r *Raft) compareInTurn(ctx context.Context) (*Comparison, error) {
 	defer r.comparisons.endTurn()
-	if len(r.status().latest.config.Servers) == 1 { // a further entry could keep this server from merging into another cluster (R24)
+	if len(r.status().latest.config.Servers) == 1 { // skip the no-op entry, which could keep this server from merging into another cluster (R24)
 		c := &Comparison{Index: r.applied(), Time: time.Now(), Equal: [][]ServerID{{r.localID}}}
 		if r.fsm.digests == nil {
 			c.Equal, c.Missing = nil, map[ServerID]string{r.localID: notComparable}
@@ -179,7 +179,7 @@ func (r *Raft) askMember(ctx context.Context, s Server, kind ForwardKind, number
 	return resp, unsupportedIfUnknown(err)
 }
 
-// answerTime returns how long a member may take to answer a question that the leader asks for a caller.
+// answerTime returns how long the leader waits for a member's response when it queries the member on behalf of an API call.
 func (c *Config) answerTime() time.Duration {
 	return min(max(c.ElectionTimeout, time.Second), time.Minute)
 }
@@ -209,11 +209,11 @@ func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *
 	return resp, err
 }
 
-// untilComparison returns how many of the next entries the FSM may get at once: those before the next comparison. If
-// the first entry is a comparison, it captures the state.
+// untilComparison returns the number of entries before the next comparison entry; the FSM may get those in one batch.
+// If the first entry is a comparison entry, untilComparison captures the FSM's state.
 //
-// No state is captured for a comparison from an earlier term. Nor is it if the entry was already in the log at startup,
-// because an FSM with NoSnapshotRestoreOnStart may then include later entries.
+// The state is not captured if the entry is from an earlier term, or was already in the log at startup. In the second
+// case, an FSM with NoSnapshotRestoreOnStart may already have applied later entries.
 func (f *fsmRunner) untilComparison(entries []*Log) int {
 	for i, e := range entries {
 		switch {

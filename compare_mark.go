@@ -16,13 +16,13 @@ import (
 
 // This file schedules the comparisons of states, and marks a server whose state has diverged.
 //
-// R41: A server is marked if its digest differs from that of a majority of all voters, until a later digest agrees with
-// such a majority. A server accepts a verdict only on its latest digest. A marked server does not spread its state: it
-// leads only if no better server can (R25), makes no backup, and sends no snapshot while a voter that agreed responds.
-// Nothing is stopped or repaired, because the majority may be the side that is wrong.
+// R41: A server is marked as diverged if its digest differs from that of a majority of all voters. The mark stays until
+// a later digest agrees with such a majority. A server accepts a verdict only on its latest digest. A marked server
+// does not spread its state: it leads only if no better server can (R25), makes no backup, and sends no snapshot while
+// a voter that agreed responds. Nothing is stopped or repaired, because the majority may be the side that is wrong.
 //
-// A server whose state has been restored or digested, and has no verdict yet, reports that in its heartbeat responses.
-// So a comparison follows each restart and snapshot, and is repeated if its leader dies before the verdict.
+// After a server restores its state or computes a digest, its heartbeat responses ask for a comparison until it gets a verdict.
+// So a comparison follows each restart and restored snapshot, and is repeated if the leader dies before sending the verdict.
 
 // comparisons holds the results and the schedule of a server's state comparisons (R41). Any goroutine may use it,
 // except where a field says otherwise.
@@ -55,8 +55,8 @@ type verdictEvent struct {
 // defaultCompareInterval applies if Config.CompareInterval is 0.
 const defaultCompareInterval = time.Hour
 
-// loadComparisons prepares a new node for comparisons. Only a node with a ComparableFSM loads whether its
-// state has diverged.
+// loadComparisons prepares a new node for state comparisons. If the node has a ComparableFSM, it also reads from the
+// StableStore whether the node's state has diverged.
 func loadComparisons(n *node) error {
 	c := &n.comparisons
 	c.turn = make(chan struct{}, 1)
@@ -135,8 +135,8 @@ func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 func (c *comparisons) handleVerdict(n *node, e verdictEvent) {
 	c.noteEnd(n.now)
 	isOwn := n.fsm.digests.Judged(e.Tag)
-	// Without a ComparableFSM no comparison runs automatically, so a result could stay in Status for ever. Such a server
-	// therefore keeps its first result only if the states differ.
+	// Without a ComparableFSM no comparison runs automatically, so an old result could stay in Status forever. A server
+	// without one therefore discards results until one of them shows that the states differ.
 	if last := c.last.Load(); isOwn || (last == nil || e.Index > last.Index) && (n.fsm.digests != nil || last != nil || len(e.Equal) > 1) {
 		c.last.Store(&e.Comparison)
 	}
@@ -191,7 +191,7 @@ func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	}
 }
 
-// hasStaleRequest reports whether a peer has asked for a comparison before the last one ended, and has said nothing since.
+// hasStaleRequest reports whether a peer asked for a comparison before the last comparison ended, and has not reported since.
 func (c *comparisons) hasStaleRequest(p *peer) bool {
 	return p.state&StateUnjudged != 0 && !p.drawbacksAt.After(*c.endedAt.Load())
 }
@@ -232,9 +232,9 @@ func (c *comparisons) advance(l *leadership) {
 	})
 }
 
-// withholdsSnapshot reports whether a leader with a diverged state must not send a snapshot. The receiver would share
-// that state, which could then become the majority's. A snapshot from Restore is not the leader's own state, and is
-// sent.
+// withholdsSnapshot reports whether the leader must not send a snapshot because its state has diverged. The receiver
+// would get the diverged state, and a majority could end up with it. A snapshot from Restore does not come from the
+// leader's FSM, so it is still sent.
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	mark := c.mark.Load()
 	return mark != nil && len(mark.Equal) > 0 && !l.forks.isTentative && len(l.own.others(func(p *peer) bool {

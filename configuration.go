@@ -170,8 +170,8 @@ func checkConfiguration(c Configuration) error {
 	return err
 }
 
-// findInvalidServer validates a configuration, and also the lengths of its names if isNew is set. With an error it
-// returns the position of the invalid server, or the number of servers if the error concerns the whole configuration.
+// findInvalidServer validates a configuration. If isNew is set, it also checks the lengths of IDs and addresses. On an error, the
+// int is the position of the invalid server, or the number of servers if the error concerns the whole configuration.
 func findInvalidServer(c Configuration, isNew bool) (int, error) {
 	if err := serverlist.CheckCount(len(c.Servers)); err != nil {
 		return len(c.Servers), err
@@ -211,9 +211,9 @@ func (c membershipChange) takesVoteOf(id ServerID) bool {
 	return c.server == id && (c.command == RemoveServer || c.command == DemoteVoter || c.command == stageServer)
 }
 
-// addsRemoved reports whether this change adds back a server whose removal is the only difference between
-// before and latest. Some services remove and re-add a server with the same prevIndex, which works with
-// hashicorp/raft.
+// addsRemoved reports whether this change re-adds a server that was just removed, meaning that before and latest differ
+// only by that server. Some services remove and re-add a server with the same prevIndex, because hashicorp/raft allows
+// that.
 func (c membershipChange) addsRemoved(before, latest Configuration) bool {
 	_, isMember := latest.find(c.server)
 	others := slices.DeleteFunc(slices.Clone(before.Servers), func(s Server) bool { return s.ID == c.server })
@@ -339,8 +339,8 @@ func (c *configurations) compact(index uint64) {
 	}
 }
 
-// reset replaces all configurations up to index at with base, the configuration of a new snapshot. Later ones
-// are kept.
+// reset replaces the configurations whose index is at most at with base, which is the configuration of a new snapshot.
+// It keeps the later configurations.
 func (c *configurations) reset(at uint64, base configEntry) {
 	above := slices.DeleteFunc(slices.Clone(c.list), func(e configEntry) bool { return e.index <= at })
 	c.list = append([]configEntry{base}, above...)
@@ -402,8 +402,8 @@ func decodePeers(buf []byte, trans Transport) (Configuration, error) {
 	return c, nil
 }
 
-// entryConfiguration decodes the cluster configuration in a log entry. ok is false for other types of entry,
-// and if the configuration is invalid, which is an error.
+// entryConfiguration decodes the cluster configuration in a log entry. ok is false if the entry is not a configuration.
+// If the configuration is invalid, ok is false and err is set.
 func entryConfiguration(e *Log, trans Transport) (c Configuration, ok bool, err error) {
 	switch e.Type {
 	case LogConfiguration:
@@ -431,8 +431,8 @@ func checkReceived(c Configuration) error {
 	return nil
 }
 
-// configurationLog returns the entry that sets a configuration, without index
-// and term, in the form of a protocol version.
+// configurationLog returns a log entry that holds configuration c, in the format of the given protocol version. The
+// entry's index and term are not set.
 func configurationLog(c Configuration, version ProtocolVersion, trans Transport) (Log, error) {
 	if version < 2 {
 		peers, err := encodePeers(c, trans)

@@ -6,14 +6,14 @@ import (
 	"github.com/hashicorp/raft/internal/budget"
 )
 
-// R40: The entries that the groups of a process hold in memory come out of one budget, and only new proposals and
-// catching up wait for it. Package budget has the rules for sharing.
+// R40: All groups of a process share one memory budget for log entries. Only new proposals and followers that are
+// catching up ever wait for memory. Package budget defines how the memory is shared.
 //
-//   - Each of a group's proposal queues, and its leader's unapplied entries, are a share of one pool.
-//   - Its other cached entries are a share of a second pool, and are evicted to fit.
-//   - The entries that its FSM is applying are a share of a third pool, so batches shrink while many FSMs are blocked.
-//   - Requests in flight count towards their destination. While too much is in flight to it, a peer gets only durable
-//     entries, which its replicator reads from the disk when their turn has come.
+//   - The first pool covers each group's proposal queues and the entries that its leader has not applied yet.
+//   - The second pool covers all other cached entries. A group evicts entries to stay within its share.
+//   - The third pool covers the entries that the FSMs are applying. While many FSMs are blocked, each gets smaller batches.
+//   - The bytes in flight are limited per destination server. While that limit is exceeded, a peer gets only durable
+//     entries, which its replicator reads from disk once they may be sent.
 
 func init() { budget.Of = func(c any) *budget.Host { return c.(*Coordinator).budget } }
 
@@ -29,7 +29,7 @@ func (c *Coordinator) proposalShare() budget.Share {
 	return budget.Share{Pool: &c.budget.Proposals}
 }
 
-// maxGroupApplyBytes keeps a few groups that replay their logs from using up the pool for applying.
+// maxGroupApplyBytes keeps a few groups that replay their logs from using up the memory for entries that are being applied.
 const maxGroupApplyBytes = 256 << 10
 
 // applyBytes returns how many bytes of entries the FSM may get at a time. It gets one entry in any case.
@@ -40,7 +40,7 @@ func (m *groupMember) applyBytes() int {
 	return max(min(m.applying.Limit(), maxGroupApplyBytes), 1)
 }
 
-// holdForFSM charges the memory budget for the entries that the FSM's next task holds or may read, until the FSM is idle again.
+// holdForFSM charges the memory budget for the entries that the FSM's next task may need. The charge lasts until the FSM is idle.
 func (m *groupMember) holdForFSM(t *applyRange) {
 	switch {
 	case m == nil:
@@ -59,8 +59,8 @@ func (c *Coordinator) lanesTo(id ServerID) *budget.Destination {
 	return c.budget.To(string(id))
 }
 
-// evictEntries removes from the log's cache the entries that the FSM and all reachable followers have, and then those
-// beyond the group's share. A standalone node caches megabytes of entries, which thousands of groups can't afford.
+// evictEntries shrinks the log's cache. It drops the entries that the FSM and all reachable followers already have, and then
+// any that exceed the group's memory share. Thousands of groups cannot each cache megabytes, as a standalone node does.
 func (m *groupMember) evictEntries() {
 	n, counted := m.node, 0
 	if !n.work.busy {

@@ -11,10 +11,10 @@ import (
 
 // This file paces the elections of the groups in a process, and spreads their leaders (R37).
 //
-// When a machine dies, thousands of groups lose their leaders at once. If all campaigned together, their votes would time out
-// under each other's load. So a follower needs a turn (the Coordinator's permission) to probe its leader (R21) or to begin a
-// campaign, and gives it back when it has a leader or cannot get a majority. A turn also expires at the second tick, so groups
-// that cannot elect anyone, and nodes that hang, block nobody. Voting, a repeated campaign and a transfer need no turn.
+// When a machine dies, thousands of groups lose their leaders at once. If all campaigned together, their votes would time out under
+// each other's load. So a follower needs a turn (the Coordinator's permission) to probe its leader (R21) or to begin a campaign. The
+// follower returns the turn once it has a leader or cannot get a majority. A turn also expires after two ticks, so that a hung node or
+// a group that cannot elect a leader does not block the others. Voting, a repeated campaign and a transfer need no turn.
 
 // maxElections is how many Raft groups of one process may hold a turn, the permission to begin an election, at a
 // time.
@@ -28,8 +28,8 @@ type electionTurns struct {
 	waiting    []*groupMember
 }
 
-// take permits m to campaign, and returns true, if the limit on concurrent elections allows. Otherwise m gets a
-// turnEvent with its turn later.
+// take reports whether m may campaign now, given the limit on concurrent elections. If not, m is queued, and gets a
+// turnEvent when it may campaign.
 func (t *electionTurns) take(m *groupMember) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,9 +106,9 @@ func (m *groupMember) mayProbe(from ServerID) bool {
 	return false
 }
 
-// probeNow starts the postponed check of whether a disconnected leader is alive, if there is one. When another voter asks for
-// a pre-vote, the node calls probeNow even without permission to campaign: it can grant the pre-vote only after the check,
-// and the other voter would wait in vain.
+// probeNow starts the postponed probe of a disconnected leader, if there is one. When another voter asks for a
+// pre-vote, the node calls probeNow even without permission to campaign. The node cannot grant the pre-vote before it
+// has probed the leader, so the other voter would otherwise wait in vain.
 func (m *groupMember) probeNow() {
 	if m == nil || m.lost == "" {
 		return
@@ -168,9 +168,9 @@ func (m *groupMember) campaignSoon() {
 	}
 }
 
-// compareServers orders the servers of a group where one has to go first: to found it (R31), or to succeed a
-// dead leader (R21). Without a group that is the order of their names. Each group has a pseudo-random order of
-// its own. The result is negative if a goes first, and positive if b does.
+// compareServers decides which of two servers goes first in founding a cluster (R31) or succeeding a dead leader (R21).
+// If group is empty, servers are ordered by name. Otherwise each group has its own pseudo-random order. The result is
+// negative if a goes first, and positive if b does.
 func compareServers[S ~string](group string, a, b S) int {
 	if group == "" {
 		return cmp.Compare(a, b)

@@ -2,10 +2,10 @@ package raft
 
 import "time"
 
-// This file discounts the time in which a process with a Coordinator did not run, because it was stopped or starved of
-// processor time. Answers and finished writes may have been waiting all along, so a node blames neither another server
-// nor its disk for that time (R37): thousands of groups would otherwise hold elections at once. Leases use real time
-// (R20).
+// This file keeps pauses of a process with a Coordinator from counting toward timeouts. A process pauses when it is
+// stopped or starved of CPU. Responses and finished writes may be waiting unprocessed during a pause, so the delay is
+// not blamed on another server or the disk (R37). Otherwise thousands of groups would hold elections at once. Leases
+// still use real time (R20).
 
 // paused returns how long the process has been paused, in total, since the given time. Without a Coordinator it returns
 // 0.

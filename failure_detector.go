@@ -49,8 +49,8 @@ type failureDetector struct {
 	askAt time.Time
 	wait  time.Duration
 
-	// unanswered counts the first-round pre-vote requests that are still in flight. While it is positive this
-	// node may be about to campaign. The next round resets it.
+	// unanswered counts the pre-vote requests of the first round that are still in flight. While the count is positive,
+	// this node may be about to campaign. The next round of requests resets the count.
 	unanswered int
 
 	gone         bool      // the leader is confirmed dead or deposed
@@ -61,8 +61,8 @@ type failureDetector struct {
 	// they reject every request, with a warning in their log, until their own timers fire.
 	loyal map[ServerID]bool
 
-	// backed is the pre-vote request that this node granted last. Until backedUntil, another candidate needs a newer log
-	// to be granted one, because the earlier candidate may already have counted this node's grant.
+	// backed is the last pre-vote request that this node granted. Until backedUntil, this node grants another candidate's
+	// pre-vote only if that candidate has a newer log, because the first candidate may already have counted the grant.
 	backed      voteQuestion
 	backedUntil time.Time
 }
@@ -102,8 +102,8 @@ func (n *node) suspectLeader(from ServerID) {
 	e.failureDetector.ask()
 }
 
-// addressesOf returns the addresses at which to probe a leader: the configured one, if the leader is still a
-// member, and the one that it advertises. The latter is skipped if it equals this node's own, as happens when
+// addressesOf returns the addresses at which to probe a leader: the configured address, if the leader is still a
+// member, and the advertised address. The advertised address is skipped if it equals this node's own, as happens when
 // all servers bind to an address like ":7000".
 func addressesOf(leader serverRef, c Configuration, own ServerAddress) []ServerAddress {
 	s, ok := c.find(leader.id)
@@ -257,8 +257,8 @@ func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 }
 
 // campaignIfFormerLeader handles a pre-vote request from a follower that has lost its leader. If this node was that leader
-// (it has restarted or stepped down) and has a newer log, it campaigns early: the follower cannot get its vote, and the other
-// voters are ready to vote. Any other node keeps its timer, since the candidate that it voted for may be about to win.
+// (before a restart or stepping down) and has a newer log, it campaigns early: it will not vote for the follower, and the other
+// voters are ready to vote. Any other node waits for its timer, since the candidate that it voted for may be about to win.
 func (n *node) campaignIfFormerLeader(q voteQuestion) {
 	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hard.vote.is(serverRef{n.localID, n.localAddr})
 	soon := n.now.Add(firstQuestionWait)

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	prefilled = 10_000 // The benchmarks that read store this many entries first.
+	prefilled = 10_000 // The read benchmarks first fill the store with this many entries.
 	batch     = 16     // StoreLogs and DeleteRange handle this many entries in one call.
 )
 

@@ -15,7 +15,7 @@ import (
 type tickets struct {
 	mu      sync.RWMutex
 	given   []string          // the request IDs in ticket order: given[0] has taken ticket 1
-	numbers map[string]uint64 // tickets by the ID of the request
+	numbers map[string]uint64 // maps each request ID to its ticket number
 }
 
 func newTickets() *tickets { return &tickets{numbers: map[string]uint64{}} }

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// status is the response of GET /status. It has only this node's own knowledge; no other node is asked.
+// status is the response of GET /status. It reports only what this node knows; no other node is asked.
 type status struct {
 	ID     raft.ServerID `json:"id"`
 	State  string        `json:"state"` // Leader, Follower, Candidate, Non-voter, Removed or Stopped

@@ -2,9 +2,9 @@
 // what a program built on this library looks like. "kv -help" tells how to run
 // it, README.md how to talk to it.
 //
-// A request comes in at service.go and goes on to values.go, which proposes a
-// command to the cluster. Raft replicates it and calls fsm.go on every node,
-// which applies it to state.go.
+// The code in service.go routes a request to a handler in values.go, which proposes a command to the cluster. Raft
+// replicates the command and passes it to the FSM (fsm.go) on every node. The FSM applies the command to the state
+// (state.go).
 package main
 
 import (

@@ -68,7 +68,7 @@ func problemOf(err error) *problem {
 // outcome ("none" or "unknown") only if the request may change the state.
 func writeProblem(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Context().Err() != nil {
-		w.Header().Set("Connection", "close") // net/http has cancelled later requests of this connection, too
+		w.Header().Set("Connection", "close") // net/http would treat later requests on this connection as cancelled too
 	}
 	p := problemOf(err)
 	body := struct {

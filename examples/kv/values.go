@@ -55,7 +55,7 @@ func (s *service) get(w http.ResponseWriter, r *http.Request, key string) error 
 	}
 }
 
-// local answers from this node's state. Range and If-None-Match work.
+// local serves a read from this node's own state. It supports the Range and If-None-Match headers.
 func (s *service) local(w http.ResponseWriter, r *http.Request, key string) error {
 	e, found, index := s.fsm.get(key)
 	w.Header().Set(indexHeader, strconv.FormatUint(index, 10))
@@ -76,7 +76,7 @@ func (s *service) put(w http.ResponseWriter, r *http.Request, key string) error 
 	if !s.values.fits(r.ContentLength) {
 		return errBusy // refuse the value before the client sends it
 	}
-	r.Header.Del("Expect") // once reading starts, the client sends the whole body, which discardBody must then drain
+	r.Header.Del("Expect") // reading makes the client send the whole body, so remove the header to make discardBody drain it
 	body := &countedReader{from: http.MaxBytesReader(w, r.Body, s.conf.maxValue), budget: &s.values}
 	defer body.giveBack()
 	cmd, err := readPut(body, key)

@@ -13,7 +13,7 @@
 //	curl -X PUT 127.0.0.1:8004/shards/17
 //	curl -X DELETE 127.0.0.1:8001/shards/17
 //
-// A process that is started on an empty directory, after a lost disk, gets its shards back from the others.
+// If a process loses its disk, restart it with an empty directory. It then gets its shards back from the other processes.
 package main
 
 import (
@@ -46,8 +46,8 @@ type service struct {
 	tables sync.Map // from the name of a shard to its *table
 }
 
-// start opens the stored shards, joins the shards that list this host as a member, and returns the HTTP routes. A
-// founding host that still has no shards after that is starting for the first time, and creates all shards.
+// start opens the stored shards, joins the shards that list this host as a member, and returns the HTTP routes. If this
+// host is in s.hosts and still has no shards after that, it is starting for the first time, so it creates all shards.
 func (s *service) start() (http.Handler, error) {
 	stored := map[string][]string{}
 	for _, name := range s.host.Groups() {

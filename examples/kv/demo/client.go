@@ -64,8 +64,8 @@ func keyURL(addr, key, query string) string {
 	return u.String()
 }
 
-// retry tries the nodes in turn until one answers, the answer is final, or ctx
-// ends.
+// retry tries the nodes in turn. It stops when a request succeeds, when a request fails with an error that a retry
+// would not change, or when ctx ends.
 func (c *client) retry(ctx context.Context, first int, try func(context.Context, string) ([]byte, error)) ([]byte, error) {
 	for i, pause := first, firstPause; ; i, pause = i+1, min(2*pause, longestPause) {
 		b, err := try(ctx, c.addrs[i%len(c.addrs)])
