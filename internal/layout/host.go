@@ -11,15 +11,16 @@ import (
 //	shared/                  the log of all groups, see package sharedlog
 //	groups/NAME/snapshots/   the snapshots of one group
 
-// MaxGroupName is the length of the longest name of a group, in bytes. Escaped, it still fits into a file name.
+// MaxGroupName is the maximum length of a group's name, in bytes. A name of this length still fits into a file name
+// after escaping.
 const MaxGroupName = 80
 
 // SharedLog returns the path, within a host's directory, of the write-ahead log that all its Raft groups share.
 func SharedLog(dir string) string { return filepath.Join(dir, "shared") }
 
-// GroupDir returns the path, within a host's directory, under which one Raft group keeps its snapshots. Bytes of
-// the name other than a-z, 0-9, '-' and '_' are written as %xx, so names can't leave dir, and differ also on a
-// file system that ignores case.
+// GroupDir returns the path, within a host's directory, under which one Raft group keeps its snapshots. Bytes of the
+// name other than a-z, 0-9, '-' and '_' are written as %xx. This keeps the path inside dir, and keeps different names
+// distinct even on a file system that ignores case.
 func GroupDir(dir, name string) string {
 	var escaped strings.Builder
 	for _, c := range []byte(name) {

@@ -1,5 +1,5 @@
 // Package layout finds the Raft logs in a directory, whichever library or service has written them. It takes no lock,
-// changes no file, and links no database. It also has the paths within the directory of a raftgroups.Host.
+// changes no file, and imports no database package. It also defines the paths within the directory of a raftgroups.Host.
 package layout
 
 import (
@@ -32,26 +32,26 @@ const (
 	HashiWALName  = "wal-meta.db" // in a directory of hashicorp/raft-wal
 	LMDBName      = "data.mdb"    // in a directory of LMDB
 	OwnName       = "log"         // the directory in which raftnode keeps its log
-	OwnMarkName   = "log.default" // an empty file beside that directory, which remains if the directory is lost
-	ReserveSuffix = ".reserve"    // ends the name of the file that reserves disk space beside a Bolt file or the snapshots
+	OwnMarkName   = "log.default" // an empty marker file beside OwnName; it survives if that directory is lost
+	ReserveSuffix = ".reserve"    // suffix of the file that reserves disk space for a Bolt file or a snapshot directory
 
 	lmdbDirName = "mdb"
 	walMarkName = "closed"
 )
 
-// Other programs name files *.wal too: etcd, and rqlite for SQLite.
+// These patterns match the whole name of a segment file, because etcd and rqlite (for SQLite) also name files *.wal.
 var (
 	walSegment      = regexp.MustCompile(`^[0-9a-f]{16}\.wal$`)
 	hashiWALSegment = regexp.MustCompile(`^[0-9]{20}-[0-9a-f]{16}\.wal$`)
 )
 
-// Homes returns the directories in which a service with the data directory dir may keep its log and its snapshots:
-// dir itself as rqlite does, raft as Consul, Vault and OpenBao do, and server/raft as Nomad does.
+// Homes returns the directories in which a service with the data directory dir may keep its log and its snapshots: dir
+// itself (rqlite), dir/raft (Consul, Vault and OpenBao), and dir/server/raft (Nomad).
 func Homes(dir string) []string {
 	return []string{dir, filepath.Join(dir, "raft"), filepath.Join(dir, "server", "raft")}
 }
 
-// LogsIn returns the logs directly in dir, and dir itself if that is a log. It passes over everything unreadable.
+// LogsIn returns the logs directly in dir, and dir itself if that is a log. It skips anything that it cannot read.
 func LogsIn(dir string) (logs []Log) {
 	if kind := kindOfDir(dir); kind != None {
 		logs = append(logs, Log{dir, kind})
@@ -62,7 +62,7 @@ func LogsIn(dir string) (logs []Log) {
 		switch info, err := os.Stat(path); { // follows a link
 		case err != nil:
 		case info.IsDir():
-			if kind := kindOfDir(path); kind != None && (kind != LMDB || e.Name() == lmdbDirName) { // a service may keep its state in LMDB
+			if kind := kindOfDir(path); kind != None && (kind != LMDB || e.Name() == lmdbDirName) { // an LMDB with another name may be service data
 				logs = append(logs, Log{path, kind})
 			}
 		case !info.Mode().IsRegular():
@@ -91,9 +91,9 @@ func kindOfDir(dir string) Kind {
 	return None
 }
 
-// HasReserve reports whether a file that reserves disk space lies beside the Bolt file or snapshot directory at path. If
-// so, this library has written that store. A false result proves nothing: a full disk and early releases leave no such
-// file.
+// HasReserve reports whether there is a file that reserves disk space beside the Bolt file or snapshot directory at
+// path. If there is, this library wrote that store. A false result proves nothing: early releases did not create the
+// file, and it may be missing on a full disk.
 func HasReserve(path string) bool {
 	_, err := os.Stat(path + ReserveSuffix)
 	return err == nil

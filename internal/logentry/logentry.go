@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/internal/msgpack"
 )
 
-// Entry has the fields of a raft.Log in their order, so that a *raft.Log converts to an
-// *Entry[raft.LogType]. Package raft imports this one, which therefore cannot name its types.
+// Entry has the same fields as raft.Log, in the same order, so that a *raft.Log can be converted to an
+// *Entry[raft.LogType]. This package cannot use raft's types directly, because package raft imports it.
 type Entry[Type ~uint8] struct {
 	Index      uint64
 	Term       uint64
@@ -19,9 +19,8 @@ type Entry[Type ~uint8] struct {
 	AppendedAt time.Time
 }
 
-// Append appends the encoding of e: the msgpack map of its fields in the order of their names,
-// which is what go-msgpack makes of a raft.Log by reflection. newTime chooses the newer of the
-// two formats of times, see [msgpack.AppendTimestamp].
+// Append appends the encoding of e to b: a msgpack map of e's fields, sorted by name. go-msgpack produces the same bytes
+// for a raft.Log. newTime selects the newer of the two time formats; see [msgpack.AppendTimestamp].
 func (e *Entry[Type]) Append(b []byte, newTime bool) []byte {
 	return e.appendAfterData(msgpack.AppendBytes(e.appendBeforeData(b, newTime), e.Data))
 }

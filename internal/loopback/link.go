@@ -16,11 +16,11 @@ type Link struct {
 	peer *sources.Sources // the servers from which the receiving transport has connections
 
 	mu    sync.Mutex // guards the fields below
-	from  string     // the ID of the server that sends AppendEntries on this link; empty before the first
+	from  string     // the ID of the server that sends AppendEntries on this link; empty until SetSender is called
 	ended bool
 }
 
-// NewLink returns a connection to the transport that tracks its senders in peer.
+// NewLink returns a link to another transport. peer is that transport's record of the servers connected to it.
 func NewLink(peer *sources.Sources) *Link { return &Link{Cut: make(chan struct{}), peer: peer} }
 
 // SetSender tells the peer which server uses this link, so that the peer can detect the loss of that server. Only the

@@ -63,8 +63,8 @@ func (p *Pipeline[Req, Resp, F]) Reserve() error {
 	return p.end.Failure()
 }
 
-// Send delivers a request, whose response will arrive on answer. If handler is not nil, the handler gets the request on
-// a goroutine of its own, instead of the peer's queue.
+// Send delivers a request, whose response will arrive on the channel answer. If handler is nil, the request goes into
+// the peer's queue. Otherwise Send calls handler with the request on a new goroutine.
 func (p *Pipeline[Req, Resp, F]) Send(req Req, handler func(Req), answer <-chan Resp, future F) error {
 	if handler != nil {
 		go handler(req)

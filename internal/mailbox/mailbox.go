@@ -48,7 +48,7 @@ func (b *Box) put(l letter) Outcome {
 	if b.isClosed {
 		return Refused
 	}
-	if b.next > 0 && len(b.letters) == cap(b.letters) { // a box that is never empty must not grow for ever
+	if b.next > 0 && len(b.letters) == cap(b.letters) { // reuse the slots of taken events, or a busy box would grow forever
 		b.letters, b.next = slices.Delete(b.letters, 0, b.next), 0
 	}
 	b.letters = append(b.letters, l)
@@ -68,8 +68,8 @@ func (b *Box) Post(event any) bool {
 	return outcome != Refused
 }
 
-// Hand queues an event for another goroutine, and waits for the outcome: Taken, Refused, or Expired if the timer channel
-// expired fires first. A nil channel means no timeout.
+// Hand queues an event for another goroutine, and waits for the outcome: Taken, Refused or Expired. The argument expired
+// is a timer's channel; if it fires first, the outcome is Expired. A nil channel means no timeout.
 func (b *Box) Hand(event any, expired <-chan time.Time) Outcome {
 	taken := make(chan Outcome, 1)
 	switch b.put(letter{event, taken}) {

@@ -21,7 +21,7 @@ const (
 
 var ErrInflated = errors.New("the message would need far more memory than its encoded size justifies")
 
-// Allocate counts an allocation, and fails if the input so far does not account for it.
+// Allocate counts an allocation. It fails if the total allocated is more than the bytes received so far allow.
 func (a *Budget) Allocate(bytes int) error {
 	a.Allocated += int64(bytes)
 	if a.Allocated > MemoryPerByte*a.Received+memoryAhead {

@@ -105,8 +105,8 @@ func (d *Bytes) readRaw() ([]byte, error) {
 	return d.take(n)
 }
 
-// readNumbers reads n integers as bytes. err is the result of reading their header, and is returned if not
-// nil.
+// readNumbers reads n integers as bytes. n and err are the results of reading the header of the array or map. If err is
+// not nil, readNumbers just returns it.
 func (d *Bytes) readNumbers(n int, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
@@ -149,8 +149,7 @@ func (d *Bytes) ReadInt() (int64, error) {
 
 func errOverflow(v uint64) error { return fmt.Errorf("msgpack: number %d is too large", v) }
 
-// readInteger decodes the next msgpack integer, and returns it as 64 bits in two's complement and whether it is
-// negative.
+// readInteger decodes the next msgpack integer. v holds its 64 bits in two's complement, and negative reports its sign.
 func (d *Bytes) readInteger() (v uint64, negative bool, err error) {
 	if d.ReadNil() {
 		return 0, false, nil

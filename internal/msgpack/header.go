@@ -70,8 +70,8 @@ var widths = [256]uint8{
 // complement.
 func integerIn(c byte) (v uint64, negative bool) { return uint64(int8(c)), int8(c) < 0 }
 
-// integerBehind decodes a multi-byte msgpack integer from its format byte c and its payload v, which it
-// sign-extends if the format is signed.
+// integerBehind decodes a multi-byte msgpack integer from its format byte c and its payload v. If the format is signed,
+// the payload is sign-extended.
 func integerBehind(c byte, v uint64) (_ uint64, negative bool) {
 	if c <= uint64Byte {
 		return v, false

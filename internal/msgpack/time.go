@@ -40,8 +40,8 @@ func AppendTimestamp(b []byte, t time.Time) []byte {
 	}
 }
 
-// parseTime decodes a time from the bytes of a msgpack string: Go's binary time format (older) or a msgpack
-// timestamp (newer). short says that the string had a one-byte header; only then is the older format tried.
+// parseTime decodes a time from the bytes of a msgpack string, in either Go's binary time format (older) or as a msgpack
+// timestamp (newer). The older format is tried only if short is true, which means that the string had a one-byte header.
 func parseTime(p []byte, short bool) (time.Time, error) {
 	var t time.Time
 	if short && t.UnmarshalBinary(p) == nil {
@@ -50,8 +50,9 @@ func parseTime(p []byte, short bool) (time.Time, error) {
 	return parseTimestamp(p)
 }
 
-// wellFormed normalizes a decoded time: nanoseconds below one second, and no monotonic clock reading.
-// UnmarshalBinary accepts any number of nanoseconds, and a negative one looks like a monotonic reading.
+// wellFormed normalizes a decoded time, so that its nanoseconds are below one second and it has no monotonic clock
+// reading. This is needed because UnmarshalBinary accepts any number of nanoseconds, and a negative number looks like a
+// monotonic reading.
 func wellFormed(t time.Time) time.Time {
 	return time.Unix(t.Unix(), int64(t.Nanosecond())).In(t.Location())
 }

@@ -114,8 +114,8 @@ func (h *Hub[T]) Register(key any, l Listener[T]) {
 	}
 }
 
-// Deregister removes an observer. When it returns nothing more is sent to the
-// observer's channel, so that the caller may close it.
+// Deregister removes an observer. After Deregister returns, nothing more is sent to the observer's channel, so the
+// caller may close the channel.
 func (h *Hub[T]) Deregister(key any) {
 	h.mu.Lock()
 	box := h.observers[key]

@@ -53,8 +53,9 @@ func (o *outbox[T]) running() <-chan struct{} {
 	return o.idle
 }
 
-// offer tries to send v to the listener's channel without blocking. If the channel is full it drops v, unless
-// the listener is a blocking one. Only then does it return false, and the caller must send v later.
+// offer tries to send v to the listener's channel without blocking. If the channel is full and the listener is a
+// blocking one, offer returns false, and the caller must send v later. For any other listener, a full channel causes v
+// to be dropped.
 func (o *outbox[T]) offer(v T) bool {
 	select {
 	case o.to <- v:

@@ -14,8 +14,9 @@ type Watch[T any] struct {
 	ended     bool
 }
 
-// Subscribe returns a channel that receives the current value and each change, and is closed when ctx is done. A
-// long-lived context would keep the node in memory through its callback, so End unregisters the callback.
+// Subscribe returns a channel that receives the current value and each change. The channel is closed when ctx is done,
+// by a callback registered with ctx. End unregisters that callback, because a long-lived ctx would otherwise keep the
+// node in memory.
 func (w *Watch[T]) Subscribe(ctx context.Context) <-chan T {
 	c := make(chan T, 1)
 	if !w.add(c) {

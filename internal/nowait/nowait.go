@@ -16,8 +16,8 @@ type Writer struct {
 	isHurried bool
 	kept      []byte
 
-	offered []byte           // the bytes that the function offer has yet to write
-	offer   func(fd uintptr) // writes offered to the socket; created once, to avoid allocating a closure per write
+	offered []byte           // the bytes that w.offer has yet to write
+	offer   func(fd uintptr) // writes w.offered to the socket; created once, to avoid allocating a closure per write
 }
 
 // NewWriter returns a Writer for conn. The argument blocking is the writer to use for writes that may block; it must write

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isNonBlocking reports whether a socket is still in Go's non-blocking mode. A StreamLayer that calls File and Fd to set
-// options ends that mode.
+// isNonBlocking reports whether a socket is still in Go's non-blocking mode. A StreamLayer switches the socket to
+// blocking mode if it calls File and Fd, for example to set socket options.
 func isNonBlocking(fd uintptr) bool {
 	flags, err := unix.FcntlInt(fd, unix.F_GETFL, 0)
 	return err == nil && flags&unix.O_NONBLOCK != 0

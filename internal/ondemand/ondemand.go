@@ -22,7 +22,7 @@ type Worker struct {
 	// Running, if not nil, is a WaitGroup to which the worker is added while its goroutine runs.
 	Running *sync.WaitGroup
 
-	task      func() // w.run, made once because each method value is allocated
+	task      func() // caches w.run, because evaluating a method value allocates
 	isRunning atomic.Bool
 }
 
@@ -59,9 +59,9 @@ func (w *Worker) run() {
 	}
 }
 
-// GrowStack gives a new goroutine a stack of 8 KiB. The runtime would otherwise double the stack several times
-// deep in the work, and adjust every frame each time: with 1,000 busy groups that takes 12 % of the CPU time instead
-// of 5 %. Pass 0: the argument and the result only keep the compiler from removing the frame.
+// GrowStack grows a new goroutine's stack to 8 KiB in one step. Otherwise the runtime would double the stack several
+// times in deeply nested calls, and adjust every frame each time. With 1,000 busy groups, growing stacks would then take
+// 12 % of the CPU time instead of 5 %. Pass 0: the argument and the result only keep the compiler from removing the frame.
 //
 //go:noinline
 func GrowStack(i int) byte {

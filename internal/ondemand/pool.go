@@ -16,7 +16,7 @@ type Pool struct {
 func (p *Pool) Go(task func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.next > len(p.tasks)/2 && len(p.tasks) == cap(p.tasks) { // a pool that is never idle must not grow for ever
+	if p.next > len(p.tasks)/2 && len(p.tasks) == cap(p.tasks) { // reuse the slots of taken tasks, or a busy pool would grow forever
 		n := copy(p.tasks, p.tasks[p.next:])
 		clear(p.tasks[n:])
 		p.tasks, p.next = p.tasks[:n], 0

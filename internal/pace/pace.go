@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Pace times the leader's batches, so that they are as large as the load allows and no proposal waits much
-// longer than for the batch in flight. It has no settings.
+// Pace times the leader's batches, so that they are as large as the load allows. No proposal waits much longer than
+// it takes to commit the batch in flight. Pace has no settings.
 //
 // The rate of small writes is limited by the rate of fsyncs, so each batch should include every client. But
 // clients that wait for a response before they propose again tend to split into groups that alternate, each
@@ -17,11 +17,11 @@ import (
 //     when a large one arrives. It waits only for a few of its own fsync times, so distant followers do not
 //     stall it (hold).
 //   - Once everything is committed, the leader waits half an fsync time for the same clients to propose again
-//     and join the queued proposals (gather). The wait ends when they have, and is tried less and less often if
-//     they do not.
+//     and join the queued proposals (gather). The wait ends early once those proposals have arrived. If they
+//     do not arrive in time, the leader skips the wait more and more often.
 //
 // When fsync is a small part of the latency, batches are pipelined: the leader starts one when its disk is idle
-// and as many proposals are queued as are uncommitted.
+// and there are at least as many queued proposals as uncommitted entries.
 //
 // A single proposal waits only for the proposals before it.
 type Pace struct {
@@ -37,8 +37,8 @@ type Pace struct {
 }
 
 const (
-	// slowFlushes is the commit latency, in local fsync times, up to which a write counts as disk-bound. Seven
-	// servers that share one disk need about five fsync times to reach a majority.
+	// A write counts as disk-bound if its commit latency is at most slowFlushes times the duration of a local fsync. For
+	// comparison, seven servers that share one disk need about five fsync times to reach a majority.
 	slowFlushes = 6
 
 	minHold = time.Millisecond // the resolution of timers
@@ -110,8 +110,8 @@ func (p *Pace) Committed(now time.Time, took time.Duration, n, uncommitted, wait
 	}
 }
 
-// Took ends the leader's wait for more proposals, because it has started a batch of n. If n is below the number
-// that it waited for, later batches skip that wait exponentially more often.
+// Took tells p that the leader has started a batch of n proposals, which ends any wait for clients. If the leader was
+// waiting for more than n, the wait was futile. The number of batches that skip the wait then doubles.
 func (p *Pace) Took(n int) {
 	if p.gather.IsZero() {
 		return

@@ -36,7 +36,7 @@ type Snapshot struct {
 	expiry   *time.Timer
 }
 
-// ErrCannotResume reports a request that does not continue the interrupted transfer.
+// ErrCannotResume is returned for a request that does not continue the interrupted transfer from where it stopped.
 var ErrCannotResume = errors.New("cannot resume the snapshot: the request does not continue the bytes that this server has received")
 
 // Begin starts to track a new transfer, and discards the sink of an interrupted one.
@@ -55,7 +55,7 @@ func (s *Snapshot) Resume(stream *Stream, delivery uint64, offset int64) (Sink, 
 	if s.delivery != delivery || s.arrived != offset || s.stream != nil {
 		return nil, ErrCannotResume
 	}
-	if s.sink == nil { // the snapshot was complete, and its install failed
+	if s.sink == nil { // the snapshot arrived in full, but installing it failed
 		s.delivery = 0
 		return nil, ErrCannotResume
 	}
@@ -107,8 +107,8 @@ func (s *Snapshot) Refuse(delivery uint64, err error) {
 	}
 }
 
-// Arrived returns how many bytes of a transfer have arrived, which is 0 for an unknown transfer, or the error that was
-// passed to Refuse. If a stream is still writing, Arrived cancels that stream and sets isWriting.
+// Arrived returns how many bytes of a transfer have arrived, or 0 for an unknown transfer. refusal is the error that was
+// passed to Refuse, if any. If a stream is still writing, Arrived cancels that stream and sets isWriting.
 func (s *Snapshot) Arrived(delivery uint64) (bytes int64, isWriting bool, refusal error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

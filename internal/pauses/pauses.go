@@ -12,8 +12,9 @@ const (
 	// starved of CPU time has many brief pauses, and only pauses longer than the interval are detected.
 	maxInterval = 100 * time.Millisecond
 
-	// maxPauses is how many pauses of the process are remembered. Remembered pauses do not count as silence of the leader,
-	// so the limit ensures that even a process that hardly runs starts an election eventually.
+	// maxPauses is how many pauses of the process are remembered. A follower does not count the time of a remembered
+	// pause toward its election timeout. Without this limit, a process that hardly ever runs might never start an
+	// election.
 	maxPauses = 128
 )
 
@@ -27,8 +28,8 @@ type Log struct {
 	pauses   []timeSpan // the most recent periods in which the process did not run, oldest first
 }
 
-// NewLog returns an empty record of pauses that begins at now. The caller must call Tick once every Interval; NewLog
-// chooses an Interval no greater than the argument longest.
+// NewLog returns an empty record of pauses that begins at now. It sets Interval to longest or maxInterval, whichever is
+// shorter. The caller must call Tick once every Interval.
 func NewLog(longest time.Duration, now time.Time) *Log {
 	return &Log{Interval: min(longest, maxInterval), lastTick: now}
 }

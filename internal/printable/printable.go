@@ -1,4 +1,4 @@
-// Package printable escapes the characters with which a text could control a terminal or pass for other text.
+// Package printable escapes characters that could control a terminal or make one text look like another.
 package printable
 
 import (
@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// Line returns s with escapes in place of control characters, line breaks, marks that turn the direction of writing, and
-// bytes that are not UTF-8.
+// Line returns s with escapes in place of control characters, line breaks, Unicode marks that change the text direction,
+// and invalid UTF-8.
 func Line[S ~string](s S) string { return escape(string(s), "") }
 
 // Text is like [Line], but keeps newlines and tabs. Applied to the output of encoding/json, it yields equivalent JSON.

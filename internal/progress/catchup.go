@@ -10,8 +10,8 @@ type CatchUp struct {
 	since time.Time // when the current streak of fast rounds began; zero if there is none
 }
 
-// Observe updates the measurement from the server's match index and the leader's last index. The measurement restarts if
-// the server needs timeout or longer to reach an earlier last index, or if live is false because it does not respond.
+// Observe updates the measurement from the server's match index and the leader's last index. live reports whether the
+// server responds. The measurement restarts if live is false, or if the current round is still unfinished after timeout.
 func (c *CatchUp) Observe(now time.Time, timeout time.Duration, match, last uint64, live bool) {
 	if c.begun.IsZero() || !live || match < c.goal && now.Sub(c.begun) >= timeout {
 		*c = CatchUp{goal: last, begun: now}

@@ -36,9 +36,9 @@ type Progress struct {
 	// the current search.
 	Epoch int
 
-	// The search for the last common entry. ceiling is the highest index that
-	// may still match; step is the distance of the last move back, doubled each
-	// time; once a match was found below the ceiling the search bisects.
+	// These fields track the search for the last common entry. ceiling is the highest index that may still match. step
+	// is how far the last probe moved back, and doubles with each rejection. Once a probe matches below ceiling, the
+	// search bisects.
 	ceiling   uint64
 	step      uint64
 	Searching bool
@@ -68,8 +68,8 @@ const (
 	// windowBytes limits the total size in bytes of the entries in unanswered requests to one follower.
 	windowBytes = 16 << 20
 
-	// searchSlack ends the search for the last common entry early: within this many entries, resending them is
-	// cheaper than probing on.
+	// searchSlack ends the search for the last common entry early. Once the search has narrowed to this many entries,
+	// resending them is cheaper than further probes.
 	searchSlack = 64
 )
 
@@ -110,9 +110,9 @@ func (p *Progress) Sent(entries, bytes int, commit uint64) {
 	}
 }
 
-// Fetched ends the wait for a request's entries to be read from the log store, given their number and total size
-// and the request's commit index. It counts the bytes as in flight and, while streaming, advances the next index
-// to send.
+// Fetched records that a request's entries have been read from the log store. Its arguments are the number of entries,
+// their total size, and the request's commit index. Fetched counts the bytes as in flight and, while streaming, advances
+// the next index to send.
 func (p *Progress) Fetched(entries, bytes int, commit uint64) {
 	p.Fetching = false
 	p.SentCommit = max(p.SentCommit, commit)
@@ -199,10 +199,10 @@ func (p *Progress) Failed() {
 	}
 }
 
-// Distrust resets the follower's match index to 0 and, unless a snapshot is being sent, probes again at index
-// prev, since the follower may still have most entries. These probes carry entries, which can repair the follower's log.
-// That matters for a hashicorp/raft follower, which keeps a deposed leader's entries after installing a snapshot, until
-// they are overwritten.
+// Distrust resets the follower's match index to 0. The follower may still have most entries, so probing restarts at
+// index prev, unless a snapshot is being sent. These probes carry entries, which can repair the follower's log. A
+// hashicorp/raft follower needs that: even after installing a snapshot, it keeps a deposed leader's entries until they
+// are overwritten.
 func (p *Progress) Distrust(prev uint64) {
 	p.Match = 0
 	if p.State != Installing {
@@ -223,8 +223,8 @@ func (p *Progress) Installed(index uint64) {
 	p.Restart(p.Match)
 }
 
-// Restart makes the leader probe the follower's log anew, one request at a time, beginning with whether it has
-// the entry at prev.
+// Restart makes the leader probe the follower's log again, one request at a time. The first probe asks whether the
+// follower has the entry at prev.
 func (p *Progress) Restart(prev uint64) {
 	p.State = Probing
 	p.Epoch++

@@ -1,8 +1,8 @@
 // Package ring is the ring buffer in which a LogCache keeps the newest entries of a log.
 package ring
 
-// Ring holds entries of type T with consecutive indexes, up to a number and a total size. It is not safe for concurrent
-// use.
+// Ring holds entries of type T with consecutive indexes. It limits both their number and their total size. It is not
+// safe for concurrent use.
 type Ring[T any] struct {
 	slots    []*T   // the entry of index i is at i % len(slots)
 	first, n uint64 // the ring holds n entries, starting at index first
@@ -49,8 +49,8 @@ func (r *Ring[T]) Add(index uint64, e *T) {
 	}
 }
 
-// Drop evicts the entries min to max. Unless that range is a prefix it evicts all later entries too, so that
-// the rest stay consecutive.
+// Drop evicts the entries from index min to max. If older entries remain, Drop also evicts all entries after max, so
+// that the remaining indexes are consecutive.
 func (r *Ring[T]) Drop(min, max uint64) {
 	if min > max || r.n == 0 || max < r.first || min > r.last() {
 		return

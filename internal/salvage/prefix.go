@@ -12,7 +12,8 @@ type Store interface {
 	raft.StableStore
 }
 
-// Prefix is a read-only view of a damaged store. Its log has only the entries that follow a snapshot without a break.
+// Prefix is a read-only view of a damaged store. Its log holds only the entries from a snapshot up to the first missing
+// or damaged entry.
 type Prefix struct {
 	ReadOnly
 	source      Store
@@ -20,7 +21,8 @@ type Prefix struct {
 	term        uint64 // the term of the last entry, or of the snapshot
 }
 
-// IntactPrefix returns the entries of source that continue a snapshot. Index and Term of snapshot are 0 if there is none.
+// IntactPrefix returns a view of source with the intact, consecutive entries that follow snapshot. If there is no
+// snapshot, pass one whose Index and Term are 0.
 func IntactPrefix(source Store, snapshot raft.SnapshotMeta) *Prefix {
 	p := &Prefix{source: source, term: snapshot.Term}
 	var e raft.Log

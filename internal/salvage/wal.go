@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// This file reads a directory of raftwal that does not open. Each record and each entry has a checksum that covers its
-// position, so the records after a damaged one can be found and trusted.
+// This file reads a raftwal directory that is too damaged for raftwal to open. Each record and each entry has a checksum
+// that covers its position, so the records after a damaged one can be found and trusted.
 
 const walMagic = "raftwal1"
 
@@ -57,17 +57,17 @@ func ReadWAL(dir string) (*WAL, error) {
 		return nil, err
 	}
 	w := &WAL{values: map[string][]byte{}}
-	var before wal.Header // the number of the previous segment, and its end
+	var before wal.Header // the previous segment's number, and the offset at which its last record ends
 	for _, f := range files {
 		if filepath.Ext(f.Name()) != wal.Suffix {
 			continue
 		}
 		g := &segment{name: filepath.Join(dir, f.Name())}
-		if err := w.load(g); errors.Is(err, fs.ErrPermission) { // after another error, the part that was read counts
+		if err := w.load(g); errors.Is(err, fs.ErrPermission) { // after any other error, use the bytes that could be read
 			return nil, err
 		}
 		h, ok := wal.ParseHeader(w.content, walMagic)
-		if !ok && len(w.content) >= wal.HeaderSize+wal.HeadSize { // the head of each record ends with the salt
+		if !ok && len(w.content) >= wal.HeaderSize+wal.HeadSize { // the header is damaged, but each record's head also ends with the salt
 			h.Salt = binary.LittleEndian.Uint64(w.content[wal.HeaderSize+wal.HeadSize-8:])
 		}
 		g.salt = h.Salt
@@ -89,8 +89,8 @@ func (w *WAL) load(g *segment) (err error) {
 	return err
 }
 
-// scan applies the intact records of the loaded segment, and returns where the last one ends. goesOn is false if a
-// record contradicts those before it.
+// scan applies the intact records of the loaded segment, and returns the offset at which the last one ends. goesOn is
+// false if a record contradicts the earlier records.
 func (w *WAL) scan(g *segment) (end int, goesOn bool) {
 	end = wal.HeaderSize
 	for at := end; at < len(w.content); {
@@ -140,7 +140,8 @@ func (w *WAL) apply(g *segment, h wal.Head, at int) bool {
 	return true
 }
 
-// addValues adds the stable values of a record, if they are intact. It returns false if they are another server's.
+// addValues adds the stable values of a record, if they are intact. It returns false if they belong to a different
+// server.
 func (w *WAL) addValues(h wal.Head, record []byte) bool {
 	sealed, values := h, map[string][]byte{}
 	if sealed.Seal(record); sealed != h || wal.ParseValues(record[wal.HeadSize:], values) != nil {
@@ -188,7 +189,7 @@ func (w *WAL) find(index uint64) (i int, isIntact bool) {
 // FirstIndex returns the index of the oldest entry, intact or not.
 func (w *WAL) FirstIndex() (uint64, error) { return w.first, nil }
 
-// LastIndex returns the highest index that the intact records show the log to have had, even if that entry is damaged.
+// LastIndex returns the log's last index according to the intact records, even if the entry at that index is damaged.
 func (w *WAL) LastIndex() (uint64, error) { return max(w.next, 1) - 1, nil }
 
 var errDamaged = errors.New("the entry is damaged or missing in the files")

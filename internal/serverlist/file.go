@@ -12,14 +12,15 @@ import (
 	"github.com/hashicorp/raft/internal/handwritten"
 )
 
-// This file reads the files that operators write by hand for raft.RecoverCluster. They are written under pressure and with
-// any editor, so several encodings are accepted and errors name the line.
+// This file reads the files that operators write by hand for raft.RecoverCluster. Operators write them during an outage,
+// with whatever editor is at hand. So several text encodings are accepted, and errors include the line number.
 
 // maxElement limits the size in bytes of one server's JSON object, because diagnosing a mistake in the object takes many
 // times its size in memory.
 const maxElement = 256 << 10
 
-// ReadFile parses the first JSON value in a file as an array of servers. form describes an element, for errors.
+// ReadFile parses the first JSON value in a file as an array of servers. form describes the expected format of one
+// element, for use in error messages.
 //
 // check validates the servers. If check fails, it also returns the position of the first wrong server, or the number of
 // servers if no single server is to blame.
@@ -99,8 +100,9 @@ func repeatedKey(element json.RawMessage) string {
 // serverKeys are the keys that raft.ReadConfigJSON reads from a server's JSON object.
 var serverKeys = []string{"id", "address", "non_voter"}
 
-// mistypedSuffrage returns a key in a server's JSON object that is meant to make the server a non-voter but is not
-// non_voter, or "". Such a key is a misspelling, or was copied from a printed raft.Server or raft.Member.
+// mistypedSuffrage looks in a server's JSON object for a key other than non_voter that was meant to make the server a
+// non-voter. It returns that key, or "". Such a key is a misspelling, or was copied from a printed raft.Server or
+// raft.Member.
 func mistypedSuffrage(element json.RawMessage) string {
 	var fields map[string]any
 	if json.Unmarshal(element, &fields) != nil {
@@ -125,7 +127,8 @@ func plainWord(s string) string {
 	return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s))
 }
 
-// offsetOf returns the byte offset of a JSON decoding error, or unknown if the error has none.
+// offsetOf returns the byte offset of a JSON decoding error. If the error has no offset, it returns the argument
+// unknown.
 func offsetOf(err error, unknown int64) int64 {
 	var syntax *json.SyntaxError
 	var value *json.UnmarshalTypeError
@@ -139,8 +142,8 @@ func offsetOf(err error, unknown int64) int64 {
 	}
 }
 
-// explainSyntax adds a likely cause to the error of a file that is no JSON array. offset is the position just after the
-// syntax error.
+// explainSyntax adds a likely cause to the error for a file that is not a JSON array. offset is the position just after
+// the syntax error.
 func explainSyntax(err error, text []byte, offset int64, form string) error {
 	if !errors.As(err, new(*json.SyntaxError)) {
 		return fmt.Errorf("the file must be an array of servers, and each server must be %s: %w", form, err)

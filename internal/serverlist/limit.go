@@ -1,4 +1,4 @@
-// Package serverlist reads lists of servers in JSON, within the limits of a configuration.
+// Package serverlist reads JSON lists of servers, and enforces the size limits of a Raft configuration.
 package serverlist
 
 import (
@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft/internal/msgpack"
 )
 
-// CheckCount returns an error if a configuration of so many servers could not be decoded again.
+// CheckCount returns an error if a configuration with this many servers would be too large to decode.
 func CheckCount(servers int) error {
 	if servers > msgpack.MaxListed {
 		return fmt.Errorf("a configuration has at most %d servers, and this one has %d", msgpack.MaxListed, servers)

@@ -41,8 +41,8 @@ func (l *Log) checkComplete() error {
 	return nil
 }
 
-// apply updates the in-memory index with the operations of a durable record, the next one of the last segment.
-// The caller holds l.mu.
+// apply updates the in-memory index with the operations of a durable record. The record must be the next one in the last
+// segment. The caller holds l.mu.
 func (l *Log) apply(h wal.Head, body []byte) error {
 	end := l.active().size + wal.HeadSize + int64(len(body))
 	l.active().size += h.Size()

@@ -12,17 +12,17 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// This file empties and removes the oldest segment. The flusher reads, writes and applies each step itself, so no
-// truncation or vote can come between reading live data and writing it again.
+// This file empties and removes the oldest segment. The flusher (see flush.go) does all the reading, writing and index
+// updates itself. So no truncation or vote can happen between reading live data and writing the copy.
 
 const (
 	minSegments   = 4  // nothing is copied while the log is smaller than this many segments
-	graceSegments = 2  // by how many segments the log may grow while groups take requested snapshots
+	graceSegments = 2  // how many segments the log may grow while groups take the snapshots that they were asked for
 	largeShare    = 64 // a group that holds more than 1/largeShare of a segment is asked for a snapshot
 
-	// readCost is the number of bytes that each separate disk read is charged against the budget for one step
-	// of copying live data out of an old segment. Scattered entries would otherwise hold up all groups for tens
-	// of thousands of reads.
+	// readCost is the cost of one disk read, in bytes. Each step of copying live data out of an old segment has a budget
+	// of bytes, and each read is charged against it. Otherwise, scattered entries could hold up all groups for tens of
+	// thousands of reads.
 	readCost = 1 << 10
 
 	// unreadableAfter is how long reads of the oldest segment must keep failing before the unreadable entries are
@@ -100,8 +100,8 @@ func (l *Log) clean(written int64) error {
 	return err
 }
 
-// planCleaning lists the groups with live data in the oldest segment and asks the large ones for a snapshot, once for each
-// segment.
+// planCleaning lists the groups with live data in the oldest segment. It asks the groups that have a lot of data there
+// to take a snapshot. It does this only once for each segment.
 func (l *Log) planCleaning() {
 	oldest := l.segments[0]
 	if l.cleaning.of == oldest {
@@ -131,9 +131,9 @@ func (l *Log) planCleaning() {
 	}
 }
 
-// cleanStep copies live data from the oldest segment into one new record at the end of the log, about budget
-// bytes but no less than a minimum. If no live data is left, it writes an empty record, whose header declares the segment
-// obsolete so that the segment is removed.
+// cleanStep copies live data from the oldest segment into one new record at the end of the log. It copies about budget
+// bytes; a small budget is raised to a minimum. If no live data is left, cleanStep writes an empty record whose header
+// declares the segment obsolete, so that the segment is removed.
 func (l *Log) cleanStep(budget int64) error {
 	m := mover{from: l.cleaning.of, record: l.newRecord(), budget: max(budget, min(maxShare, l.options.SegmentSize/2))}
 	groups := l.cleaning.groups
@@ -191,7 +191,7 @@ type mover struct {
 	record []byte
 	budget int64 // bytes that may still be added
 
-	givesUp bool     // an entry that cannot be read is written as a damaged one
+	givesUp bool     // if set, an unreadable entry is replaced by zeros, which count as a damaged entry
 	lost    []string // the group of each entry that could not be read
 }
 
@@ -218,8 +218,8 @@ func (m *mover) move(f io.ReaderAt, g *group) error {
 	return nil
 }
 
-// copyFrames copies encoded entries from the old segment into the new record, as the payload of its last
-// operation: as many as the budget allows, at least one.
+// copyFrames copies encoded entries (frames) from the old segment into the new record, as the payload of the record's
+// last operation. It copies as many as the budget allows, and at least one.
 //
 // Frames keep their checksums, so an entry that was damaged on the disk remains an error for its own group and does not
 // stop the cleaning. Their lengths come from the index, because a damaged length would make the whole record malformed.

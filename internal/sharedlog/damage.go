@@ -11,17 +11,19 @@ import (
 
 // This file limits the effect of disk damage to the groups whose live data is damaged.
 //
-// A record with a wrong checksum is applied only if the checksums show where the damage is: either in the content of
-// entries, to any extent, or in a single bit anywhere. The heads of all its operations are then known, so no truncation
-// or removal is lost. A damaged entry or set of values is never used. If it is still live at the end of the log, its
+// A record with a wrong checksum is applied only if the checksums show where the damage is. That is possible in two
+// cases: the damage lies entirely within the content of entries, or it is a single flipped bit anywhere. In both cases
+// the heads of all operations in the record are known, so no truncation or removal is lost.
+//
+// A damaged entry or set of values is never used. If it is still live after the whole log has been replayed, its
 // group is marked as damaged by making the group's stable values malformed. Cleaning copies that mark like any other
 // values, Remove deletes it, and earlier releases refuse such a group too.
 
 // ErrDamaged is wrapped by the error of opening a group that may have lost entries or values. It matches ErrCorrupt.
 var ErrDamaged = fmt.Errorf("%w in the data of this group", ErrCorrupt)
 
-// malformed is a byte that makes encoded stable values unreadable when it follows or replaces them, because it begins a
-// varint that never ends.
+// malformed is the byte that marks a group as damaged. It is appended to the group's encoded stable values, or replaces
+// them. The values then cannot be decoded, because the byte begins a varint that never ends.
 const malformed = 0xff
 
 // isDamaged reports whether the group's values are malformed.
@@ -80,9 +82,10 @@ func partsOf(body []byte) (parts []part, err error) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hitEntries returns the entries in a record's body whose own checksums are wrong, provided that the rest of the body is
-// intact. Entries and records use the same linear checksum (a CRC). So the record's checksum can be recomputed as if each
-// damaged entry still had its original content, from the entry's stored checksum alone.
+// hitEntries returns the entries in a record's body whose own checksums are wrong. ok is true only if the rest of the
+// body is intact. To check that, hitEntries recomputes the record's checksum as if each damaged entry still had its
+// original content. This needs only the entry's stored checksum, because entries and records use the same linear
+// checksum (a CRC).
 func hitEntries(body []byte, sum uint32) (hit []part, ok bool) {
 	parts, err := partsOf(body)
 	crc, from := uint32(0), 0
@@ -111,8 +114,8 @@ func hitByBit(body []byte, sum uint32) (hit []part, ok bool) {
 	return slices.DeleteFunc(parts, func(p part) bool { return at < p.from || at >= p.to }), true
 }
 
-// flippedBit returns the position of the bit, within size bytes, whose flip changes their checksum by the XOR difference
-// syndrome. It returns -1 if there is no such bit.
+// flippedBit finds the single flipped bit that explains a wrong checksum over size bytes. syndrome is the XOR of the
+// computed and the stored checksum. flippedBit returns the bit's position, or -1 if there is no such bit.
 func flippedBit(syndrome uint32, size int) int {
 	change := uint32(1)
 	for bit := 8*size - 1; bit >= 0; bit-- {
@@ -150,9 +153,9 @@ func (l *Log) mend(file *wal.Segment, body []byte, sum uint32) bool {
 	return true
 }
 
-// markDamaged marks as damaged every group that still needs a damaged entry. It runs once all records are applied. The mark
-// counts as live data of the entry's segment or an earlier one, so cleaning writes the mark to disk before it removes the
-// damaged record.
+// markDamaged marks every group that still needs a damaged entry as damaged. It runs after all records have been
+// applied. At first the mark exists only in memory. It is counted as live data of the damaged entry's segment or of an
+// earlier one, which forces cleaning to write the mark to disk before removing the damaged record.
 func (l *Log) markDamaged() {
 	for _, e := range l.hit {
 		g := l.groups[e.group]

@@ -16,9 +16,9 @@ type segment struct {
 	*wal.Segment
 	size int64 // the offset in the file at which the last indexed record ends
 
-	// live is an upper bound for the bytes that must be copied before the segment can be removed. It includes the headers
-	// of operations. If headers counted as garbage, a log of tiny groups would still look mostly garbage after each copy,
-	// and would be cleaned for ever.
+	// live is an upper bound for the bytes that must be copied before the segment can be removed. It includes the
+	// headers of operations. If headers counted as garbage, a log of tiny groups would still appear to be mostly garbage
+	// after each copy, and cleaning would never stop.
 	live int64
 }
 
@@ -101,8 +101,8 @@ func (g *group) drop(from, to uint64) int {
 	return i
 }
 
-// put adds the file positions of consecutive log entries to the group's in-memory index, replacing earlier
-// positions of the same entries. They must be in the last segment. It copies r.frames.
+// put adds the file positions of consecutive log entries to the group's in-memory index, replacing earlier positions of
+// the same entries. The new positions must be in the last segment. put makes its own copy of r.frames.
 func (g *group) put(r run) {
 	i := g.drop(r.index, r.next())
 	size := totalSize(r.frames)

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// GetLog reads the entry at an index, or returns [raft.ErrLogNotFound] if there is none. The caller owns Data
-// and Extensions. On an error log is unchanged.
+// GetLog reads the entry at index into log, or returns [raft.ErrLogNotFound] if there is none. The caller owns log.Data
+// and log.Extensions. After an error, *log is unchanged.
 func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	var p piece
 	if err := s.readPiece(index, index, &p); err != nil {
@@ -52,11 +52,11 @@ type piece struct {
 
 const (
 	pieceSize    = 256 << 10 // bounds the bytes of a piece and of one read, unless an entry is larger
-	pieceEntries = 1024      // bounds the reads that fill one piece, because they keep the segment from being closed
+	pieceEntries = 1024      // the most entries in a piece; the segment cannot be closed while they are being read
 )
 
-// readPiece reads the encoded log entry at index, and some that follow up to last, from disk into p, whose
-// memory it reuses.
+// readPiece reads encoded log entries from disk into p, reusing p's memory. It reads the entry at index and possibly
+// some later ones, but none beyond last.
 func (s *Store) readPiece(index, last uint64, p *piece) error {
 	for {
 		if err := s.locate(index, last, p); err != nil {
@@ -69,7 +69,7 @@ func (s *Store) readPiece(index, last uint64, p *piece) error {
 		if err == nil {
 			return nil
 		}
-		if err != wal.ErrRetired { // otherwise the entries were moved or deleted meanwhile
+		if err != wal.ErrRetired { // ErrRetired means that the entries were just moved or deleted: look them up again
 			return p.in.UnlessRecycled(fmt.Errorf("shared log: reading entry %d of group %q: %w", index, s.group.name, err))
 		}
 	}

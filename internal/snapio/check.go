@@ -7,9 +7,10 @@ import (
 	"io"
 )
 
-// Exact returns a reader of an outgoing snapshot that checks its size against the metadata. On a mismatch it returns an
-// error instead of the last bytes, because a hashicorp/raft receiver reads exactly that size and would accept
-// the snapshot as complete. The transport cannot make this check: it may send a different number of bytes.
+// Exact wraps the reader of an outgoing snapshot, and checks that the snapshot has the size given in its metadata. On a
+// mismatch the reader returns an error instead of the last bytes. Otherwise a hashicorp/raft receiver, which reads
+// exactly size bytes, would accept the snapshot as complete. The transport cannot make this check, because the number of
+// bytes that it sends may differ from size.
 func Exact(source io.Reader, size int64) io.Reader {
 	return &exactReader{source: source, size: size, left: size}
 }

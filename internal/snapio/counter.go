@@ -1,5 +1,5 @@
-// Package snapio has the readers through which the data of snapshots and backups passes. They count bytes, check the
-// size, and end with a context.
+// Package snapio provides readers for the data of snapshots and backups. They count bytes, check the size, or stop when
+// a context is done.
 package snapio
 
 import (

@@ -1,5 +1,5 @@
-// Package sources lets a transport detect that a peer's process has exited, from the end of all its
-// connections.
+// Package sources lets a transport detect that a peer's process has exited, by noticing that all connections from that
+// peer have closed.
 package sources
 
 import "sync"
@@ -29,9 +29,9 @@ func (s *Sources) Add(from string) {
 	s.numbers[from]++
 }
 
-// Remove decrements the count of connections from a server. If none is left and byPeer says that the remote end
-// closed this one, it calls the handler for lost servers, which may block. An empty from is ignored: it means a
-// connection that was never counted.
+// Remove decrements the count of connections from a server. byPeer is true if the remote end closed the connection. If
+// byPeer is true and no connection is left, Remove calls the function set by Handle, which may block. If from is empty,
+// the connection was never counted, and Remove does nothing.
 func (s *Sources) Remove(from string, byPeer bool) {
 	if from == "" {
 		return

@@ -17,7 +17,7 @@ var (
 	LastVoteTerm = []byte("LastVoteTerm")
 )
 
-// This library has added these keys, and a store may refuse them.
+// These are the "added keys", which only this library uses. A third-party store may refuse them.
 var (
 	LastVoteID      = []byte("LastVoteID")         // the ID of the server that got the vote
 	LeasePromise    = []byte("LeasePromise")       // the longest lease promise (R20)

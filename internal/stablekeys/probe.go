@@ -45,7 +45,8 @@ func (k Keys) ReadAdded(key []byte) (value []byte, refusal, failure error) {
 	return value, refusal, failure
 }
 
-// tryAdded tests whether the store keeps an added key, by storing a value. A store whose disk is full is assumed to keep it.
+// tryAdded tests whether the store accepts an added key, by storing a value. If the write fails because the disk is
+// full, the store is assumed to accept the key.
 func (k Keys) tryAdded(key, value []byte) (refusal, failure error) {
 	refusal, failure = k.askTwice(func() error { return k.Store.Set(key, value) })
 	switch {
@@ -61,9 +62,10 @@ func (k Keys) tryAdded(key, value []byte) (refusal, failure error) {
 	return nil, failure
 }
 
-// OpenAdded reads one of this library's added keys, for a caller that may write the key later. If the key has no value yet,
-// OpenAdded stores the argument empty to test that the store accepts the key. A store may accept the keys of earlier
-// releases and still refuse a newer key. k.Store must be the result of Check.
+// OpenAdded reads one of this library's added keys, for a caller that may write the key later. If the key has no value
+// yet, OpenAdded tests that the store accepts the key by writing the placeholder value given as empty. The test is
+// needed because a store may accept the keys of earlier releases and still refuse a newer key. k.Store must be the
+// result of Check.
 func (k Keys) OpenAdded(key, empty []byte) (value []byte, refusal, failure error) {
 	value, refusal, failure = k.ReadAdded(key)
 	if !k.IsNative && len(value) == 0 && refusal == nil && failure == nil {
@@ -72,8 +74,9 @@ func (k Keys) OpenAdded(key, empty []byte) (value []byte, refusal, failure error
 	return value, refusal, failure
 }
 
-// Check returns the store that the node must use in place of k.Store. If k.Store refuses the added keys, the result
-// discards them, and refusal is the reason. A store that has any added key is known to keep them.
+// Check returns the store that the node must use in place of k.Store. If k.Store refuses the added keys, the returned
+// store discards writes of those keys, and refusal says why. A store that already holds a value for an added key is
+// known to accept them.
 func (k Keys) Check() (checked Store, refusal, failure error) {
 	if k.IsNative {
 		return k.Store, nil, nil
@@ -86,7 +89,8 @@ func (k Keys) Check() (checked Store, refusal, failure error) {
 			return k.Store, nil, failure
 		}
 	}
-	// The test value is not a valid vote, so decodeID ignores it. Some stores parse every value as a number.
+	// The test value is 8 zero bytes, because some stores parse every value as a number. It is not a valid vote, so
+	// decodeID ignores it.
 	if refusal, failure = k.tryAdded(LastVoteID, make([]byte, 8)); refusal != nil {
 		return threeKeyStore{k.Store}, refusal, nil
 	}

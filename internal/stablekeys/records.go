@@ -85,8 +85,9 @@ func (k Keys) ReadCluster() (r clusterid.Record, isStored bool, err error) {
 	return r, isStored, nil
 }
 
-// OpenCluster reads the record of the cluster ID for a caller that will write it, and so also tests a write. A store may
-// keep the keys of earlier releases and still refuse this one. The store must come from Check.
+// OpenCluster reads the record of the cluster ID, for a caller that will write the record later. It also tests that the
+// store accepts a write of the key, because a store may accept the keys of earlier releases and still refuse this one.
+// k.Store must be the result of Check.
 func (k Keys) OpenCluster() (clusterid.Record, error) {
 	r, isStored, err := k.ReadCluster()
 	if err != nil || isStored || k.IsNative || r.Tag == clusterid.Absent {

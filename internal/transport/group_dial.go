@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft/internal/frames"
 )
 
-// This file lets a dial for groups take longer than the transport's timeout, which a slow name server alone may exceed.
-// Calls still fail after that timeout. A new dial then starts beside the slow one, so a server that comes back is
-// reached without extra delay.
+// This file lets dialing a connection that groups share take longer than the transport's timeout, because a slow DNS
+// lookup alone may exceed that timeout. Calls still fail after the timeout. A new dial then starts in parallel with the
+// slow one, so that a server that comes back is reached without extra delay.
 
 var errStillDialing = fmt.Errorf("no connection yet: %w", os.ErrDeadlineExceeded)
 
