@@ -46,7 +46,7 @@ type FailedHeartbeatObservation struct {
 	LastContact time.Time
 }
 
-// ResumedHeartbeatObservation says that the first heartbeat after failures succeeded.
+// ResumedHeartbeatObservation reports that a heartbeat to a peer has succeeded after one or more had failed.
 type ResumedHeartbeatObservation struct {
 	PeerID ServerID
 }

@@ -17,7 +17,7 @@ import (
 // ones.
 type provenHistory struct {
 	newest *SnapshotMeta // the newest snapshot; nil if there is none
-	base   string        // the ID of the last received snapshot that became the base of the log
+	base   string        // the ID of the last snapshot received from a leader that replaced the log
 }
 
 // historyFromSnapshots finds the newest snapshot among the listed and the damaged ones. It skips snapshots that
@@ -35,8 +35,8 @@ func historyFromSnapshots(snaps SnapshotStore, listed []*SnapshotMeta, lacking u
 	return p
 }
 
-// checkTerm returns an error if a stored snapshot's term is higher than this server's current term. With an
-// empty StableStore, term 0, nothing is known, and any term passes.
+// checkTerm returns an error if a stored snapshot's term is higher than this server's current term. If the StableStore
+// is empty (term 0), the server's real term is unknown, so checkTerm accepts any snapshot.
 func (n *node) checkTerm(meta *SnapshotMeta) error {
 	if n.hard.term == 0 || meta.Term <= n.hard.term {
 		return nil
@@ -45,13 +45,13 @@ func (n *node) checkTerm(meta *SnapshotMeta) error {
 		"the snapshot has damaged metadata, or belongs to another server", meta.Term, n.hard.term)
 }
 
-// remedy ends the messages about lost data, and tells the operator how to repair the server.
+// remedy is appended to every message about lost data. It tells the operator how to repair the server.
 const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy" +
 	", or keep them and see what raftctl recover can save"
 
-// checkLosses detects stores that have lost data. It returns an error if the newest state existed only in a
-// damaged snapshot, because other servers rely on the entries that this one acknowledged. A lost StableStore or
-// log is only logged, since some services deliberately keep those in memory.
+// checkLosses detects stores that have lost data. It returns an error if the newest state existed only in a damaged
+// snapshot, because other servers rely on the entries that this server has acknowledged. If the StableStore or the log
+// is lost, checkLosses only logs an error, since some services deliberately keep those stores in memory.
 func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
 	switch {
 	case n.hard.term == 0 && log.last.index > 0:

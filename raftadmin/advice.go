@@ -79,7 +79,7 @@ func adviseDisputes(servers []Server) (advice []string) {
 	return advice
 }
 
-// adviseForeignMember says how to replace a member at whose address a server of another cluster answers.
+// adviseForeignMember returns advice on replacing a member whose address is now used by a server of another cluster.
 func (v *view) adviseForeignMember(s *Server) string {
 	advice := fmt.Sprintf("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`",
 		s.ID, operands(s.ID), quote(v.latest.Leader.Address))
@@ -124,8 +124,8 @@ func spaceAdvice(id raft.ServerID, space *raft.Space) string {
 		id, megabytes(space.Free), megabytes(space.Needed))
 }
 
-// adviseWithoutMajority returns the advice for a cluster with too few active voters. It mentions a recovery,
-// which loses data, only if the running voters can't become a majority.
+// adviseWithoutMajority returns the advice for a cluster with too few active voters. Because raftctl recover loses data,
+// the advice mentions that command only if the running voters can't become a majority.
 func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 	var down []string
 	hasStranger := false

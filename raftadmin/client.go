@@ -15,9 +15,9 @@ import (
 
 // client is raftctl's connection to a running cluster.
 type client interface {
-	// report returns the current state of the cluster. If several URLs were given, it ignores the URLs that take longer
-	// than patience to answer, unless all of them are that slow. If the servers are hosts of many groups and no group is
-	// selected, the error is errHosts.
+	// report returns the current state of the cluster. If several URLs were given, report ignores any URL that takes longer
+	// than patience to answer, unless all of them are that slow. It returns errHosts if the servers each run many Raft
+	// groups and the operator has not selected a group.
 	report(patience time.Duration) (Report, error)
 
 	// apply carries out a change of the members or the leader, and waits for it to finish. r is the result of the
@@ -35,9 +35,9 @@ type client interface {
 	// drain does not wait for the leadership transfers.
 	drain(ctx context.Context, h *hostVerdict, undo bool) error
 
-	// download writes the backup of group g to w, and upload restores a backup. g comes from the latest call of the
-	// method hosts, or is nil for a single cluster. An error of upload matches raft.ErrNoEffect if nothing has changed.
-	// Both methods are safe for concurrent use with different groups.
+	// download writes the backup of group g to w, and upload restores g from a backup. g must come from the latest call of
+	// the method hosts, or be nil for a single cluster. If upload fails without changing anything, its error matches
+	// raft.ErrNoEffect. Both methods are safe for concurrent use with different groups.
 	download(ctx context.Context, g *groupVerdict, w io.Writer) error
 	upload(g *groupVerdict, archive io.Reader) error
 

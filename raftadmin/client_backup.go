@@ -46,8 +46,8 @@ func (c *httpClient) download(ctx context.Context, g *groupVerdict, w io.Writer)
 	return err
 }
 
-// upload sends the archive to the leader if the operator has named the leader's URL. Otherwise it sends the archive to
-// another server, and asks that server to become the leader first.
+// upload sends the archive to the leader if the leader's URL is among those that the operator gave. Otherwise upload
+// sends the archive to another server, and asks that server to become the leader before it restores the archive.
 func (c *httpClient) upload(g *groupVerdict, archive io.Reader) error {
 	handler, err := c.handlerFor(g)
 	if err != nil {
@@ -72,9 +72,10 @@ func (c *httpClient) upload(g *groupVerdict, archive io.Reader) error {
 	}
 }
 
-// leaderURL returns the leader's URL if the operator has named it, or else the URL that delivered the status report. To
-// find the leader, it reads raft_is_leader from each server's metrics, which all releases serve. The status report can't
-// be used for that, because it does not say which server produced it.
+// leaderURL returns the leader's URL if it is among those that the operator gave. Otherwise it returns the URL that
+// delivered the status report. It finds the leader by reading raft_is_leader from each server's metrics, which all
+// releases serve. The status report can't identify the leader's URL, because a report does not say which server produced
+// it.
 func (c *httpClient) leaderURL() *url.URL {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
@@ -162,7 +163,7 @@ func backupCaller(trans raft.Transport, target raft.ServerAddress) backupcall.Ca
 			return nil, noEffect{fmt.Errorf("%s runs a release that is too old to transfer backups over the Raft port: name the URL of its raftadmin handler", target)}
 		case step.Step == backupcall.BeginRestore:
 			return nil, noEffect{fmt.Errorf("%s: %w", target, err)}
-		default: // err is not wrapped: it may match ErrNoEffect for this chunk, although earlier chunks have had an effect
+		default: // %v keeps the result from matching ErrNoEffect: this chunk may have had no effect, but earlier chunks did
 			return nil, fmt.Errorf("%s: %v", target, err)
 		}
 	}

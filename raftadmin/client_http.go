@@ -94,7 +94,7 @@ func (c *httpClient) report(patience time.Duration) (Report, error) {
 		if len(reports) == 0 {
 			defer time.AfterFunc(time.Until(deadline), cancel).Stop()
 		}
-		if len(reports) == 0 || len(reports[0].Servers) == 0 { // a server that waits to join knows no members
+		if len(reports) == 0 || len(reports[0].Servers) == 0 { // prefer a report that lists members; a server that is waiting to join lists none
 			c.chosen, reports = r.handler, slices.Insert(reports, 0, r.report)
 		} else {
 			reports = append(reports, r.report)

@@ -16,7 +16,7 @@ import (
 // raftClient reaches a cluster through the Raft ports of its servers.
 type raftClient struct {
 	network *raft.NetworkTransport // makes only outgoing connections
-	trans   raft.Transport         // carries the requests; it is the field network, or with -group that group's transport
+	trans   raft.Transport         // carries the requests: the selected group's transport if -group is set, otherwise the same as network
 	opts    *options
 	servers []raft.ServerAddress
 	latest  Report // the latest result of report

@@ -29,9 +29,9 @@ func isUnknownLog(err error) bool {
 	return errors.Is(err, errUnknownLog) || errors.Is(err, hashiwal.ErrUndecided) || errors.Is(err, bolterrors.ErrVersionMismatch)
 }
 
-// explainMissingLog returns the error for a directory that has snapshots but no log. The log counts as lost if a log store
-// of this library has left files behind. It also counts as lost if this library has written the snapshots and no other
-// file could be the log.
+// explainMissingLog returns the error for a directory that has snapshots but no log. The error reports the log as lost in
+// two cases: if one of this library's log stores has left files behind, or if this library wrote the snapshots and no
+// other file could be the log.
 func (s *stored) explainMissingLog() error {
 	entries, err := os.ReadDir(s.home)
 	if err != nil {

@@ -37,8 +37,9 @@ import (
 type Handler struct {
 	Raft *raft.Raft
 
-	// Authorize returns nil if a request may download, replace or compare the data, or change the members or the leader.
-	// The text of an error is sent to the client. If Authorize is nil, all such requests are rejected.
+	// Authorize decides whether a request may download, replace or compare the data, or change the members or the leader. It
+	// returns nil to allow the request. If it returns an error, the error's text is sent to the client. If the field is nil,
+	// all such requests are rejected.
 	Authorize func(*http.Request) error
 
 	group string // the name of the Raft group, if a HostHandler serves it

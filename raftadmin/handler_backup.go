@@ -75,8 +75,8 @@ func (h *Handler) restore(w http.ResponseWriter, r *http.Request) {
 	respond(w, "The backup is restored.", err)
 }
 
-// lead makes this server the leader if another server leads and the request has lead=1. It returns an error if another
-// server remains the leader.
+// lead transfers leadership to this server if another server is the leader and the request has the parameter lead=1. It
+// returns an error if another server is still the leader afterwards.
 func (h *Handler) lead(r *http.Request) error {
 	own := h.Raft.Status()
 	if own.Role == raft.RoleLeader || own.Leader.ID == "" {

@@ -24,9 +24,9 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, "ready")
 }
 
-// checkReady returns nil if the server has applied every entry that was committed before the call. A comparison with the
-// leader's commit index is not enough, because that index is too low until the leader has committed an entry of its own
-// term.
+// checkReady returns nil if the server has applied every entry that was committed before the call. Comparing the applied
+// index with the leader's commit index would not be enough, because a new leader's commit index may lag until that leader
+// has committed an entry of its own term.
 func checkReady(ctx context.Context, r *raft.Raft) error {
 	own := r.Status()
 	switch {

@@ -106,8 +106,8 @@ func confirmHost(dir string) (host *inspection, groups []*inspection, err error)
 	return host, groups, err
 }
 
-// readHost verifies the stored files of every group in a host's directory, in one pass. The result host has the problems
-// of the shared log and of all groups together.
+// readHost verifies the stored files of every group in a host's directory, in one pass. The first result combines the
+// problems found in the shared log and in all groups. The second result has one inspection for each group.
 func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 	host = new(inspection)
 	log, err := sharedlog.Open(layout.SharedLog(dir), sharedlog.Options{ReadOnly: true})

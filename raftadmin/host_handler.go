@@ -137,7 +137,7 @@ func (h *HostHandler) findHost(ctx context.Context, call hostcall.Caller, id raf
 	return answers[i], nil
 }
 
-// authorizeAll calls Authorize for each of a host's groups. Each call can read the request's body.
+// authorizeAll calls Authorize once for each of a host's groups. Each call gets its own reader for the request's body.
 func (h *HostHandler) authorizeAll(r *http.Request, body []byte, replicas []hostcall.Replica) error {
 	if len(replicas) == 0 {
 		replicas = make([]hostcall.Replica, 1)

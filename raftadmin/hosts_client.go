@@ -106,8 +106,8 @@ func (c *httpClient) fetch(ctx context.Context, target *url.URL, value any) erro
 	return json.Unmarshal(body, value)
 }
 
-// hosts returns the report of the first host that has groups. A host without groups, such as one on a new disk, knows no
-// other hosts, so its report would leave them out.
+// hosts returns the report of the first host that runs at least one group. A host without groups, such as one on a new
+// disk, knows no other hosts, so its report would be incomplete.
 func (c *httpClient) hosts() (r *hostsReport, err error) {
 	if c.hostURLs == nil {
 		if c.hostURLs, err = c.findHosts(); err != nil {

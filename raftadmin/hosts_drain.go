@@ -46,9 +46,9 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 	return 0, c.awaitDrained(client, h.ID)
 }
 
-// connectToHosts returns a client and its first report, for a command that works only on whole hosts. It fails if the
-// operator has named a single cluster or group. The parameter instead is appended to that error, and says which command
-// the operator should use.
+// connectToHosts returns a client and its first report, for a command that works only on whole hosts. It returns an error
+// if the operator has selected a single cluster or group. The text in the argument named instead is appended to that
+// error, to tell the operator which command to use.
 func connectToHosts(opts *options, servers []string, instead string) (client, *hostsReport, error) {
 	if opts.hasGroup {
 		return nil, nil, lineErrorf("this command is for whole hosts, and does not accept -group: %s", instead)
@@ -75,7 +75,7 @@ func connectToHosts(opts *options, servers []string, instead string) (client, *h
 	return client, r, nil
 }
 
-// drainPatience is how long raftctl drain waits without any leadership transfer before it gives up.
+// drainPatience is how long raftctl drain waits for the next leadership transfer before it gives up.
 const drainPatience = 20 * time.Second
 
 // awaitDrained waits until a host leads no group. It returns an error if the leadership transfers stall.

@@ -8,7 +8,7 @@ import (
 
 // This file has the helpers for the raftctl commands that repeat an action for every Raft group on a set of hosts.
 
-// progressInterval is the time between the progress lines of a command for all groups.
+// progressInterval is how often a command that works on all groups prints its progress.
 const progressInterval = 2 * time.Second
 
 // forEach calls do for each group, with at most atOnce calls at a time, and returns the errors by group. It prints its

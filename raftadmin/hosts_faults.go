@@ -11,7 +11,7 @@ import (
 // This file explains why groups have stopped on a host. The node of a stopped group reports no status, so the causes
 // come from the host's status.
 
-// maxFailures limits the lines of advice on the failed groups of one host.
+// maxFailures is the maximum number of lines of advice about the failed groups of one host.
 const maxFailures = 5
 
 // adviseFailures names each group whose node has failed on a host, with the cause.

@@ -14,7 +14,7 @@ import (
 // This file implements raftctl recover for all Raft groups on a set of hosts. Each group is recovered like a single
 // cluster, so different groups may be recovered from different hosts' directories.
 
-// hostsRecovery is the plan for the groups in the directories of the surviving hosts.
+// hostsRecovery is the plan for recovering all groups that are found in the surviving hosts' directories.
 type hostsRecovery struct {
 	chosen   map[string]*recovery // by group, the replica that becomes the group's only member
 	skipped  int                  // the number of groups that need no recovery

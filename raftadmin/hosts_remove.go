@@ -19,7 +19,7 @@ func (r *hostsReport) groupsOf(id raft.ServerID) (names []string) {
 	return names
 }
 
-// parallelRemovals is the number of groups from which raftctl removes a host at a time.
+// parallelRemovals is the number of groups from which raftctl removes a host concurrently.
 const parallelRemovals = 32
 
 // removeHost removes a host from all groups. It retries the failed groups once, because a leader may change during the
@@ -50,8 +50,8 @@ func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) 
 	return nil
 }
 
-// removeAgain retries the removal of host id, using the newer report r. earlier has the errors of the first attempt, by
-// group. A group that is missing from r, or has no leader, keeps its earlier error.
+// removeAgain retries the removal of the host with the given ID, using the newer report r. The map earlier holds each
+// group's error from the first attempt. If a group is missing from r or has no leader, the result repeats that error.
 func (c *command) removeAgain(client client, r *hostsReport, id raft.ServerID, earlier map[string]error) map[string]error {
 	failures := c.removeFrom(client, r, id)
 	for group, err := range earlier {

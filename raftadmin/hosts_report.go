@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// This file builds one report on all hosts and their groups. Each host describes all its groups in one answer, and the
-// function judge rates each group like a single cluster.
+// This file builds one report on all hosts and their groups. Each host describes all of its groups in a single answer.
+// Each group is then rated by the function judge, as if the group were a separate cluster.
 
 // hostsReport describes all hosts and their groups. raftctl status prints it, and a HostHandler serves it at the route
 // "hosts".
@@ -285,7 +285,7 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 	}
 }
 
-// summarize sets the verdict and the advice.
+// summarize sets the report's overall health, its summary and its advice.
 func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	var unwell []string
 	for _, h := range r.Hosts {

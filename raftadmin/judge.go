@@ -18,15 +18,15 @@ type answer struct {
 	address raft.ServerAddress // the address that was asked
 	status  *raft.Status       // nil if the request failed
 	err     error              // matches errors.ErrUnsupported if the server runs but can't report its status
-	isNamed bool               // the operator has named this address; it was not found in a configuration
+	isNamed bool               // the operator gave this address, as opposed to raftctl finding it in a configuration
 
-	// askedAfter is how long after the first status request of this report the request to this server was sent. If a
-	// LastContact in status is shorter than askedAfter, the contacted peer was still alive after that first request.
+	// askedAfter is the time between the first status request for this report and the request to this server. If a
+	// LastContact duration in status is shorter than askedAfter, that peer was still alive after the first request was sent.
 	askedAfter time.Duration
 }
 
-// view holds the statuses collected from a cluster's servers, and identifies the leader's and the most
-// up-to-date one.
+// view holds the statuses collected from a cluster's servers. It also records which status is the leader's, and which is
+// the most up to date.
 type view struct {
 	now     time.Time
 	answers []answer       // the answers, except those from servers of other clusters
@@ -34,7 +34,7 @@ type view struct {
 	cluster raft.ClusterID // the cluster ID; 0 if no server has reported it
 	latest  *raft.Status   // the most up-to-date status, which determines the members and the leader
 	leader  *raft.Status   // the leader's status; nil if there is no leader or it has not reported one
-	last    uint64         // the leader's last index or, without the leader's status, the highest of any server
+	last    uint64         // the leader's last log index; if the leader's status is missing, the highest last index of any server
 }
 
 const (
@@ -135,9 +135,9 @@ func (v *view) hasLeader() bool {
 }
 
 // isSettled reports whether the answers agree on a leader and on which servers are alive. The answers disagree during an
-// election, and just after a server has died: that server does not answer, but the others have not noticed yet. isSettled
-// is also false if there is a second leader, or a follower that rejects entries. Both are normal for a moment after an
-// election, so the caller asks the servers again before it reports them.
+// election. They also disagree just after a server has died, until the other servers notice. isSettled is also false if
+// there is a second leader, or if a follower rejects entries. These two conditions are normal for a moment after an
+// election, so the caller asks the servers again before it reports either as a problem.
 func (v *view) isSettled() bool {
 	if slices.ContainsFunc(v.answers, func(a answer) bool { return a.status != nil && (v.isRival(a.status) || v.hasDuplicateID(a)) }) {
 		return false
@@ -157,8 +157,8 @@ func isRejecting(r *raft.Replication) bool {
 }
 
 // isInDoubt reports whether a member may have died without its leader noticing yet. That is the case if the leader still
-// considers the member reachable, but the member has answered neither the status request nor the leader while the
-// statuses were being collected. r is the leader's view of the member, if any, and a is the member's answer.
+// considers the member reachable, although nobody has heard from the member since the collection of statuses began. r is
+// the leader's view of the member, or nil. a is the result of asking the member for its status.
 func (v *view) isInDoubt(r *raft.Replication, a answer) bool {
 	if r == nil || r.Phase == phaseUnreachable || a.isAlive() {
 		return false
@@ -174,8 +174,8 @@ func (v *view) nonmembers() []answer {
 	})
 }
 
-// asked returns the collected answer of the member with the given ID. If the member has reported no status, the answer's
-// error says what happened at its address.
+// asked returns the result of the status request to the member with the given ID. If the member has reported no status,
+// the result's error says why, for example that a different server answers at the member's address.
 func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 	found := answer{address: address, err: errNotAsked}
 	if v.foreignAt(address) != nil {
@@ -224,7 +224,7 @@ func (v *view) server(m raft.Member) Server {
 	case s.Level == Bad:
 	case outdated != "":
 		s.Level, s.State, s.defect = Bad, outdated, tooOld
-	// While v.last is at most 1, the cluster is still being founded, and an empty log is normal.
+	// If v.last is at most 1, the cluster is still being bootstrapped, and an empty log is normal.
 	case s.Voter && a.status != nil && a.status.LastIndex == 0 && v.last > 1 && !v.hasLeader():
 		s.Level, s.State, s.defect = Bad, "has lost its data, and with it its vote", emptied
 	case isRejecting(r):
@@ -428,7 +428,7 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	}
 }
 
-// emptiedIn returns the IDs of the voters that run without their data.
+// emptiedIn returns the IDs of the voters that are running but have lost their data.
 func emptiedIn(servers []Server) (names []string) {
 	for _, s := range servers {
 		if s.defect == emptied {

@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft/internal/attest"
 )
 
-// This file judges the servers' TLS certificates. An expired certificate does not break open connections, so it causes
-// failures only at a restart. For a certificate that will expire soon, the report gives advice but does not lower the
-// cluster's health, because some certificates are issued for only a few hours.
+// This file checks the servers' TLS certificates. An expired certificate does not break open connections, so it causes
+// failures only at a restart. If a certificate will expire soon, the report advises the operator but does not lower the
+// cluster's health rating, because some certificates are issued for only a few hours and are always close to expiry.
 
 // certificateOf returns a server's certificate, or the zero value if none is known.
 func certificateOf(s *raft.Status) raft.Certificate {

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file judges the comparisons of the servers' state machines. A diverged server still takes part in writes, so it is
-// rated Warning instead of Bad.
+// This file evaluates the results of comparing the servers' state machines. A server whose state has diverged still takes
+// part in writes, so it is rated Warning instead of Bad.
 
 // differingSets returns the members grouped by equal state, as found by the comparison c, or nil if all have the same
 // state. Servers that were removed after the comparison are ignored. Otherwise an idle cluster, which runs no new
@@ -48,9 +48,9 @@ type stateFindings struct {
 	undecided [][]raft.ServerID // the members grouped by equal state, if states differ and none has a majority
 }
 
-// compareStates sums up the state comparisons that the servers report. A member counts as diverged if its own status says
-// so. It also counts as diverged if the latest comparison lists it as diverged but its own status does not, because the
-// member may have missed that comparison's result.
+// compareStates summarizes the state comparisons that the servers report. A member counts as diverged if either its own
+// status or the latest comparison says so. The member's own status is not enough, because the member may have missed the
+// result of that comparison.
 func (v *view) compareStates(servers []Server) stateFindings {
 	f := stateFindings{latest: latestComparison(servers)}
 	for _, s := range servers {
@@ -64,12 +64,12 @@ func (v *view) compareStates(servers []Server) stateFindings {
 	return f
 }
 
-// names reports whether the latest comparison has found a server diverged.
+// names reports whether the latest comparison lists the server with the given ID as diverged.
 func (f stateFindings) names(id raft.ServerID) bool {
 	return f.latest != nil && slices.Contains(f.latest.Diverged, id)
 }
 
-// The values of Server.State for a state machine that differs.
+// These constants are the values of Server.State for a server whose state machine differs from those of other servers.
 const (
 	stateDiverged  = "its state differs from the majority's"
 	stateUndecided = "its state differs from that of another server"
@@ -113,7 +113,7 @@ func statesOf(ids []raft.ServerID) string {
 	return fmt.Sprintf("The states of %s differ", and(texts(ids)))
 }
 
-// describeUndecided returns a sentence for the case that the states differ and no set of equal servers is a majority.
+// describeUndecided returns a sentence saying that the servers' states differ and that no state is shared by a majority.
 func describeUndecided(index uint64, sets [][]raft.ServerID) string {
 	text := fmt.Sprintf("The states differ at entry %d, and no state has a majority: %s", index, and(texts(sets[0])))
 	for _, set := range sets[1:] {

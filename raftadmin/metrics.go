@@ -197,7 +197,7 @@ const (
 	helpReachable   = "1 if the server answers this leader."
 )
 
-// groupFaults sums up those faults of a host's groups that raftgroups.Status does not report.
+// groupFaults summarizes the faults in a host's groups that are not included in raftgroups.Status.
 type groupFaults struct {
 	hasStoreError bool
 	disputedIndex uint64             // the highest DisputedIndex of any group

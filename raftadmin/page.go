@@ -24,7 +24,8 @@ func parsePage(file string) *template.Template {
 	return template.Must(frame.ParseFS(templateFiles, "page.html", file))
 }
 
-// fragment is a part of a text on the page. The browser may break a line within any fragment that is not an address.
+// fragment is a piece of text on the status page. The browser may wrap lines inside a fragment unless the fragment is an
+// address.
 type fragment struct {
 	Text      string
 	IsAddress bool

@@ -115,8 +115,9 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 	return nil
 }
 
-// checkComplete returns an error if groups may be missing from the report. That is the case if the hosts that do not
-// answer are numerous enough to be all the members of a group, because no other host would know of that group.
+// checkComplete returns an error if groups may be missing from the report. Only a group's members know that the group
+// exists, so a group is missed if none of its members answers. checkComplete considers that possible if the number of
+// silent hosts is at least the size of the smallest known group.
 func (r *hostsReport) checkComplete() error {
 	var silent []string
 	for _, h := range r.Hosts {

@@ -91,8 +91,8 @@ func refuseUnchecked(path, parts string) error {
 		"Recover with the service's own means, which call raft.RecoverCluster on its stores", path, parts)
 }
 
-// recovery describes a surviving server's directory from which a cluster that has lost its majority could
-// restart.
+// recovery describes the directory of a surviving server. A cluster that has lost its majority could be restarted from
+// that directory.
 type recovery struct {
 	*inspection
 	path string
@@ -243,7 +243,7 @@ func (r *recovery) run() error {
 	return errors.Join(r.recoverIn(store), store.Close())
 }
 
-// recoverIn makes r.self the only member in a store that holds the server's log.
+// recoverIn writes a configuration with r.self as the only member to store, which holds the server's log.
 func (r *recovery) recoverIn(store logStore) error {
 	snaps, err := r.readSnapshots()
 	if err == nil {

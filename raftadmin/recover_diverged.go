@@ -23,8 +23,8 @@ func (l *inspection) checkMark(value string) {
 	}
 }
 
-// trust returns 0 for the directory of a diverged server and 1 for any other. Among directories with equal logs, a
-// recovery prefers one with the higher value.
+// trust is a tie-breaker between directories with equal logs: a recovery prefers the directory with the higher value. It
+// returns 0 if the server's state has diverged, and 1 otherwise.
 func (l *inspection) trust() int {
 	if l.divergedAt > 0 {
 		return 0

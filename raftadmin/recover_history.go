@@ -69,9 +69,9 @@ func shareMember(a, b *raft.RecoveryPlan) bool {
 	})
 }
 
-// hasForcedMembers reports whether the members in directory a were overwritten by RecoverCluster with an FSM. Such a
-// recovery keeps the cluster ID and the term, and gives the new configuration the index 1. The sign of such a recovery is
-// that the snapshot in directory a is at least as new as the latest configuration in directory b, but lists different
+// hasForcedMembers reports whether the configuration in directory a was overwritten by a call of RecoverCluster with an
+// FSM. Such a call keeps the cluster ID and the term, and gives the new configuration the index 1. It is detected by
+// comparing the two directories: a's snapshot is at least as new as b's latest configuration, yet the two list different
 // members.
 func hasForcedMembers(a, b *raft.RecoveryPlan) bool {
 	if a.ConfigurationIndex != 1 || a.SnapshotIndex < max(1, b.ConfigurationIndex) {

@@ -52,7 +52,8 @@ func probeMember(ctx context.Context, trans raft.Transport, s raft.Server, plan 
 	}
 }
 
-// describeRunning is like probeMember, for the case that a server at the member's address has reported its status.
+// describeRunning returns probeMember's result for the case that a server at the member's address has reported its
+// status.
 func describeRunning(status *raft.Status, s raft.Server, plan *raft.RecoveryPlan) string {
 	switch {
 	case status.LastIndex == 0:

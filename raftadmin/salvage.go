@@ -33,7 +33,8 @@ func (l *inspection) readRemains() (logStore, error) {
 	}
 }
 
-// intactPrefix returns the undamaged entries of a damaged log that follow the newest intact snapshot without a gap.
+// intactPrefix returns the usable part of a damaged log: the entries from the newest intact snapshot up to the first
+// damaged or missing entry.
 func (l *inspection) intactPrefix(remains logStore) *salvage.Prefix {
 	if len(l.whole) == 0 {
 		return salvage.IntactPrefix(remains, raft.SnapshotMeta{})
@@ -197,8 +198,9 @@ func (s *stored) stableKeys() (keys []string, err error) {
 	return keys, err
 }
 
-// replaceWAL replaces the raftwal files in dir with the files in copied. It moves the new mark file (wal.MarkName) before
-// the segments. If a crash interrupts the moves, that file keeps a server from mistaking the directory for an empty log.
+// replaceWAL replaces the raftwal files in dir with the files in the directory copied. It moves the file wal.MarkName
+// first, and then the segments. That file shows that the directory holds a log, so if a crash interrupts the moves, a
+// server does not mistake the directory for an empty log.
 func replaceWAL(dir, copied, originals string) error {
 	var segments []string
 	for _, d := range []string{dir, copied} {
@@ -218,7 +220,8 @@ func replaceWAL(dir, copied, originals string) error {
 	return replaceFiles(dir, copied, originals, segments...)
 }
 
-// replaceFiles durably moves the named files from dir to originals, and then from copied to dir. It skips missing ones.
+// replaceFiles moves the named files from dir to the directory originals, and then moves their replacements from the
+// directory copied to dir. The moves are durable. Files that do not exist are skipped.
 func replaceFiles(dir, copied, originals string, names ...string) error {
 	for _, move := range [][2]string{{dir, originals}, {copied, dir}} {
 		from, to := move[0], move[1]

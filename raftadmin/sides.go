@@ -75,8 +75,8 @@ func hasSameLeader(a, b *raft.Status) bool {
 	return a.Leader.ID == b.Leader.ID && a.Leader.Address == b.Leader.Address && a.Leader.Term == b.Leader.Term
 }
 
-// rank returns scores for how likely s is the cluster that the operator means. The scores are compared in order, the
-// most important first.
+// rank returns scores that measure how likely it is that s is the cluster the operator means. Callers compare the scores
+// in order; the first is the most important.
 func (s *side) rank(all []answer) []int {
 	number := map[bool]int{true: 1}
 	return []int{number[s.isNamed() || s.isListed(all)], number[s.works()], len(s.answers), number[s.isNamed()]}
@@ -86,9 +86,9 @@ func (s *side) isNamed() bool {
 	return slices.ContainsFunc(s.answers, func(a answer) bool { return a.isNamed })
 }
 
-// isListed reports whether most member addresses of the cluster s appear in the configurations of the servers that the
-// operator has named. The result is false for an unrelated cluster, however large, that has only taken over one member's
-// address.
+// isListed reports whether most of the member addresses of cluster s appear in the configurations of the servers that the
+// operator named. An unrelated cluster that has merely taken over one member's address fails this test, however large
+// that cluster is.
 func (s *side) isListed(all []answer) bool {
 	members, listed := s.latest().Members, 0
 	for _, m := range members {

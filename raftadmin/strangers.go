@@ -68,8 +68,9 @@ func (v *view) isRival(s *raft.Status) bool {
 	return s.Role == raft.RoleLeader && (!hasSameLeader(s, l) || l.Role == raft.RoleLeader && !s.Leader.Since.Equal(l.Leader.Since))
 }
 
-// hasDuplicateID reports whether the answering server has the ID of a member that also runs at its configured address. The
-// result is false for a member that has only moved, or that advertises another address than the configured one.
+// hasDuplicateID reports whether two running servers use the same ID: the server that gave the answer a, and a member at
+// its configured address. The result is false if the member has only moved, or if it advertises an address that differs
+// from the configured one.
 func (v *view) hasDuplicateID(a answer) bool {
 	s := a.status
 	m := v.member(s.ID)
@@ -183,9 +184,9 @@ func (r *Report) addFindings(found []finding) {
 	r.Advice = append(advice, r.Advice...)
 }
 
-// conflictOf describes the finding that makes it unsafe to change the cluster or to restart a server, or returns "". If a
-// server of another cluster only occupies a member's address, and the operator has not named that server, there is no
-// conflict. A conflict blocks all changes, so the member could otherwise never be removed.
+// conflictOf describes the finding that makes it unsafe to change the cluster or to restart a server, or returns "" if
+// there is none. A server of another cluster that merely occupies a member's address is not a conflict, unless the
+// operator named that server. Otherwise the member could never be removed, because a conflict blocks all changes.
 func conflictOf(found []finding) string {
 	for _, f := range found {
 		for _, a := range f.answers {

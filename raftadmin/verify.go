@@ -37,7 +37,8 @@ type inspection struct {
 	// intact.
 	unchecked []string
 
-	// hasForeignSnapshots says that the service has state in a format of its own, which may cover any part of the log.
+	// hasForeignSnapshots is true if the service keeps snapshots in its own format. Such a snapshot may cover any part of
+	// the log.
 	hasForeignSnapshots bool
 
 	// skipped is a gap in the log that is not damage, because a snapshot may cover it; see skipGap.
@@ -46,7 +47,7 @@ type inspection struct {
 	// requiredVersion is the least Config.Version with which a server can start on these files, or 0.
 	requiredVersion uint64
 
-	// divergedAt is the entry at which a comparison has marked the server as diverged, or 0.
+	// divergedAt is the log index at which a comparison found that the server's state differs from the other servers', or 0.
 	divergedAt uint64
 
 	// unsalvageable is the reason why a recovery can't use any of the damaged files. If unsalvageable is nil, the field
@@ -70,9 +71,9 @@ func verify(path, group string) (*inspection, error) {
 	return l, err
 }
 
-// confirm repeats an inspection of a server's files until it finds no problem, or the same problem twice in a row. A
-// running server may delete segments and snapshots while they are being read. That looks like damage, but unlike real
-// damage it appears in a different place each time.
+// confirm repeats an inspection of a server's files until it finds no problem, or finds the same problem twice in a row.
+// A running server may delete segments and snapshots while they are being read. Such deletions look like damage, but
+// unlike real damage they appear in a different place each time.
 func confirm(read func() (*inspection, error)) (*inspection, error) {
 	const attempts = 20
 	var before []string

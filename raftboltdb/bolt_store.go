@@ -33,8 +33,8 @@ type Options struct {
 	// until it is complete. Its directory must exist.
 	Path string
 
-	// BoltOptions are passed to bbolt, and are not modified. Nil selects settings that suit a log: the free list
-	// is a map and is kept in memory only. Otherwise zero fields have bbolt's defaults, except that an empty
+	// BoltOptions are passed to bbolt, and are not modified. Nil selects settings that suit a log: the free list is a map
+	// and is kept in memory only. If BoltOptions is not nil, its zero fields get bbolt's defaults, except that an empty
 	// FreelistType selects the map. BoltOptions.NoSync has no effect.
 	BoltOptions *bbolt.Options
 
@@ -42,14 +42,15 @@ type Options struct {
 	// entries that other servers rely on. Use it in tests, or call [BoltStore.Sync] yourself.
 	NoSync bool
 
-	// MsgpackUseNewTimeFormat writes [raft.Log.AppendedAt] in the newer of two
-	// formats. Both can be read whatever is set here.
+	// MsgpackUseNewTimeFormat makes the store write [raft.Log.AppendedAt] in the newer of two formats. The store reads both
+	// formats regardless of this setting.
 	MsgpackUseNewTimeFormat bool
 }
 
 // BoltStore is a [raft.LogStore] and a [raft.StableStore] in a bbolt file. It is also a [raft.RangeLogStore], a
-// [raft.CommitTrackingLogStore] and a [raft.BatchStableStore]. It is safe for concurrent use. Every call fails
-// after Close, and after a disk error: only reopening the file shows what the disk holds then.
+// [raft.CommitTrackingLogStore] and a [raft.BatchStableStore]. It is safe for concurrent use. Every call fails after
+// Close. Every call also fails after a disk error, because the contents of the disk are unknown until the file is
+// reopened.
 type BoltStore struct {
 	// Immutable.
 	db       *bbolt.DB
@@ -121,8 +122,9 @@ const emptyFile = 1
 // reserved is the suffix of the file that reserves disk space.
 const reserved = ".reserve"
 
-// prepare creates both buckets in a new file, refuses a used file that lacks one, and makes the file's name
-// durable. It does not write to a file that has both buckets, because the disk may be full.
+// prepare creates the buckets "logs" and "conf" in a new file, and makes the file's directory entry durable. It returns
+// an error if a previously used file lacks either bucket. It does not write to a file that has both buckets, because the
+// disk may be full.
 func (s *BoltStore) prepare() error {
 	var missing []string
 	transactions := 0
@@ -218,8 +220,8 @@ func (s *BoltStore) SetAll(values []raft.StableValue) error {
 // [raft.OwnBatchStableStore].
 func (s *BoltStore) SetsAllOf() raft.StableStore { return s }
 
-// Get returns the value stored under a key. For a missing key it returns [ErrKeyNotFound], for an empty value
-// nil.
+// Get returns the value stored under a key. It returns [ErrKeyNotFound] if the key is missing, and a nil slice if the
+// value is empty.
 func (s *BoltStore) Get(k []byte) ([]byte, error) {
 	var val []byte
 	err := s.view(func(tx *bbolt.Tx) error {
@@ -227,7 +229,7 @@ func (s *BoltStore) Get(k []byte) ([]byte, error) {
 		if v == nil {
 			return ErrKeyNotFound
 		}
-		val = append(val, v...) // v lies in the mapped file
+		val = append(val, v...) // copy v, because it points into the memory-mapped file
 		return nil
 	})
 	return val, err

@@ -8,23 +8,24 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// The seal is a checksum that Close writes over the data that has no checksum of its own: term and vote, the commit index,
-// and the indexes of the entries. The seal is checked only if it was the file's last transaction. A program that does not
-// update the seal, such as hashicorp/raft, can therefore write to the file without making it look damaged.
+// The seal is a checksum that Close writes. It covers the data that has no checksum of its own: term and vote, the commit
+// index, and the indexes of the entries. The seal is checked only if the file's last transaction wrote it. A program that
+// does not update the seal, such as hashicorp/raft, can therefore write to the file without making the file look damaged.
 
 var (
 	keySeal  = []byte("seal")
 	sumTable = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// seal stores a checksum of the stable values and log indexes, from which the next open detects damage. The ID of the
-// transaction is stored with the checksum. bbolt's two meta pages describe the last two transactions. Since this
-// transaction changes nothing else, either page then leads to all stored data.
+// seal stores a checksum of the stable values and log indexes, together with the ID of the transaction. The checksum is
+// used to detect damage when the file is next opened. Sealing also protects against a damaged meta page: bbolt's two meta
+// pages describe the last two transactions, and this transaction changes no other data, so all data can be reached from
+// either page.
 func (s *BoltStore) seal() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	return s.transact(func(tx *bbolt.Tx) error {
-		s.db.NoFreelistSync = false // boltdb/bolt, on which raft-boltdb v1 is built, can't open a file without the list
+		s.db.NoFreelistSync = false // store the free list: boltdb/bolt, which raft-boltdb v1 uses, can't open a file without it
 		meta, err := tx.CreateBucketIfNotExists(bucketMeta)
 		if err != nil {
 			return err
@@ -34,8 +35,8 @@ func (s *BoltStore) seal() error {
 	})
 }
 
-// checkSeal returns an error if the file's content does not match the checksum written by Close, provided that
-// nothing was written since.
+// checkSeal returns an error if the file's content does not match the checksum written by Close. It skips the check if
+// the file has been written to since that Close.
 func checkSeal(tx *bbolt.Tx) error {
 	meta := tx.Bucket(bucketMeta)
 	if meta == nil || tx.Bucket(bucketConf) == nil || tx.Bucket(bucketLogs) == nil {

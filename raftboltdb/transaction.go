@@ -29,8 +29,9 @@ const reserveSize = 1 << 20
 // because other programs may take any space that the transaction does not use.
 const reserveStep = 4 * reserve.Piece
 
-// update calls do in a transaction that is durable if update returns nil, and is rolled back otherwise. On a
-// full disk update releases a part of the reserve and calls do again. It serves all writes except new entries.
+// update calls the function do in a transaction. The transaction is durable if update returns nil, and is rolled back
+// otherwise. If the disk is full, update releases some of the reserved disk space and calls do again. All writes use
+// update, except those that store log entries.
 func (s *BoltStore) update(do func(*bbolt.Tx) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -52,9 +53,9 @@ func (s *BoltStore) updateLog(logs []*raft.Log, do func(*bbolt.Tx) error) error 
 	return s.transact(do)
 }
 
-// ensureReserve returns an error unless space for term and vote remains after logs are stored, either in the database's
-// free pages or in the file that reserves disk space. It looks at the free pages first, because on a full disk each
-// attempt to reserve space is slow.
+// ensureReserve returns an error if storing logs would leave no space for the term and vote. That space may be in the
+// database's free pages or in the reserve file. ensureReserve checks the free pages first, because each attempt to grow
+// the reserve file is slow on a full disk.
 func (s *BoltStore) ensureReserve(logs []*raft.Log) error {
 	if s.reserve.IsWhole() || s.db.IsReadOnly() || s.failure.Load() != nil {
 		return nil
@@ -63,14 +64,14 @@ func (s *BoltStore) ensureReserve(logs []*raft.Log) error {
 	for _, l := range logs {
 		needed += len(l.Data) + len(l.Extensions)
 	}
-	// Stats.FreeAlloc would be 0 until the first write transaction.
+	// Count the free pages instead of using Stats.FreeAlloc, which is 0 until the first write transaction.
 	if stats := s.db.Stats(); s.reusesPages && stats.FreePageN+stats.PendingPageN > needed/s.pageSize {
 		return nil
 	}
 	if err := s.reserve.Keep(); isFull(err) {
 		return fmt.Errorf("raftboltdb: refusing to store entries: the disk is too full to reserve space for the term and vote: %w", err)
 	}
-	return nil // any other problem of the disk fails the transaction as well
+	return nil // other errors can be ignored here, because they will also make the transaction fail
 }
 
 // transact runs a write transaction. The caller holds s.writing.
@@ -114,7 +115,7 @@ func (s *BoltStore) judge(err error) error {
 	case errors.As(err, &file) && file.Op == "write" && isFull(err):
 		return err
 	case strings.HasPrefix(text, "mmap allocate error: "):
-		return err // nothing was written yet, see usable
+		return err // nothing was written yet; the function usable handles the errors that follow a failed mmap
 	case strings.HasPrefix(text, "file resize error: "):
 		for _, number := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG} {
 			if strings.HasSuffix(text, ": "+number.Error()) {
@@ -139,8 +140,9 @@ func usable(err error) error {
 	return err
 }
 
-// guard calls do and turns a fault in the mapped file, a page that the disk can't read, into an error. A fault
-// outside of do, while bbolt commits, still ends the process: recovering there would leave bbolt's locks held.
+// guard calls the function do. If do touches a page of the mapped file that the disk can't read, guard turns the memory
+// fault into an error. A fault that occurs outside of do, while bbolt commits, still ends the process, because recovering
+// there would leave bbolt's locks held.
 func (s *BoltStore) guard(tx *bbolt.Tx, do func(*bbolt.Tx) error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
