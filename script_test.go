@@ -147,7 +147,7 @@ func newStage(t *testing.T) *stage {
 		c.MaxAppendEntries = int(s.number("maxappend", 4))
 		c.PreVoteDisabled = s.options["prevote"] != "on"
 		c.ShutdownOnRemove = s.options["shutdownonremove"] != "off"
-		c.ClusterIDDisabled = s.options["clusterid"] != "on" // The cluster ID's writes and messages would clutter scripts about other rules.
+		c.ClusterIDDisabled = s.options["clusterid"] != "on" // Cluster IDs are off by default, because their writes and messages would clutter the output of other scripts.
 		c.LeaseReads = s.options["leases"] == "on"
 		c.AvoidLeadership = slices.Contains(strings.Split(s.options["avoid"], ","), string(id))
 		return c
@@ -292,7 +292,8 @@ func (s *stage) beUnhurried() {
 	}
 }
 
-// replace gives a server a disk that belongs to another cluster, where it was used by a server with the same ID.
+// replace crashes a server, and swaps its disk for one from another cluster. The new log has the same first entry as
+// the old log, followed by the given commands.
 func (s *stage) replace(n *simNode, cmds []string) {
 	founding := *n.disk.entry(1)
 	n.crash()
@@ -309,7 +310,7 @@ func (s *stage) replace(n *simNode, cmds []string) {
 // lead elects a node, and replaces the election's messages in the output with a one-line summary.
 func (s *stage) lead(n *simNode) {
 	told := s.log.String()
-	s.now = s.now.Add(2 * time.Second) // After this time no voter refuses to vote because of an earlier leader.
+	s.now = s.now.Add(2 * time.Second) // Two seconds later, no voter still considers the previous leader alive, so none refuses to vote.
 	s.timeout(n)
 	s.run(nil)
 	s.wait([]string{"50ms", string(n.id)})

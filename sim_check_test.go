@@ -14,13 +14,13 @@ import (
 type checker struct {
 	entries   [][]*fact // for each index, one entry per term that was seen at that index
 	committed []fact    // the committed entries by index; element 0 stands for the empty log
-	counted   []uint64  // for each index, the term of the leader that committed it
+	counted   []uint64  // for each index, the term of the leader that committed the entry
 	chain     []uint64  // for each index, a hash of the commands up to that index
 	leaders   map[uint64]ServerID
 	books     map[ServerID]*book
 	commands  map[string]uint64 // the index at which each command was committed
 	voters    []ServerID        // the voters at the time of the latest commit
-	refused   map[string]bool   // commands whose callers were told that they have no effect
+	refused   map[string]bool   // commands whose callers got an error that says the command had no effect
 
 	restoreNames map[string]string       // the name of each client's restore, keyed by the restored state
 	restored     []string                // the names of the restores that have reached a disk
@@ -93,8 +93,8 @@ func (d diskBook) setNumber(key string, v uint64) {
 	d.term = v
 }
 
-// closedSnapshot checks that the current term on the server's disk is at least a snapshot's term by the time the
-// snapshot is stored. Startup relies on that order; see historyFromSnapshots.
+// closedSnapshot checks that a server never stores a snapshot whose term is higher than the current term on its disk.
+// Startup relies on the term being stored first; see historyFromSnapshots.
 func (d diskBook) closedSnapshot(id entryID, state []byte) {
 	if id.term > d.term {
 		breakf("snapshot %v was closed while the term on disk was only %d", id, d.term)
@@ -102,7 +102,8 @@ func (d diskBook) closedSnapshot(id entryID, state []byte) {
 	d.noteRestore(id, state)
 }
 
-// storedEntry checks that an entry's term is on disk before the entry is (R19), and checks the Log Matching property.
+// storedEntry checks that a server stores the term of an entry before it stores the entry (R19). It also checks the Log
+// Matching property.
 func (d diskBook) storedEntry(e *Log) {
 	if e.Term > d.term {
 		breakf("entry %v was stored while the term on disk was only %d", idOf(e), d.term)
@@ -176,7 +177,7 @@ type view struct {
 	commit  uint64
 	applied uint64
 	sum     uint64 // the FSM's state, a hash of its commands
-	holds   uint64 // index of the FSM's last command; above applied if the FSM has survived a crash
+	holds   uint64 // index of the FSM's last command; may exceed the field applied if the FSM's state has survived a crash
 	start   uint64 // first index of the leader's term; 0 if the server is not the leader
 
 	// forgetful is set for a server that installs every snapshot it receives, even if it loses entries by doing so.
@@ -217,7 +218,8 @@ func (c *checker) boot(v *view) {
 	b.config = v.config.index
 }
 
-// boot checks the term and vote that a restarted server has read, and resets the record of its volatile state.
+// boot checks the term and vote that a restarted server has read from its disk. It then resets the fields of the book
+// that track the server's volatile state.
 func (b *book) boot(v *view) {
 	if v.vote != (serverRef{}) && !b.decided[hardState{v.term, v.vote}] {
 		breakf("%s restarted with a vote for %v in term %d that it never cast", v.id, v.vote, v.term)
@@ -357,7 +359,7 @@ func (v *view) countsOwnTerm() {
 	}
 }
 
-// extend records an entry that the leader of a term has committed.
+// extend records a newly committed entry. The argument term is the term of the leader that committed the entry.
 func (c *checker) extend(f fact, term uint64) {
 	sum := c.chain[len(c.chain)-1]
 	if f.entry.Type == LogCommand {
@@ -546,8 +548,8 @@ func (c *checker) answers(from, to ServerID, cmd, resp interface{}) {
 			return
 		}
 		req := cmd.(*RequestVoteRequest)
-		// The vote must be on disk, possibly under the candidate's former address. A later term on disk also suffices,
-		// because the server then cannot vote in this term again.
+		// The vote must be on disk, although it may name an address that the candidate had earlier. A later term on
+		// disk is also enough, because the server then cannot vote in the request's term again.
 		if b.term < req.Term || b.term == req.Term && (b.disk.numbers[string(keyLastVoteTerm)] != req.Term ||
 			!isAddrOf(to, b.disk.values[string(keyLastVoteCand)])) {
 			breakf("%s granted a vote in term %d that is not on its disk", from, req.Term)

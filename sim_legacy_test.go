@@ -280,8 +280,8 @@ func (p *legacyPeer) elect() {
 	}
 }
 
-// ask sends a request to all other voters once the current disk write is done. The callback gets each answer on the
-// main loop.
+// ask sends a request to all other voters once the current disk write is done. It passes each answer to the callback,
+// which runs on the main loop.
 func (p *legacyPeer) ask(req interface{}, answered func(interface{}, error)) {
 	p.replies = append(p.replies, func() {
 		for _, s := range p.newest.config.Servers {
@@ -878,8 +878,8 @@ func (p *legacyPeer) replicate(f *legacyFollower) {
 	}
 }
 
-// request builds an AppendEntries request that starts at the given index. It returns nil if the log lacks a required
-// entry.
+// request builds an AppendEntries request that starts at the given index. It returns nil if the log no longer has an
+// entry that is needed to build the request.
 func (p *legacyPeer) request(f *legacyFollower, next uint64) *AppendEntriesRequest {
 	req := &AppendEntriesRequest{RPCHeader: p.header(), Term: f.lead.term, Leader: []byte(addrOf(p.id)),
 		PrevLogEntry: next - 1, Entries: []*Log{}, LeaderCommitIndex: p.commit}

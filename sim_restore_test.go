@@ -76,9 +76,9 @@ func (s *sim) cutShort(sv *simServer) {
 	})
 }
 
-// countForks counts two events: a server abandons an uncommitted restore, or replaces such a restore with a leader's
-// older snapshot. It also fails the run if a server that has received no forged request reports a conflict with a
-// committed entry.
+// countForks counts two kinds of events: a server abandons an uncommitted restore, or a server replaces an uncommitted
+// restore with an older snapshot from the leader. countForks also fails the run if a server reports a conflict with a
+// committed entry, unless that server has received a forged request.
 func (s *sim) countForks(sv *simServer, r *node) {
 	if r.forks.yields() && sv.yieldedIn != r.hard.term {
 		s.count("tentative state given up")
@@ -118,8 +118,8 @@ type restoreFact struct {
 	sum  uint64
 }
 
-// extendByRestore records a restore that the leader of a term has committed. The restore counts as a write that
-// replaces the state, so its index must be above all committed entries.
+// extendByRestore records a newly committed restore. The argument term is the term of the leader that committed it. A
+// restore counts as a write that replaces the whole state, so its index must be above those of all committed entries.
 func (c *checker) extendByRestore(id entryID, term uint64) {
 	r, last := c.restores[id], entryID{c.last(), c.termOf(c.last())}
 	if last.index >= id.index || last.term > id.term {
@@ -262,8 +262,8 @@ func (s *vaultSink) Close() error {
 	return err
 }
 
-// vaultSnapshot is the FSMSnapshot of a simVault, and copies no state. Persist only raises the index of the listed
-// snapshot, so that it also covers entries that are never passed to the FSM.
+// vaultSnapshot is the FSMSnapshot of a simVault. Its Persist method copies no state, and only raises the index of the
+// snapshot that the store lists. The listed snapshot then also covers entries that are never passed to the FSM.
 type vaultSnapshot struct{}
 
 func (vaultSnapshot) Release() {}

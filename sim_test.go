@@ -192,7 +192,7 @@ type simServer struct {
 
 	yieldedIn  uint64
 	switchover *switchover
-	isAccosted bool // A forged request in the leader's name has contradicted the server's log.
+	isAccosted bool // The server has received a forged request that claimed to come from the leader and contradicted the server's log.
 	leaderGone bool
 	left       int       // number of servers to which this leader has offered the leadership because its own disk stalls
 	yielded    time.Time // earliest time of the server's next transfer due to AvoidLeadership
@@ -362,8 +362,8 @@ func (s *sim) drawDelay(from, to ServerID) time.Duration {
 	return s.around(s.plan.latency)
 }
 
-// drawLinger returns an extra delay for some votes. Without it votes would hardly ever arrive late, because a message
-// takes much less time than an election timeout.
+// drawLinger returns a random extra delay for some vote responses. Without this delay a vote would hardly ever arrive
+// after its election, because a message takes much less time than an election timeout.
 func (s *sim) drawLinger(resp interface{}) time.Duration {
 	if _, ok := resp.(*RequestVoteResponse); !ok || s.healed || s.rng.Float64() >= s.late {
 		return 0
@@ -805,9 +805,9 @@ func (s *sim) bestLog() *view {
 	return found
 }
 
-// returnMoved restarts each moved server at the address that the newest configuration lists for it. An operator would do
-// the same if the cluster could not recognize the server at its new address. The cluster cannot recognize the server if
-// the configuration has changed and all other servers have compacted every entry that the server has.
+// returnMoved restarts each moved server at the address that the newest configuration lists for it. An operator would
+// do the same if the cluster could not recognize the server at its new address. Recognition fails when two things are
+// both true: the configuration has changed, and the other servers have compacted every entry of the moved server's log.
 func (s *sim) returnMoved() {
 	newest := map[ServerID]uint64{}
 	addresses := map[ServerID]ServerAddress{}
@@ -833,8 +833,8 @@ func (s *sim) returnMoved() {
 }
 
 // stuckByLegacy reports whether the cluster may be stuck because a hashicorp/raft server lacks the latest
-// configuration. Such a server refuses candidates that are not in its own configuration, and does not campaign if an
-// uncommitted configuration has demoted it.
+// configuration. Such a server refuses to vote for candidates that are missing from its outdated configuration. It also
+// does not campaign if an uncommitted configuration has demoted it.
 func (s *sim) stuckByLegacy() bool {
 	config := s.bestLog().config.index
 	for _, sv := range s.servers {
@@ -848,9 +848,10 @@ func (s *sim) stuckByLegacy() bool {
 	return false
 }
 
-// partsAtSnapshot detects a case in which a follower is stuck when both it and its leader run hashicorp/raft. If their
-// logs diverge directly after the follower's snapshot, the follower has compacted the last common entry and rejects
-// every append. The leader sends no snapshot unless its own log is compacted that far.
+// partsAtSnapshot reports whether a follower is stuck because its log diverges from the leader's log directly after the
+// follower's snapshot. This happens only if both servers run hashicorp/raft. The follower has compacted the last common
+// entry, and therefore rejects every AppendEntries request. The leader sends a snapshot only if it has compacted that
+// entry too.
 func (s *sim) partsAtSnapshot(v *view) bool {
 	lead := s.leader()
 	if lead == nil || lead.peer == nil || v.snap.index == 0 {
@@ -996,7 +997,7 @@ func (f simBatchFSM) ApplyBatch(entries []*Log) []interface{} {
 type simDiskFSM struct {
 	*simFSM
 	rng     *rand.Rand
-	rarely  int // The FSM flushes after one in this many entries, on average.
+	rarely  int // On average, the FSM flushes once per this many entries.
 	last    entryID
 	flushed struct {
 		state simState
@@ -1109,7 +1110,7 @@ func (s *sim) act() {
 		return
 	}
 	if s.pauses[sv.id] {
-		s.write(sv, func(error) {}) // A paused server gets only writes, because the other calls cannot be queued.
+		s.write(sv, func(error) {}) // Clients send only writes to a paused server, because the simulator cannot queue other calls.
 		return
 	}
 	switch draw := s.rng.IntN(100); {
@@ -1408,7 +1409,8 @@ func (s *sim) changed(c membershipChange, id entryID) {
 	}
 }
 
-// memberAgain reports whether any server's configuration has added sv again since its removal at the given index.
+// memberAgain reports whether sv has been added back since its removal at the given index, according to the latest
+// configuration of any server.
 func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 	for _, o := range s.servers {
 		var latest configEntry
@@ -1418,7 +1420,7 @@ func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 		case o.node.raft != nil:
 			latest = o.node.raft.configs.latest()
 		default:
-			return true // The log of a server that is down is unknown, so assume that it adds sv again.
+			return true // This server is down and its log is unknown, so assume that the log has a configuration that adds sv back.
 		}
 		if _, ok := latest.config.find(sv.id); ok && latest.index > since {
 			return true
@@ -1439,7 +1441,7 @@ func (s *sim) wipe(sv *simServer) {
 	}
 	promise := disk.numbers[string(keyLeasePromise)]
 	s.furnish(sv)
-	if promise > 0 { // The stored lease promise survives the wipe, as if the operator had waited for it to expire.
+	if promise > 0 { // Keep the stored lease promise. This has the same effect as an operator who waits for the promise to expire.
 		s.diskOf(sv).numbers[string(keyLeasePromise)] = promise
 	}
 	sv.idle = true
@@ -1734,7 +1736,7 @@ func (s *sim) accost(sv *simServer) {
 	own := r.hard.term
 	terms := []uint64{own, own + 1, own + 1 + s.rng.Uint64N(termStep), own + termStep, maxPlausible, maxAnswered, math.MaxUint64}
 	if slices.ContainsFunc(s.servers, func(sv *simServer) bool { return sv.peer != nil }) {
-		terms = terms[:2] // Only small terms are used, because a hashicorp/raft leader ignores the terms of non-voters and catches up one term at a time.
+		terms = terms[:2] // Use only small terms. A hashicorp/raft leader ignores a non-voter's higher term, and reaches it only one term at a time.
 	}
 	term := terms[s.rng.IntN(len(terms))]
 	var cmd interface{}
@@ -1748,12 +1750,12 @@ func (s *sim) accost(sv *simServer) {
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: max(term, own+1), Leader: h.Addr, Lease: true}
 	case 3:
 		cmd = &TimeoutNowRequest{RPCHeader: h}
-	default: // The request has the leader's name, and contents that the leader would never send.
+	default: // Forge a request that claims to come from the leader, with contents that the leader would never send.
 		from, sv.isAccosted = r.leader.id, true
 		h.ID, h.Addr = []byte(from), []byte(r.leader.addr)
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: own, Leader: h.Addr, PrevLogEntry: 1, PrevLogTerm: own, LeaderCommitIndex: 1}
-		// Forge a snapshot only if disk.trials is set. Otherwise the refused snapshot could displace the snapshot that
-		// the log is based on.
+		// Forge a snapshot only if the store keeps its old snapshots until the FSM accepts a new one (disk.trials). Any
+		// other store could delete the snapshot that the log is based on to make room for the forged one.
 		if sv.node.disk.trials && s.rng.IntN(3) > 0 {
 			payload = []byte("this is no snapshot")
 			cmd = &InstallSnapshotRequest{RPCHeader: h, SnapshotVersion: 1, Term: own, Leader: h.Addr, LastLogIndex: r.log.last.index + s.rng.Uint64N(1<<40), LastLogTerm: own,

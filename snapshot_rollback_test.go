@@ -118,8 +118,8 @@ func (s *rollbackStage) expectRefused(u *restoreCall, noEffect bool) {
 	}
 }
 
-// While the FSM refuses a restore and is rolled back, writes and reads succeed at every step, and the applied index
-// never decreases.
+// While the FSM refuses a snapshot from Raft.Restore and is rolled back, clients write and read at every step. All of
+// these calls succeed, and the applied index never decreases.
 func TestRollback(t *testing.T) {
 	for _, kind := range choosyKinds {
 		for _, servers := range []int{1, 3} {
@@ -153,7 +153,7 @@ func TestRollback(t *testing.T) {
 	}
 }
 
-// During a rollback the FSM may be empty, so neither a read, a lease read nor a snapshot may see it.
+// During a rollback the FSM may be empty. Reads, lease reads and snapshots must not see that empty state.
 func TestRollbackHidesTheEmptyFSM(t *testing.T) {
 	s := newRollbackStage(t, 1, "memory")
 	s.restore("foreign")
@@ -174,8 +174,8 @@ func TestRollbackHidesTheEmptyFSM(t *testing.T) {
 	}
 }
 
-// A crash or a change of leader may interrupt a refused restore at any step, and the cluster still keeps its state. The
-// refused snapshot is not restored later either, even if the FSM would accept it by then.
+// The FSM refuses a restore, and a crash or a change of leader interrupts the process at an arbitrary step. The cluster
+// keeps its state. The refused snapshot is not restored later either, even if the FSM would accept it by then.
 func TestRollbackInterrupted(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -206,7 +206,8 @@ func TestRollbackInterrupted(t *testing.T) {
 	}
 }
 
-// If the state before a restore cannot be saved, the rollback rebuilds it from the previous snapshot and the log.
+// If the node cannot take a snapshot of the FSM before a restore, the rollback rebuilds the FSM's state from the
+// previous snapshot and the log.
 func TestRollbackWithoutFreshSnapshot(t *testing.T) {
 	for _, fault := range []string{"fails", "hangs"} {
 		s := newRollbackStage(t, 1, "memory")
@@ -219,7 +220,8 @@ func TestRollbackWithoutFreshSnapshot(t *testing.T) {
 	}
 }
 
-// A node that cannot roll back stops without claiming that the restore had no effect, and recovers at its next start.
+// If a rollback fails, the node stops, and does not claim that the restore had no effect. The node recovers at its next
+// start.
 func TestRollbackFails(t *testing.T) {
 	for name, fault := range map[string]func(*rollbackStage){
 		"third-party store":    func(s *rollbackStage) { s.n1.disk.trials = false },

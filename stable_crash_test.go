@@ -19,8 +19,8 @@ import (
 // oneByOne is a store without SetAll, so values are written one at a time.
 type oneByOne struct{ raft.StableStore }
 
-// voteTermFirst is a store with a deliberate bug. It writes a vote's term, which makes the vote valid, before the
-// vote's candidate.
+// voteTermFirst is a store with a deliberate bug: it writes the term of a vote before the candidate. The term must be
+// written last, because that write makes the vote valid.
 type voteTermFirst struct {
 	raft.StableStore
 	late []func() error
@@ -79,8 +79,8 @@ func hardStateIn(path string, i crashtest.Image) (string, error) {
 	return state, errors.Join(err, s.Close())
 }
 
-// hardStateCrashes changes the term and vote a few times in a wrapped bolt store, and checks each file that a crash
-// could leave. It returns the first problem.
+// hardStateCrashes changes the term and vote a few times in a bolt store that is wrapped by the function wrap. It
+// checks every version of the database file that a crash could leave, and returns the first problem.
 func hardStateCrashes(t *testing.T, seed uint64, tally crashtest.Tally, wrap func(*tapedBolt) raft.StableStore) error {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")

@@ -89,7 +89,7 @@ func TestSaveHardStateCrash(t *testing.T) {
 	}
 }
 
-// A store with SetAll gets the term and vote under the keys that hashicorp/raft reads.
+// If a store has SetAll, the term and vote are written under the same keys that hashicorp/raft reads.
 func TestSaveHardStateAtOnce(t *testing.T) {
 	s := NewInmemStore()
 	if err := saveHardState(s, hardState{7, serverRef{"a", "A"}}); err != nil {
@@ -176,8 +176,8 @@ func (d onDisk) GetUint64(key []byte) (uint64, error) {
 	return d.InmemStore.GetUint64(append([]byte("disk/"), key...))
 }
 
-// A store that embeds InmemStore and overrides its methods gets the term and vote through those methods, not through
-// the inherited SetAll (R1).
+// If a store embeds InmemStore and overrides its methods, the node writes the term and vote through the overriding
+// methods, and not through the inherited SetAll (R1).
 func TestHardStateOfEmbeddingStore(t *testing.T) {
 	for name, make := range map[string]func(*InmemStore) (store, restarted StableStore){
 		"prefix": func(s *InmemStore) (StableStore, StableStore) { return group{s}, group{s} },
@@ -204,8 +204,8 @@ func TestHardStateOfEmbeddingStore(t *testing.T) {
 	}
 }
 
-// A store that declares only SetAll, as the first release of BatchStableStore required, still gets each vote in a
-// single write.
+// The first release of BatchStableStore required only the method SetAll. The node still saves a vote in a single write
+// if a store has only that method of the interface.
 func TestHardStateInOneWrite(t *testing.T) {
 	s := new(tapedStore)
 	must(t, saveHardState(s, hardState{7, serverRef{"a", "A"}}))
@@ -223,8 +223,8 @@ func hashicorpVote(t *testing.T, s StableStore, term uint64, addr string) {
 	}
 }
 
-// A vote that hashicorp/raft stored is loaded as a vote for an address, and invalidates the ServerID that this library
-// stored for an earlier vote.
+// hashicorp/raft stores only the candidate's address with a vote, so such a vote is loaded without a ServerID. A
+// ServerID that this library stored for an earlier vote is ignored.
 func TestLoadHardStateOfHashicorp(t *testing.T) {
 	s := NewInmemStore()
 	if got, want := mustLoad(t, s), "term 0"; got != want {
@@ -255,7 +255,7 @@ func TestLoadHardStateOfHashicorp(t *testing.T) {
 	}
 }
 
-// If the record of a vote's ServerID is damaged, the vote is still loaded, by its address.
+// If the stored ServerID of a vote is damaged, the vote is still loaded, with only the candidate's address.
 func TestLoadHardStateDamagedID(t *testing.T) {
 	good := encodeVoteID(hardState{5, serverRef{"a", "A"}})
 	huge := binary.AppendUvarint(binary.BigEndian.AppendUint64(nil, 5), 1<<63)
@@ -323,7 +323,8 @@ func (s failingStable) GetUint64(key []byte) (uint64, error) {
 	return s.StableStore.GetUint64(key)
 }
 
-// loadHardState treats each way in which stores say "not found" as a missing key, and any other error as a failure.
+// Stores report a missing key in several ways. loadHardState recognizes all of them, and treats any other error as a
+// failure.
 func TestLoadHardStateErrors(t *testing.T) {
 	for key, text := range map[string]string{
 		"CurrentTerm":  "failed to load current term: injected",
@@ -386,8 +387,8 @@ func (s rawStable) GetUint64(key []byte) (uint64, error) {
 	}
 }
 
-// loadHardState copes with arbitrary stored bytes. A malformed number is an error, a damaged ServerID record loses only
-// the ServerID, and a loaded state survives being saved and loaded again.
+// loadHardState copes with arbitrary stored bytes. A malformed number is an error. If the stored ServerID is damaged,
+// the vote is loaded without it. Saving a loaded state and loading it again gives the same state.
 func FuzzHardState(f *testing.F) {
 	five := binary.BigEndian.AppendUint64(nil, 5)
 	f.Add(five, five, []byte("A"), encodeVoteID(hardState{5, serverRef{"a", "A"}}))
@@ -453,7 +454,8 @@ type unwritableStable struct {
 
 func (s unwritableStable) Set(key, val []byte) error { return s.err }
 
-// A store that fails during startup is not mistaken for one that accepts only the keys of hashicorp/raft.
+// At startup, a node checks whether its store accepts keys other than those of hashicorp/raft. A store failure during
+// this check is not mistaken for a refusal of those keys.
 func TestFailureIsNoRefusalOfKeys(t *testing.T) {
 	for _, tt := range []struct {
 		name              string

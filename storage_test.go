@@ -66,8 +66,8 @@ func TestNoElectionDuringStoreOutage(t *testing.T) {
 	if n2.raft.state != Leader {
 		return
 	}
-	// If n2 did become the leader, check that the trial write with which n2 tests its failed store does not delete the
-	// entries of a batch in flight.
+	// n2 tests its failed store with a trial write. If n2 did become the leader, check that this write does not delete
+	// the entries of a batch in flight.
 	n2.holdDisk = true
 	n2.apply("p") // This entry's batch stays in flight.
 	s.now = s.now.Add(90 * time.Millisecond)
@@ -258,8 +258,8 @@ func TestStoreThatComesAndGoes(t *testing.T) {
 	}
 }
 
-// A node backs off from taking snapshots to free disk space. That backoff is reset once the store has worked for a
-// while.
+// A node that takes snapshots to free disk space backs off between attempts. The backoff is reset once the store has
+// worked for a while.
 func TestNewOutageMakesRoomAtOnce(t *testing.T) {
 	n, full := staged(t, "cluster 1").node("n1").raft, &batch{err: &StoreError{"store", 1, syscall.ENOSPC}}
 	for range 100 {

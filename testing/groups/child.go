@@ -239,10 +239,10 @@ func (c *Child) Write(_ bool, total *int64) error {
 	return nil
 }
 
-// Idle waits, and reports the processor time, the descriptors and the memory that the idle process uses.
+// Idle waits, and reports the idle process's CPU time, number of file descriptors and memory use.
 func (c *Child) Idle(_ bool, report *string) error {
 	for range 4 {
-		debug.FreeOSMemory() // release memory now instead of within minutes; repeat, because each collection only halves idle stacks
+		debug.FreeOSMemory() // release memory now rather than minutes later; several calls are needed, because each one only halves idle stacks
 	}
 	defer c.profile()()
 	var memory runtime.MemStats

@@ -26,9 +26,9 @@ const (
 	// Silence. By default that is a minute.
 	balanceSilences = 20
 
-	// In a run with at least evenGroups groups, each host must lead a share of the groups between minShare and
-	// maxShare, and raftctl status must finish within statusLimit. Smaller runs are not checked, because the hash that
-	// assigns leaders to hosts spreads a few groups less evenly.
+	// If a run has at least evenGroups groups, the fraction of groups that each host leads must be between minShare and
+	// maxShare, and raftctl status must finish within statusLimit. Smaller runs are not checked, because leaders are
+	// assigned to hosts by a hash, which is less even for a small number of groups.
 	evenGroups         = 1000
 	minShare, maxShare = 0.28, 0.39
 	statusLimit        = 3 * time.Second

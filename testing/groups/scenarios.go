@@ -44,7 +44,7 @@ func (c *cluster) write() error {
 // failover injects a fault into the host that leads the first group. It prints how long it takes until another host
 // knows a new leader for every group that the faulty host led.
 func (c *cluster) failover(name string, fault func(*process) error) error {
-	time.Sleep(c.Silence) // wait first, because a follower that has just probed its leader would not probe again yet
+	time.Sleep(c.Silence) // followers rate-limit their probes of the leader, so wait until they may probe again
 	before, err := c.processes[0].leaders()
 	if err != nil {
 		return err
@@ -89,7 +89,7 @@ func (c *cluster) starve() error {
 	return err
 }
 
-// starveSome repeatedly pauses the given number of processes. Each pause lasts for the duration stopped, and the
+// starveSome repeatedly pauses the given number of processes. The argument stopped is the length of each pause. The
 // processes run only briefly between pauses.
 func (c *cluster) starveSome(processes int, stopped time.Duration) error {
 	before, beforeErr := c.processes[0].leaders()
@@ -144,8 +144,9 @@ func (c *cluster) faults() error {
 	return err
 }
 
-// underLoad calls the function do while clients read and write on all hosts. It returns how many client operations
-// succeeded. If an operation hangs or is not linearizable, underLoad cancels do's context and returns an error.
+// underLoad runs the callback while clients read and write on all hosts. It returns how many client operations
+// succeeded. If an operation hangs or is not linearizable, underLoad cancels the callback's context and returns an
+// error.
 func (c *cluster) underLoad(do func(context.Context) error) (int64, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	var operations atomic.Int64

@@ -68,8 +68,8 @@ func (b *build) binary(ctx context.Context, pkg string) (string, error) {
 // probably caused a hang, and counts as caught.
 const limit = 4 * time.Minute
 
-// run runs the tests of s with the named mutant switched on, or with no mutant if the name is empty. It returns the
-// failure, or "" if the tests pass.
+// run runs the tests of s with the named mutant switched on, or with no mutant if the name is empty. It returns a
+// summary of the test failure, or "" if the tests pass.
 func (b *build) run(ctx context.Context, s stage, mutant string) (caughtBy string, err error) {
 	binary, err := b.binary(ctx, s.pkg)
 	if err != nil {

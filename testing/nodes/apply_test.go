@@ -257,8 +257,8 @@ func TestNodeLeadershipLost(t *testing.T) {
 	})
 }
 
-// A future succeeds only if its own entry was committed. The future fails if another entry
-// took that index while the server lost and regained the leadership.
+// A future succeeds only if its own entry was committed. Here the server loses and regains the leadership, and a
+// different entry is committed at the same index in between. The future must fail.
 func TestNodeSuccessIsTiedToTheEntry(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old := c.leader()

@@ -181,8 +181,8 @@ func (n *node) restart() {
 	n.start()
 }
 
-// end unblocks all disks and FSMs that the test has blocked, and shuts the nodes down. It then lets pending
-// requests time out, because no goroutine may outlive the synctest bubble.
+// end unblocks all disks and FSMs that the test has blocked, and shuts the nodes down. Finally it waits for pending
+// requests to time out, because no goroutine may outlive the synctest bubble.
 func (c *cluster) end() {
 	c.net.Intercept(nil)
 	for _, n := range c.nodes {

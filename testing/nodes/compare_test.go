@@ -86,7 +86,7 @@ func (c *cluster) wantMarked(marked ...*node) {
 func TestEqualStatesUnderLoad(t *testing.T) {
 	comparing(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster, _ map[*node]*digestSettings) {
 		lead, followers := c.split()
-		followers[0].fsm.applyTime = 10 * time.Millisecond // this FSM lags, and reaches the comparison amid other entries
+		followers[0].fsm.applyTime = 10 * time.Millisecond // this FSM lags, so it handles the request for a digest in the middle of a backlog of entries
 		for _, n := range c.nodes {
 			for range 10 {
 				lead.apply("x")

@@ -39,7 +39,7 @@ type watched struct {
 	fs   *crashtest.Disk
 	fsm  *journal
 	disk *diskJournal               // the durable FSM; nil if the FSM is in memory
-	left func(op, path string) bool // injects a fault: snapshot file operations for which it returns true are skipped
+	left func(op, path string) bool // injects a fault: if it returns true, the snapshot store's file operation is skipped
 
 	mu      sync.Mutex
 	rng     *rand.Rand
@@ -364,8 +364,8 @@ func (w *watched) reopen(c nodeCrash, config raft.Configuration) error {
 	return errors.Join(err, r.Shutdown().Error())
 }
 
-// withLog returns all commands that a restarted node has: first those already in its FSM (restored), and then those in
-// the log that the FSM has not applied yet.
+// withLog returns all commands that a restarted node has. It starts with the argument restored, which lists the
+// commands already in the FSM, and appends the commands in the log that the FSM has not applied yet.
 func withLog(restored []string, log raft.LogStore, applied string, last uint64) ([]string, error) {
 	base, err := strconv.ParseUint(applied, 10, 64)
 	if err != nil {
@@ -456,8 +456,8 @@ func TestNodeCrashAlone(t *testing.T) {
 	}
 }
 
-// After any crash, a DurableFSM misses no entry and gets no entry twice, whichever parts of
-// the log, the snapshots and its own state have survived (R27).
+// After any crash, a DurableFSM is given every entry exactly once (R27). This holds no matter how much of the log, the
+// snapshots and the FSM's own state has survived.
 func TestNodeCrashAloneWithDurableFSM(t *testing.T) {
 	if err := crashAlone(t, true, nil); err != nil {
 		t.Error(err)

@@ -115,8 +115,8 @@ func TestNodeOneWayPartition(t *testing.T) {
 	}
 }
 
-// One of three servers is down, and messages from the remaining follower to the leader are
-// lost. Once that link is healed, the cluster soon has a leader again.
+// One of three servers is down, and messages from the remaining follower to the leader are lost. Once those messages
+// get through again, the cluster soon has a leader.
 func TestNodeHalfLostFollower(t *testing.T) {
 	forBothVotes(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -223,8 +223,8 @@ func TestNodeSingle(t *testing.T) {
 	})
 }
 
-// A server without any state starts no election until it is bootstrapped. A running server can
-// be bootstrapped once, and only as a voter.
+// A server without any state starts no election until it is bootstrapped. A running server can be bootstrapped only
+// once, and only with a configuration in which it is a voter.
 func TestNodeBootstrapLater(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		n := c.add()

@@ -88,8 +88,8 @@ func TestLeaderHidesItsUncommittedRestore(t *testing.T) {
 	})
 }
 
-// loseMajority simulates data loss on a majority: afterwards only keeper has the acknowledged write "kept",
-// and the other servers have committed the write "later".
+// loseMajority simulates data loss on a majority of the servers. Afterwards, only the server returned as keeper still
+// has the acknowledged write "kept". The other servers have lost that write, and have committed the write "later".
 func (c *cluster) loseMajority() (keeper, lead *node) {
 	keeper, followers := c.split()
 	keeper.apply("a")
@@ -134,8 +134,8 @@ func TestLastCopyIsKept(t *testing.T) {
 	})
 }
 
-// A clean shutdown stores the latest commit index. During normal operation, the LogStore would get that index only
-// together with the next entry.
+// A clean shutdown stores the latest commit index. During normal operation, the node writes that index to the LogStore
+// only together with the next entry.
 func TestLastCopyIsKeptAfterAShutdown(t *testing.T) {
 	bubble(t, options{config: func(c *raft.Config) { c.RestoreCommittedLogs = true }}, func(t *testing.T, c *cluster) {
 		keeper, _ := c.loseMajority()
@@ -206,14 +206,14 @@ func TestServerLeftOutOfARecoveryIsAddedAgain(t *testing.T) {
 	}
 }
 
-// An FSM that has refused its first snapshot has no state, although its server's log is
-// complete. The leader must send another snapshot, and promote the server only after that.
+// A server's FSM has refused the first snapshot that the server received. The FSM is left without a state, although the
+// server's log is complete. The leader must send another snapshot before it promotes the server to voter.
 func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
 	bubble(t, options{config: trailing(100)}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
 		next := c.others(lead)[0]
 		config := next.ReloadableConfig()
-		config.TrailingLogs = 1000 // keeps all entries, so that no missing entry triggers a snapshot
+		config.TrailingLogs = 1000 // keep all entries, so that this server never has to send a snapshot just because an entry is missing
 		if err := next.ReloadConfig(config); err != nil {
 			t.Fatal(err)
 		}
@@ -237,10 +237,11 @@ func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
 	})
 }
 
-// failRestore makes the leader restore a snapshot that is never committed, and then disconnects that leader. It returns
-// the servers by role. tentative is the disconnected leader. stranded is a follower whose FSM has refused the snapshot,
-// and that has no earlier snapshot to fall back on. intact lists the other followers, which see nothing of the restore
-// and commit "b".
+// failRestore makes the leader restore a snapshot that is never committed, and then disconnects that leader. It
+// returns:
+//   - tentative: the disconnected leader;
+//   - stranded: a follower whose FSM has refused the snapshot, and that has no earlier snapshot to fall back on;
+//   - intact: the other followers, which see nothing of the restore and commit "b".
 func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 	tentative, followers := c.split()
 	stranded, intact = followers[0], followers[1:]
@@ -283,9 +284,9 @@ func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	})
 }
 
-// A leader whose FSM has no usable state cannot send a snapshot. Here the leader has no majority without a follower
-// that needs a snapshot, so it can never commit its first entry. It must therefore transfer its leadership without
-// waiting for that commit.
+// A leader whose FSM has no usable state cannot send a snapshot. Here the leader's majority depends on a follower that
+// needs a snapshot, so the leader can never commit the first entry of its term. The leader must therefore transfer its
+// leadership without waiting for that commit.
 func TestStrandedLeaderHandsOverBeforeItCommits(t *testing.T) {
 	bubble(t, options{size: 5, config: rarely}, func(t *testing.T, c *cluster) {
 		tentative, stranded, intact := c.failRestore()

@@ -28,8 +28,8 @@ func (j haltingJournal) Apply(e *raft.Log) any {
 	return j.journal.Apply(e)
 }
 
-// haltingBatches is a BatchingFSM that fails every batch with the command "bad" while cause is set. It applies no entry
-// of such a batch, and calls shape to build the results.
+// haltingBatches is a BatchingFSM. While the field cause is set, it fails every batch that contains the command "bad".
+// It applies no entry of such a batch, and calls the function in the field shape to build the results.
 type haltingBatches struct {
 	haltingJournal
 	shape func(halt any, entries int) []any

@@ -152,8 +152,8 @@ func TestNodeVoterComesBackEmpty(t *testing.T) {
 	})
 }
 
-// The procedure in docs/operations.md replaces a dead voter. No step raises the quorum so far that every live server,
-// including the new one, must be up. The test restarts the leader after each step.
+// This test replaces a dead voter by the procedure in docs/operations.md, and restarts the leader after each step. At
+// no step does the quorum require all live servers, including the new one, to be up.
 func TestNodeReplacement(t *testing.T) {
 	for _, sameAddress := range []bool{false, true} {
 		t.Run(fmt.Sprintf("same address %t", sameAddress), func(t *testing.T) {

@@ -94,7 +94,7 @@ func sendLarge(t *testing.T, size, rate int64, leaderFiles vfs.FS, listen func(r
 	<-away.fsm.restoring
 	if rate > 0 {
 		took, want := time.Since(start), time.Duration(size/rate)*time.Second
-		if took < want || took > want+time.Second/2 { // each broken connection costs a pause
+		if took < want || took > want+time.Second/2 { // the extra half second allows for a pause after each broken connection
 			t.Errorf("%d bytes took %v at %d a second, want %v", size, took, rate, want)
 		}
 	}

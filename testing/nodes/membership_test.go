@@ -342,8 +342,8 @@ func TestNodeVoterWithStaleConfiguration(t *testing.T) {
 		x.start()
 		c.must(lead.AddVoter(x.id, x.addr, 0, 0))
 		c.converge()
-		// Only the new server gets the next entry. After the leader stops, three of four
-		// voters remain: the new server, the stale one, and one with a shorter log.
+		// Only the new server gets the next entry. After the leader stops, three of the four voters remain: the new
+		// server, the server with the stale configuration, and a server whose log is shorter than the new server's.
 		c.cut(lead, followers[1])
 		before := lead.LastIndex()
 		lead.Apply([]byte("a"), 0)

@@ -257,7 +257,7 @@ func areKnown(servers []*tcpServer) bool {
 	for _, s := range servers {
 		known := s.GetConfiguration().Configuration().Servers
 		if status := s.Status(); status.DurableIndex < status.LastIndex {
-			return false // the configuration may not be on disk yet; a restart could then lose the only address that still works
+			return false // the configuration may not be on disk yet, and a restart could make s forget the only peer address that still works
 		}
 		for _, o := range servers {
 			if !slices.Contains(known, raft.Server{ID: o.conf.LocalID, Address: o.trans.LocalAddr()}) {

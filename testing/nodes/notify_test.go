@@ -53,7 +53,7 @@ func TestNodeFullNotifyCh(t *testing.T) {
 	})
 }
 
-// LeaderCh keeps only the newest value, and State agrees with a value when it is received.
+// LeaderCh keeps only the newest value. By the time a value is received, State already reports the matching role.
 func TestNodeLeaderCh(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

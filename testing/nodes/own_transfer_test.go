@@ -199,7 +199,7 @@ func TestNodeAvoidLeadership(t *testing.T) {
 				if clients.pause > 200*time.Millisecond {
 					t.Errorf("no write for %v", clients.pause)
 				}
-				lead.stop() // the lines below start the server that was down, if any, so that a majority remains
+				lead.stop() // if a server was down, it is started next, so that a majority remains without the leader
 				if tt.down != "" {
 					c.nodes[2].start()
 				}

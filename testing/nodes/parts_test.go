@@ -50,8 +50,8 @@ func (refusingPipe) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntrie
 	return nil, errors.New("the stream was closed by a proxy")
 }
 
-// strictPipe is a pipeline that counts misuse: a send during or after Close, and a second call
-// of Consumer.
+// strictPipe is a pipeline that counts how often it is misused. It is a misuse to send a request during or after Close,
+// or to call Consumer a second time.
 type strictPipe struct {
 	raft.AppendPipeline
 	faults *atomic.Int32
@@ -199,8 +199,8 @@ func TestNodeStoreWritesIntoEntries(t *testing.T) {
 	})
 }
 
-// Requests for two different members reach the same follower. That follower's acknowledgement must count only once
-// (R26).
+// The leader's requests for two different members both reach the same follower, which answers them all. The leader must
+// count that follower only once towards a majority (R26).
 func TestNodeAnswerCountsOnce(t *testing.T) {
 	bubble(t, options{size: 5}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -372,8 +372,8 @@ func TestStableStoreOfThreeKeys(t *testing.T) {
 
 var errPebble = errors.New("pebble: not found")
 
-// ownWords is a StableStore whose Get returns a store-specific error for a missing key, instead of "not found". Its
-// GetUint64 does not return that error.
+// ownWords is a StableStore whose Get reports a missing key with an error of its own instead of the usual "not found".
+// Its GetUint64 is that of the wrapped store.
 type ownWords struct{ raft.StableStore }
 
 func (s ownWords) Get(key []byte) ([]byte, error) {
@@ -563,9 +563,9 @@ func (headerless) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// Replication works when an answer does not carry the expected server ID (R26). Some
-// transports drop or echo the header. After an upgrade from protocol version 2, where IDs are
-// addresses, a server may use its new ID before the configuration has it.
+// Replication works even if an answer does not carry the expected server ID (R26). That can happen for two reasons.
+// Some transports drop the answer's header, or copy it from the request. Also, a server that was upgraded from protocol
+// version 2, where IDs are addresses, may use its new ID before the configuration lists that ID.
 func TestNodeAnswersWithOtherIDs(t *testing.T) {
 	t.Run("none", func(t *testing.T) {
 		prepare := func(n *node) { n.wire = func(trans raft.Transport) raft.Transport { return headerless{trans} } }
@@ -765,7 +765,7 @@ func TestLeaderWithBlockedLogger(t *testing.T) {
 		block := make(chan struct{})
 		old.conf.Logger.(blockingLogger).block.Store(&block)
 		go old.AddNonvoter("n9", "addr-n9", 0, 0) // makes the leader log a line
-		select {                                  // do not poll: once a heartbeat blocks on the old leader's lock, virtual time stops, and a sleep would hang
+		select {                                  // wait on channels: virtual time stops once a heartbeat blocks on the old leader's lock, so polling with Sleep would hang
 		case <-others[0].LeaderCh():
 		case <-others[1].LeaderCh():
 		case <-time.After(patience):

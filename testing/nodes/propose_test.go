@@ -162,8 +162,8 @@ func TestNodeProposeWithoutForwarding(t *testing.T) {
 	}
 }
 
-// A non-member can ask any server who that server is. It can also send a request to join the cluster to a follower,
-// which forwards the request to the leader.
+// A non-member can ask any server for that server's identity. A non-member can also ask a follower to add it to the
+// cluster, and the follower forwards the request to the leader.
 func TestNodeAsksToBeAdded(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

@@ -122,8 +122,8 @@ func TestNodeOldAnswersConfirmNothing(t *testing.T) {
 	})
 }
 
-// A leader is cut off and replaced. It must not confirm a read that began in the meantime, even though its lease had
-// not yet expired by its own clock.
+// A leader is cut off, and another server is elected. The old leader must not confirm a read that began after the cut,
+// even though its own clock showed that its lease was still valid when the read began.
 func TestNodePausedLeader(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old, followers := c.split()
@@ -172,7 +172,7 @@ func TestNodeNewLeaderReads(t *testing.T) {
 	})
 }
 
-// Reads that wait share a round of heartbeats.
+// Reads that are waiting at the same time are confirmed by a single round of heartbeats.
 func TestNodeReadsShareRounds(t *testing.T) {
 	const latency = 3 * time.Millisecond
 	bubble(t, options{latency: latency}, func(t *testing.T, c *cluster) {

@@ -21,16 +21,16 @@ func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 		for start := time.Now(); time.Since(start) < time.Minute; {
 			c.must(lead.VerifyLeader())
 		}
-		rare := 2 * int(time.Minute/(lead.conf.LeaderLeaseTimeout/2)) // twice the nominal count, because two heartbeats may overlap
+		rare := 2 * int(time.Minute/(lead.conf.LeaderLeaseTimeout/2)) // the limit is twice the expected number of heartbeats, because two may be in flight at once
 		if n := len(failures()) - before; n == 0 || n > rare {
 			t.Errorf("%d heartbeats to a dead server in a minute, want up to %d", n, rare)
 		}
 	})
 }
 
-// The leader sends heartbeats to a silent server less and less often. Even so, whenever that server returns, it hears from
-// the leader before it starts an election. If the leader needs that server for a majority, the server also answers in time
-// to keep the leader's lease.
+// The leader sends heartbeats to a silent server less and less often. Even so, a server that comes back gets a
+// heartbeat before its election timeout expires. If the leader needs that server for a majority, the answer also
+// arrives before the leader's lease expires.
 func TestNodeSilentPeerIsBackInTime(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -49,8 +49,8 @@ func TestNodeSilentPeerIsBackInTime(t *testing.T) {
 	})
 }
 
-// A heartbeat that fails late, after the peer has answered again, does not mark the peer as
-// silent once more.
+// A heartbeat may fail after the peer has already answered a later one. Such a failure does not mark the peer as silent
+// again.
 func TestNodeResumedOnce(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

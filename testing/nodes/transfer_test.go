@@ -184,7 +184,7 @@ func TestNodeTransferToTheWrongOne(t *testing.T) {
 		if err := third.ReloadConfig(quick); err != nil {
 			t.Fatal(err)
 		}
-		// The target deposes the leader, but nobody votes for it.
+		// The transfer's target deposes the leader, but gets no votes.
 		c.net.Intercept(func(m rafttest.Message) error {
 			if _, ok := m.Request.(*raft.RequestVoteRequest); ok && m.From == to.addr {
 				return errors.New("lost")

@@ -47,7 +47,7 @@ func TestVersionIsRequiredOnceAllMembersHaveIt(t *testing.T) {
 		wantOld(t, followers[1].require(2), followers[0].id)
 		followers[0].stop()
 		wantOld(t, followers[1].require(2), followers[0].id)
-		followers[1].restartAs(1) // succeeds, because the refused calls have not stored a required version
+		followers[1].restartAs(1) // the older version can start, because the refused RequireVersion calls have stored nothing
 		followers[1].restartAs(2)
 		followers[0].conf.Version = 2
 		followers[0].start()
@@ -176,8 +176,8 @@ func TestLeaderNamesMemberThatWentBack(t *testing.T) {
 	})
 }
 
-// If RequireVersion fails after the leader has stored the version, members that are downgraded
-// afterwards still get entries.
+// RequireVersion fails after the leader has stored the required version. Members that are downgraded after this failure
+// still get entries from the leader.
 func TestUnfinishedRequirementStopsNoWrites(t *testing.T) {
 	bubble(t, options{config: version(2), latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

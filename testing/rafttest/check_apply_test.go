@@ -111,8 +111,8 @@ func TestCheckFSM(t *testing.T) {
 	})
 }
 
-// A Network ignores the timeout that the suite asks for, and uses its own short timeouts. The checks run in virtual time,
-// so that a slow machine cannot make those timeouts expire.
+// A Network uses its own short timeouts, and ignores the timeout that the conformance suite asks for. The checks run in
+// virtual time, so that those short timeouts cannot expire just because the machine is slow.
 func TestCheckTransportOfNetwork(t *testing.T) {
 	s := transportSuite(func(n int, _ time.Duration) ([]raft.Transport, error) {
 		network := NewNetwork(1)

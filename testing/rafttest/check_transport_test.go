@@ -159,8 +159,8 @@ func (f *faultyFuture) Error() error {
 	return nil
 }
 
-// futures returns a pipeline wrapper that collects futures in groups of the given size, and
-// lets change modify each group before Consumer delivers it.
+// futures returns a wrapper for pipelines. The wrapper collects futures in groups of the given size, and passes each
+// group to the callback, which may modify it. The group is then delivered on the Consumer channel.
 func futures(group int, change func([]raft.AppendFuture)) func(raft.AppendPipeline) raft.AppendPipeline {
 	return func(pipe raft.AppendPipeline) raft.AppendPipeline {
 		changed, closed := make(chan raft.AppendFuture, 1000), make(chan struct{})
@@ -191,8 +191,9 @@ func futures(group int, change func([]raft.AppendFuture)) func(raft.AppendPipeli
 	}
 }
 
-// faultyTransports returns the conformance suite for a faulty transport. The function open creates each transport,
-// which wraps an InmemTransport. The callback note receives each of these InmemTransports.
+// faultyTransports returns the conformance suite for a faulty transport. The first callback creates each faulty
+// transport, which is then wrapped around an InmemTransport. The second callback is called with each of these
+// InmemTransports.
 func faultyTransports(open func() faultyTransport, note func(*raft.InmemTransport)) suite {
 	return transportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
 		all, err := openInmem(n, timeout)

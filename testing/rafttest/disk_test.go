@@ -77,7 +77,7 @@ func seenAll(t *testing.T, seen map[string]int, outcomes ...string) {
 	}
 }
 
-// share classifies done out of total as "none", "part" or "all".
+// share returns "none", "part" or "all", depending on how much of the total is done.
 func share(done, total uint64) string {
 	switch done {
 	case 0:
@@ -134,8 +134,8 @@ func (s slowLogs) StoreLogs(logs []*raft.Log) error {
 	return s.LogStore.StoreLogs(logs)
 }
 
-// Crash may still read the entries of a write that it interrupts, so that write must not return before Crash is done
-// with them. Conversely, Crash waits for a write that has already reached the underlying store.
+// When Crash interrupts a write, it may still read the write's entries. The write must therefore not return until Crash
+// has finished reading them. Conversely, Crash waits for a write that has already reached the underlying store.
 func TestDiskCrashWaits(t *testing.T) {
 	for _, hang := range []bool{true, false} {
 		race.Synctest(t, func(t *testing.T) {
@@ -364,8 +364,8 @@ func spiedDisk(t *testing.T) (*Disk, *spy) {
 	return NewDisk(s, s, s, 1), s
 }
 
-// Stores that were obtained before a crash return ErrCrashed, and never touch the underlying
-// stores again.
+// After a crash, the stores that the Disk handed out earlier return ErrCrashed, and pass no more calls to the
+// underlying stores.
 func TestDiskDead(t *testing.T) {
 	d, s := spiedDisk(t)
 	calls := storeCalls(t, d)
@@ -578,7 +578,7 @@ func TestDiskCommitIndex(t *testing.T) {
 		if want := map[bool]uint64{true: 6, false: 2}[how == "all"]; commit != want {
 			t.Errorf("the commit index is %d after a write of which %s was done", commit, how)
 		}
-		must(t, s.StoreLogs(entries(last+1, last+1))) // must not store the index that was staged before the crash
+		must(t, s.StoreLogs(entries(last+1, last+1))) // this write must not store the commit index that was staged before the crash
 		if after, _ := s.GetCommitIndex(); after != commit {
 			t.Errorf("commit index became %d without being staged", after)
 		}

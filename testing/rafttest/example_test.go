@@ -114,9 +114,9 @@ func (s wordsSnapshot) Persist(sink raft.SnapshotSink) error {
 
 func (s wordsSnapshot) Release() {}
 
-// Model.Check compares a history of calls with the committed log, and here finds a read that
-// misses an earlier write. The log can come from the leader or from an FSM that records it.
-// Each entry carries the Extensions of its operation, as passed to [Raft.ApplyLog].
+// Model.Check compares a history of client calls with the committed log. In this example it finds a read that misses an
+// earlier write. You can get the log from the leader, or from an FSM that records the entries. Each entry must carry
+// the Extensions of its operation, which the client passes to [Raft.ApplyLog].
 func ExampleModel() {
 	history := rafttest.NewHistory()
 

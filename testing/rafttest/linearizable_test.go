@@ -130,8 +130,8 @@ func TestModelCheck(t *testing.T) {
 		{"of what never was", "ab", []event{wrote("a", 1, 2, 1, "a"), wrote("b", 3, 4, 2, "ab"), read(5, 6, "b")}, impossibleRead},
 		{"of what was lost", "b", []event{unknown("a", 1), read(2, 3, "a"), wrote("b", 4, 5, 1, "b")}, impossibleRead},
 
-		// A write of unknown outcome may take effect at any later time. Only the results of earlier reads then limit
-		// what a read may see.
+		// A write with an unknown outcome may take effect at any time after it was called. What a read may see is then
+		// limited only by the results of earlier reads.
 		{"a chain of reads", "abc", []event{
 			unknown("a", 1), unknown("b", 2), unknown("c", 3),
 			read(4, 5, "a"), read(6, 7, "ab"), read(8, 9, "abc")}, ""},

@@ -512,7 +512,8 @@ func TestNetworkPipelineWindow(t *testing.T) {
 	})
 }
 
-// snapshotReceiver takes one InstallSnapshot and hands its reader to read.
+// snapshotReceiver starts a fake server that accepts one InstallSnapshot request, and passes the snapshot's reader to
+// the callback.
 func snapshotReceiver(t *testing.T, n *Network, read func(io.Reader) error) {
 	e := n.join("receiver")
 	t.Cleanup(e.close)

@@ -96,7 +96,7 @@ func TestNodeRestarts(t *testing.T) {
 	}
 }
 
-// A write that hangs when its server is stopped never reaches the disk.
+// If a server is stopped while one of its writes hangs, that write never reaches the disk.
 func TestNodeStopHanging(t *testing.T) {
 	inBubble(t, MakeClusterOpts{Peers: 1}, func(t *testing.T, c *Cluster) {
 		acknowledge(c, "a")
@@ -258,8 +258,8 @@ func TestMergeNetworks(t *testing.T) {
 	})
 }
 
-// A test pauses a node through a wrapper around its FSM. The wrapper has the same optional methods as the user's FSM,
-// and every method blocks while the wrapper's gate is shut.
+// To be able to pause a node, the cluster wraps the node's FSM. The wrapper has the same optional methods as the user's
+// FSM, and every method blocks while the node is paused.
 func TestHeldFSM(t *testing.T) {
 	for _, tt := range []struct {
 		fsm             raft.FSM

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// countTruncations keeps the optional interfaces of the store that it wraps, and counts only
+// The wrapper that countTruncations returns has the same optional interfaces as the wrapped store. It counts only
 // deletions of a log suffix.
 func TestCountTruncations(t *testing.T) {
 	for _, store := range []raft.LogStore{
@@ -50,8 +50,8 @@ func TestCountTruncations(t *testing.T) {
 	}
 }
 
-// twoFSMs returns two simulation FSMs that share a journal, and a function that returns and
-// clears the violations found.
+// twoFSMs returns two simFSMs that share a journal. It also returns a function that lists the violations found since
+// its previous call.
 func twoFSMs() (a, b *simFSM, found func() string) {
 	var properties []string
 	j := newJournal(func(v *Violation) { properties = append(properties, v.Property) })

@@ -109,8 +109,8 @@ func TestSimulateUpgrades(t *testing.T) {
 	}
 }
 
-// Once the new version is required, a rollback fails, and the simulation gives the server the
-// new binary again.
+// Once the cluster requires the new version, a server that is rolled back to the old version fails to start. The
+// simulation then upgrades that server again.
 func TestSimulateRefusesRollbacks(t *testing.T) {
 	opts := upgradeOptions(1)
 	opts.Nodes, opts.Faults.Every, opts.Duration = 1, -1, 2*time.Minute

@@ -117,8 +117,9 @@ func TestHostsRefuseOptions(t *testing.T) {
 	}
 }
 
-// The ledger orders a restore between two writes, and the linearizability check rejects histories that contradict that
-// order. Operation 1 is a write at index 5, operation 2 is the restore, and operation 3 is a write at index 9.
+// The ledger places a restore between two writes in the order of operations. The linearizability check rejects
+// histories that contradict this order. Operation 1 is a write at index 5, operation 2 is the restore, and operation 3
+// is a write at index 9.
 func TestLedgerOrdersRestores(t *testing.T) {
 	for _, tt := range []struct {
 		name    string

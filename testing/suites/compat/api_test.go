@@ -45,8 +45,8 @@ func TestAPI(t *testing.T) {
 	}
 }
 
-// rafttestNames maps rafttest's names to hashicorp/raft's, where the helpers are in package
-// raft and the cluster type is unexported.
+// rafttestNames translates the names in rafttest's API to those in hashicorp/raft's. In hashicorp/raft the test helpers
+// are in package raft, and the cluster type is unexported.
 var rafttestNames = strings.NewReplacer(
 	"pkg rafttest,", "pkg raft,",
 	"github.com/hashicorp/raft.", "",

@@ -39,7 +39,8 @@ func openConsulWAL(dir string) (_ store, err error) {
 	return w, err
 }
 
-// consulServer runs a server for 40 commands, with a snapshot after the first 10, and returns its directory.
+// consulServer starts a server, writes 40 commands, and stops the server. It takes a snapshot after the first 10
+// commands. It returns the server's directory and the commands.
 func consulServer(t *testing.T) (dir string, commands []string) {
 	svc := newService(t, 1, openConsulWAL)
 	svc.start(t)
@@ -87,8 +88,8 @@ func TestHashicorpWALIsTakenOver(t *testing.T) {
 
 func TestHashicorpWALIsInspected(t *testing.T) {
 	intact, _ := consulServer(t)
-	// inSegment edits the segment file that contains text, or deletes the file if change
-	// returns nil.
+	// inSegment returns a function that finds the segment file containing the given text, and replaces the file's
+	// contents with the result of the callback. If the callback returns nil, the file is deleted.
 	inSegment := func(text string, change func(b []byte, at int) []byte) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			names, _ := filepath.Glob(filepath.Join(dir, "wal", "*.wal"))
@@ -114,8 +115,8 @@ func TestHashicorpWALIsInspected(t *testing.T) {
 			check(t, do(s), s.Close())
 		}
 	}
-	// threeMore returns a function that appends the entries 43 to 45 in a new last segment. That function finally runs
-	// the callback then.
+	// threeMore returns a function that appends the entries 43 to 45 in a new last segment, and then runs the given
+	// callback.
 	threeMore := func(then func(*testing.T, string)) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			inStore(func(s store) error {

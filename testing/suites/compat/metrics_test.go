@@ -8,8 +8,9 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// captureGlobal captures the metrics in the go-metrics module that raft-boltdb uses, which is either armon's or
-// hashicorp's. For raft-boltdb v2.3.1, a build tag selects the module.
+// captureGlobal captures the metrics that are sent to the global sink of go-metrics. There are two go-metrics modules,
+// armon's and hashicorp's, and captureGlobal picks the one that raft-boltdb uses. With raft-boltdb v2.3.1, a build tag
+// selects the module.
 func captureGlobal(t *testing.T) func() []string {
 	if hasBuildTag("hashicorpmetrics") || isAtLeast(t, raftboltdb.New, "v2.4.2") {
 		return captureHashicorp(t)
