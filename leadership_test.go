@@ -139,8 +139,8 @@ func TestSnapshotFollowsTheAddress(t *testing.T) {
 	}
 }
 
-// bestSuccessor picks the target of a leadership transfer. It prefers voters that answer, then voters with no known
-// reason not to lead, then the voter with the longest log.
+// bestSuccessor picks the target of a leadership transfer. It prefers voters that answer. Among those, it prefers voters
+// without drawbacks such as a stalling disk. Among those, it picks the voter with the longest log.
 func TestBestSuccessor(t *testing.T) {
 	now := time.Unix(1000, 0)
 	voter := func(id ServerID, match uint64) *peer {
@@ -204,8 +204,8 @@ func TestNextSuccessor(t *testing.T) {
 	}
 }
 
-// Client calls wait while the leader tries to transfer its leadership on its own initiative. If the chosen successor
-// never campaigns, the waiting calls succeed.
+// When a leader starts a leadership transfer by itself, client calls wait for the transfer instead of failing. If the
+// chosen successor never campaigns, the leader carries out the waiting calls.
 func TestCallsWaitOutOwnTransfer(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -314,7 +314,8 @@ func TestLateAnswerOfEarlierTransfer(t *testing.T) {
 	}
 }
 
-// A client's request for a leadership transfer joins an automatic transfer in progress, unless it names another target.
+// If a client requests a leadership transfer while an automatic transfer is in progress, the request shares the result
+// of that transfer. The request fails instead if it names a different target.
 func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -336,7 +337,7 @@ func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 	}
 }
 
-// disks is a cluster whose disks stall now and then, while a client writes all the time.
+// disks is a simulated cluster in which the servers' disks occasionally stall while a client writes continuously.
 type disks struct {
 	*world
 	still map[ServerID]func() time.Duration // for each server, a function that returns how long its disk's current stall will last
@@ -439,7 +440,7 @@ func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 				t.Errorf("the leadership moved %d times more", moves)
 			}
 			clear(d.still)
-			for i, most := range []time.Duration{tt.pause, 500 * ms} { // After a real hang has justified a transfer, the next transfer is prompt again.
+			for i, most := range []time.Duration{tt.pause, 500 * ms} { // The first hang is long enough to justify its transfer, so the second transfer must be prompt.
 				first := d.led
 				d.hang(5 * time.Second)
 				if moves, pause := d.live(6 * time.Second); moves != 1 || pause > most {

@@ -123,7 +123,8 @@ func (s uncomparable) ReadLogs(uint64, uint64, func(*Log) bool) error {
 }
 func (s uncomparable) ReadsLogsOf() LogStore { return s }
 
-// A store that only inherits ReadLogs from an embedded store is read through its own GetLog.
+// A store may embed a type that has ReadLogs and override only GetLog. Raft must then call GetLog, not the inherited
+// ReadLogs.
 func TestReadLogsIsNotInherited(t *testing.T) {
 	s := &meteredStore{InmemStore: NewInmemStore()}
 	if err := s.StoreLogs(entriesOf([]uint64{1, 1, 1})); err != nil {

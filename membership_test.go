@@ -111,8 +111,8 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// Servers that were bootstrapped separately with the same members in a different order count as having the same first
-// entry.
+// Servers that are bootstrapped separately may list the same members in a different order. Their first log entries must
+// still compare as equal.
 func TestLandmarkOfFirstEntry(t *testing.T) {
 	a, b := Server{Voter, "a", "1"}, Server{Voter, "b", "2"}
 	entry := func(index uint64, servers ...Server) landmark.Mark {
@@ -163,8 +163,8 @@ func TestAdmissionIsAskedForAgain(t *testing.T) {
 	}
 }
 
-// Two servers that were each bootstrapped alone merge into one cluster when one adds the other, or both add each other.
-// They do not merge if data would be lost.
+// Two servers are each bootstrapped as a single-server cluster. The clusters merge when one server adds the other, or
+// when each adds the other. They do not merge if data would be lost.
 func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 	for _, how := range []string{"one adds the other", "each adds the other", "the other has data"} {
 		t.Run(how, func(t *testing.T) {

@@ -193,7 +193,7 @@ func TestNotifierStuckObserver(t *testing.T) {
 		if got := numbers(drain(ch)); !slices.Equal(got, count1to(notify.MaxQueued+extra)) {
 			t.Errorf("the healthy observer got %d", len(got))
 		}
-		// The observer's goroutine holds one observation outside the queue.
+		// One observation is neither queued nor dropped, because the stuck observer's goroutine is blocked sending it.
 		if got := stuck.GetNumDropped(); got != extra-1 {
 			t.Errorf("dropped %d, want %d", got, extra-1)
 		}
@@ -264,8 +264,8 @@ func TestNotifierDeregisterFromFilter(t *testing.T) {
 	})
 }
 
-// stop delivers the observations that fit into their channels, and sends nothing afterwards. The synctest bubble checks
-// that all goroutines end.
+// When the notifier stops, it still delivers pending observations if the observer's channel has room. It sends nothing
+// afterwards. The synctest bubble checks that all goroutines end.
 func TestNotifierStop(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		notify := make(chan bool)

@@ -98,7 +98,7 @@ func TestRefusedSnapshotAtStart(t *testing.T) {
 	}
 }
 
-// simSnapshots is a SnapshotStore with some snapshots of term 1.
+// simSnapshots is a fake SnapshotStore. All snapshots that a test adds to it have term 1.
 type simSnapshots struct {
 	SnapshotStore
 	metas  []*SnapshotMeta // newest first

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// proposal returns the future of an entry whose accounted size is size bytes.
+// proposal returns a future whose entry counts as size bytes towards the queue's limit.
 func proposal(name string, size int) *logFuture {
 	return newLogFuture(Log{Extensions: []byte(name), Data: make([]byte, size-64-len(name))})
 }
@@ -24,7 +24,7 @@ func proposalNames(fs []*logFuture) string {
 	return strings.Join(names, " ")
 }
 
-// testQueue is a proposalQueue, together with the wakeups through which the queue signals the main loop.
+// testQueue is a proposalQueue whose wake-up signals for the main loop are recorded in the field wakeups.
 type testQueue struct {
 	*proposalQueue
 	wakeups *wakeups

@@ -127,7 +127,8 @@ func TestGivenUpCommandsHoldUpNobody(t *testing.T) {
 	}
 }
 
-// forwarded returns a request that forwards one command to the leader of a term.
+// forwarded returns a request with which a follower forwards one command to the leader. The request has the given term
+// and sequence number.
 func forwarded(from string, term, number uint64) *ForwardRequest {
 	return &ForwardRequest{
 		RPCHeader: RPCHeader{ProtocolVersion: 3, ID: []byte(from)},

@@ -54,7 +54,7 @@ func TestRaftLogAgainstNaive(t *testing.T) {
 				}
 				fmt.Fprintf(&trace, " append%s", entriesString(entries))
 				log.append(entries)
-			case 3: // Like the main loop, this truncates only above the snapshot.
+			case 3: // This case truncates only entries above the snapshot, as the main loop does.
 				from := model.snap + 1 + rng.Uint64N(model.last()-model.snap+2)
 				fmt.Fprintf(&trace, " truncate(%d)", from)
 				log.truncate(from)
@@ -525,8 +525,8 @@ func TestReplaceCopiesOnce(t *testing.T) {
 	}
 }
 
-// A follower hands durable entries to its FSM without copying them. Entries from the time when the server was the leader
-// are an exception, because requests in flight may still refer to them.
+// A follower hands durable entries to its FSM without copying them. Entries that the server already had while it was the
+// leader are an exception, because requests in flight may still refer to them.
 func TestRaftLogGivesAway(t *testing.T) {
 	var l raftLog
 	l.append(entriesOf([]uint64{1, 1, 1}))

@@ -38,8 +38,9 @@ func TestLoneConfirmer(t *testing.T) {
 	}
 }
 
-// A read may send its own heartbeat to a single voter. Only a prompt, successful answer from that voter in the leader's
-// term confirms the read (R14, R26). After any other outcome the read joins the queue of ordinary reads.
+// To confirm a read, the leader may send a dedicated heartbeat to a single voter. Only a prompt, successful answer from
+// that voter in the leader's term confirms the read (R14, R26). After any other outcome the read joins the queue of
+// ordinary reads.
 func TestLoneRead(t *testing.T) {
 	listen := func() *NetworkTransport {
 		trans, err := NewTCPTransport("127.0.0.1:0", nil, 3, time.Minute, io.Discard)

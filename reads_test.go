@@ -188,7 +188,7 @@ func TestQuorumContact(t *testing.T) {
 	}
 }
 
-// A voter that has never answered counts as silent for ever.
+// A voter that has never answered is treated as if its last contact were infinitely long ago.
 func TestQuorumContactNever(t *testing.T) {
 	now := time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)
 	got := quorumContact([]ServerID{"a", "b"}, "a", now, func(ServerID) time.Time { return time.Time{} })
@@ -307,8 +307,8 @@ func TestCommitIsPublishedBeforeFollowersLearnIt(t *testing.T) {
 	}
 }
 
-// A leadership transfer waits until the voters have answered the heartbeats that release them from their lease
-// promises. An answer to an append does not count.
+// A leadership transfer waits until the voters have answered the heartbeats that release them from their promises not to
+// vote during the lease. An answer to an AppendEntries request with entries does not count.
 func TestTransferWaitsForRelease(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	s.do([]string{"wait", "100ms", "n1"})

@@ -29,8 +29,8 @@ func TestBacklogShrinks(t *testing.T) {
 	}
 }
 
-// An AppendEntries request normally carries a commit index no higher than its last entry. The leader sends a higher commit
-// index only if it knows that the follower caps the value at that entry (R3).
+// The commit index in an AppendEntries request is normally no higher than the index of the request's last entry. The
+// leader sends a higher commit index only if it knows that the follower applies this limit itself (R3).
 func TestRequestVouchesForItsCommitIndex(t *testing.T) {
 	for checks, want := range map[bool]uint64{false: 5, true: 9} {
 		q := &replicatorRequest{req: &AppendEntriesRequest{PrevLogEntry: 3}, commit: 9, checksCommit: checks}
@@ -130,7 +130,8 @@ func TestWipedFollowerIsRepaired(t *testing.T) {
 	}
 }
 
-// The leader backs off from resending a snapshot that is too old to help the follower.
+// If the only usable snapshot is too old to let a follower catch up, the leader waits before it sends that snapshot
+// again.
 func TestOldSnapshotBelowFloor(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -412,7 +413,7 @@ func TestHeartbeatsBetweenSteps(t *testing.T) {
 		var r *node
 		steps, waits := 0, 0
 		r, _ = newWatchedNode(t, func() {
-			if r != nil { // Once the node runs, it logs a warning about missing peers from within a step.
+			if r != nil { // Once the node runs, it logs a warning about missing peers while it is handling an event.
 				steps++
 				if r.mu.TryLock() {
 					r.mu.Unlock()

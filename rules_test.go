@@ -91,7 +91,8 @@ func TestQuorumSize(t *testing.T) {
 	}
 }
 
-// Each step, "server:index→commit", is an acknowledgement and the commit index that must result.
+// The steps of each test case have the form "server:index→commit". The server acknowledges that index, and commit is the
+// commit index expected afterwards.
 func TestCommitIndex(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -294,7 +295,7 @@ func TestPlanAppend(t *testing.T) {
 		{"1 1 1", 0, "1 / 1", 3, "match 2 commit 2"},
 		{"1 1 1", 0, "/", 3, "match 0 commit 0"},
 
-		// A request that conflicts with a committed entry is a contradiction.
+		// If a request conflicts with a committed entry, planAppend returns the verdict "contradiction".
 		{"1 1 1", 3, "1 / 2", 3, "contradiction"},
 		{"1 1 1", 2, "1 / 1 2", 3, "truncate 3 append 3..3 match 3 commit 3"},
 		{"1 1 1", 3, "1 2 /", 3, "contradiction"},
@@ -539,7 +540,8 @@ func parseUint(t *testing.T, s string) (n uint64) {
 	return n
 }
 
-// A non-zero PrevLogTerm for index 0 does not count as a contradiction.
+// If a request has the previous index 0, planAppend does not treat a non-zero PrevLogTerm as a conflict with a committed
+// entry.
 func TestPlanAppendIgnoresTermOfIndexZero(t *testing.T) {
 	req := &AppendEntriesRequest{Term: 5, PrevLogEntry: 0, PrevLogTerm: 3, Entries: parseEntries(t, "1@1")}
 	if err := checkAppend(req); err != nil {
@@ -550,7 +552,7 @@ func TestPlanAppendIgnoresTermOfIndexZero(t *testing.T) {
 	}
 }
 
-// A candidate without an address gets no vote, because the vote could not be stored.
+// A candidate without an address gets no vote, because a stored vote identifies the candidate by its address.
 func TestVoteForNobody(t *testing.T) {
 	v := voter{hard: hardState{term: 5}, last: entryID{8, 4}, config: Configuration{[]Server{{Voter, "a", "addr-a"}}}}
 	for _, from := range []serverRef{{}, {id: "a"}} {
@@ -622,8 +624,9 @@ func TestTermCanGrowBeyondMaxPlausible(t *testing.T) {
 	}
 }
 
-// checkVouched rejects an impossible last index in a follower's answer. In each case, had is the follower's known match
-// index and last is the index that it reports. The leader's term begins at index 10, and its log ends at 20.
+// checkVouched rejects a follower's answer if the last index in the answer is impossible. In each test case, the field
+// "had" is the follower's known match index, and "last" is the index that the follower reports. The leader's term begins
+// at index 10, and the leader's log ends at index 20.
 func TestCheckVouched(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
@@ -668,7 +671,7 @@ func TestContradicts(t *testing.T) {
 	}
 }
 
-// A node adopts a very high term from an answer, but not one that is near overflow.
+// A node adopts a very high term that it sees in an RPC response, unless the term is close to overflowing.
 func TestTermOfAnAnswer(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})

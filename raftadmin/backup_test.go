@@ -94,16 +94,16 @@ func (s *clusterSite) follower() string {
 	return map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[leaderOf(s.t, s.nodes)]
 }
 
-// largeCommand returns a command whose backup is large in two ways. The backup takes several chunks to send over the
-// Raft port, and it has more blocks than the archive writer can buffer.
+// largeCommand returns a command that makes a backup exceed two limits. The backup needs several chunks when it is sent
+// over the Raft port, and it has more blocks than the archive writer can buffer.
 func largeCommand() string {
 	b := make([]byte, (min(runtime.GOMAXPROCS(0), 7)+3)*256<<10)
 	rand.Read(b)
 	return string(b)
 }
 
-// A backup of one cluster can be restored into a new cluster, by Raft address and by URL, whichever member the operator
-// names.
+// A backup of one cluster can be restored into a new cluster. The operator may address any member, by its Raft address
+// or by its URL.
 func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
 	old, large := newClusterSite(t, 1, unchanged), largeCommand()

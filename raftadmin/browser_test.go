@@ -55,8 +55,9 @@ func render(t *testing.T, url string) string {
 	return string(dom)
 }
 
-// measureAddresses is a page that shows /cluster and /host in a narrow and a wide frame. For each frame it prints whether
-// the address in the page's query occurs there, how often it spans several lines, and whether the frame scrolls sideways.
+// measureAddresses is a test page that loads /cluster and /host, each in a narrow and a wide frame. The query string of
+// the test page is an address. For each frame the script prints whether the address appears, how many of its occurrences
+// are broken across lines, and whether the frame scrolls sideways.
 const measureAddresses = `<!doctype html><pre></pre><script>
 const address = location.search.slice(1);
 for (const path of ["cluster", "host"]) for (const width of [320, 1000]) {

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// A server that fails just before the statuses are collected is reported as failed, although the other servers notice the
-// failure only later.
+// A server fails just before raftctl collects the statuses, and the other servers notice the failure only later. The
+// report must still show that server as failed.
 func TestCollectAwaitsAgreement(t *testing.T) {
 	const noticed = 500 * time.Millisecond
 	const withoutN1 = "Writes work without n1. One more failure stops them."

@@ -95,8 +95,8 @@ func TestHandler(t *testing.T) {
 	}
 }
 
-// The handler of a follower carries out transfers and membership changes, and raftctl status works through the URL of
-// any server.
+// A follower's HTTP handler accepts leadership transfers and membership changes too. raftctl status works through the
+// URL of any server.
 func TestHandlerOfFollower(t *testing.T) {
 	join := freeAddresses(t, 3)
 	nodes := map[string]*raftnode.Node{}

@@ -132,8 +132,8 @@ func TestJudgeHost(t *testing.T) {
 	}
 }
 
-// raftctl warns about a host that can't reach a running peer. The status of the groups would not reveal this problem,
-// because it does not show a partition between two followers. There is no such warning if the peer is down.
+// raftctl warns about a host that can't reach a running peer. The groups' statuses would not reveal this problem,
+// because they do not show a partition between two followers. There is no such warning if the peer is down.
 func TestHostThatGetsNoAnswer(t *testing.T) {
 	for silent, want := range map[raft.ServerID]Level{"runs": Warning, "down": Good} {
 		status, err := json.Marshal(raftgroups.Status{Silent: []raft.ServerID{silent}})

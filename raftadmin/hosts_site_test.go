@@ -26,7 +26,7 @@ import (
 // hostSite is a test environment in which the machines n1, n2, … each run a host of many groups.
 type hostSite struct {
 	site
-	groups    map[string][]string // the founders of each group
+	groups    map[string][]string // the IDs of each group's initial members
 	authorize func(*http.Request) error
 	hasTLS    bool
 	tune      func(group string, conf *raft.Config)
@@ -218,7 +218,7 @@ func (s *hostSite) await(line string, want int, parts ...string) {
 	}
 }
 
-// awaitWell waits until all founders of each group are voters, and raftctl status reports no problem.
+// awaitWell waits until all initial members of each group are voters, and raftctl status reports no problem.
 func (s *hostSite) awaitWell() {
 	s.t.Helper()
 	s.awaitVoters()

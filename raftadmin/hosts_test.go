@@ -29,8 +29,8 @@ func (s *hostSite) get(id, route string) string {
 	return request(&HostHandler{Host: s.host(id)}, "GET", "/raft/"+route, nil).Body.String()
 }
 
-// The status of hosts includes the groups that the queried host does not run, and is the same by Raft address, by URL
-// and on the page.
+// raftctl status reports on all groups, including those that the queried host does not run. The result is the same
+// whether the host is queried by Raft address, by URL or through the status page.
 func TestStatusOfHosts(t *testing.T) {
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"near": firstThree, "\xff/": firstThree, "far": lastThree}, withTLS)
@@ -207,7 +207,8 @@ func TestHostMetricsForAlerts(t *testing.T) {
 	}
 }
 
-// The manual's commands for hosts work when they are run in order, and the hosts are healthy again after each block.
+// The shell commands that the manual gives for hosts work when they are run in order. The hosts are healthy again after
+// each code block.
 func TestManualForHosts(t *testing.T) {
 	needTools(t, "bash", "curl")
 	t.Parallel()

@@ -72,7 +72,7 @@ func (c cluster) dead(i int) cluster {
 	return c.silent(i, errRefused)
 }
 
-// askedAfter sets how long after the start of the collection the servers were asked.
+// askedAfter records that every server was queried at the time d after raftctl began to collect statuses.
 func (c cluster) askedAfter(d time.Duration) cluster {
 	for i := range c {
 		c[i].askedAfter = d

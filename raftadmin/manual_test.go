@@ -104,7 +104,8 @@ func needTools(t *testing.T, names ...string) {
 	}
 }
 
-// site simulates the machines n1 to n4 that the manual's examples use. The directory dir/ID is a machine's /var/lib.
+// site simulates the machines n1 to n4 that the manual's examples use. For each machine, the directory dir/ID stands in
+// for /var/lib.
 type site struct {
 	t         *testing.T
 	dir       string

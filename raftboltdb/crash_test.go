@@ -40,7 +40,8 @@ func stateOf(s *BoltStore) (string, error) {
 	return state, err
 }
 
-// reopen writes the image to path, opens a store on that file and calls look. A panic is returned as an error.
+// reopen writes the image to path, opens a store on that file, and passes the store to look. A panic is returned as an
+// error.
 func reopen(path string, i crashtest.Image, look func(*BoltStore) error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

@@ -14,7 +14,8 @@ var damages = flag.Int("damages", 300, "how many times a file is damaged at rand
 
 const pageSize = storetest.PageSize
 
-// A file that is damaged after Close is either refused with advice, or still has all stored data.
+// If a file is damaged after Close, the store either refuses to open with an error that says what to do, or still has
+// all its data.
 func TestDamage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := open(t, Options{Path: path, NoSync: true})

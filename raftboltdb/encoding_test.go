@@ -260,7 +260,7 @@ func FuzzDecode(f *testing.F) {
 		if wantErr != nil {
 			return
 		}
-		if errors.Is(err, logentry.ErrWrongSum) { // go-msgpack ignores the bytes after the entry
+		if errors.Is(err, logentry.ErrWrongSum) { // retry without the trailing bytes, which go-msgpack ignores but decodeEntry takes for a checksum
 			got, err = decodeEntry(b[:read])
 		}
 		if err != nil || !same(got, want) {

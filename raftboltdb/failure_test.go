@@ -66,7 +66,7 @@ func TestFlushFails(t *testing.T) {
 					for at := 0; at < len(before); at += pageSize {
 						if old := before[at : at+pageSize]; !bytes.Equal(old, after[at:at+pageSize]) {
 							if page := lost(at); at < 2*pageSize && disk == "zeros for new pages" {
-								copy(b[at:], old) // a meta page was allocated long before, so it keeps its old content
+								copy(b[at:], old) // a meta page is never newly allocated, so a lost write leaves its old content, not zeros
 							} else {
 								copy(b[at:], page)
 							}

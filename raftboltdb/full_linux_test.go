@@ -12,7 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// fullDisk is a file system on which creating a file fails with ENOSPC. Removing a file calls a function that frees space.
+// fullDisk is a file system on which creating a file fails with ENOSPC. Its Remove method first calls the hook "remove",
+// with which the test simulates the freed space.
 type fullDisk struct {
 	vfs.FS
 	remove func()
@@ -25,8 +26,9 @@ func (d fullDisk) Remove(name string) error {
 	return d.FS.Remove(name)
 }
 
-// On a full disk, writes of stable values and deletions may use the reserved disk space, but new entries may not. Once a
-// deletion has freed pages in the file, the store accepts entries again, even though it cannot reserve the space again.
+// On a full disk, the store may use its reserved disk space to delete entries and to write stable values, but not to
+// append entries. Once a deletion has freed pages in the file, the store accepts entries again, even though it cannot
+// restore the reserve.
 func TestRoomForDeleting(t *testing.T) {
 	crashtest.InChild(t, func(dir string) {
 		limit := func(size uint64) { // a limit on the size of files simulates a full disk

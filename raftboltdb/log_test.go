@@ -97,7 +97,8 @@ func TestStoreLogsIsAtomic(t *testing.T) {
 	}
 }
 
-// A staged commit index is dropped when its StoreLogs fails, because a later StoreLogs may store different entries.
+// If StoreLogs fails, the commit index that was staged for that call is dropped, because a later call may store
+// different entries.
 func TestCommitIndexOfFailedBatch(t *testing.T) {
 	s := openNew(t)
 	must(t, s.db.Update(func(tx *bbolt.Tx) error {

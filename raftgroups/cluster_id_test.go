@@ -36,8 +36,9 @@ func TestDeletedGroupStaysOutOfItsNamesake(t *testing.T) {
 	})
 }
 
-// A follower from another cluster does not confirm a leader's batched heartbeats. The two groups have the same name,
-// members, leader, term and index, and one follower's address is redirected to the other group's follower.
+// A follower of a different cluster must not confirm a leader's batched heartbeats. The test creates two clusters whose
+// groups have the same name, members, leader, term and index. It then redirects the first leader's connections to the
+// follower in the second cluster.
 func TestNamesakeConfirmsNoBatchedHeartbeat(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		var twins [2]*cluster

@@ -179,7 +179,7 @@ func TestSilentHostLeavesTheQueueOfSnapshots(t *testing.T) {
 		c.write("b", time.Second, groups...)
 		for _, group := range groups {
 			m := c.hosts[c.leader("a", group)]
-			m.fsms[group].Store(128 << 10) // a snapshot takes seconds to send
+			m.fsms[group].Store(128 << 10) // make the snapshot so large that sending it takes seconds
 			must(c, m.Node(group).Snapshot().Error())
 		}
 		c.start("c")

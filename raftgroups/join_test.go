@@ -28,7 +28,7 @@ func (c *cluster) waitJoined(id, group string, within time.Duration) error {
 	return c.hosts[id].WaitJoined(ctx, group)
 }
 
-// member returns the leader's entry for the host id in a group's list of members. It asks host a who the leader is.
+// member returns the Member record that a group's leader has for the host id. It asks host "a" who the leader is.
 func (c *cluster) member(id, group string) raft.Member {
 	if leader := c.hosts[c.leader("a", group)]; leader != nil {
 		for _, m := range leader.Node(group).Status().Members {
@@ -74,7 +74,8 @@ func (c *cluster) remove(group string, ids ...string) {
 	}
 }
 
-// leaveBehind creates a group on hosts a, b and c, and removes c from it while c's node is shut down.
+// leaveBehind creates a group on hosts a, b and c. It then shuts down the group's node on host c, and removes host c
+// from the group.
 func (c *cluster) leaveBehind() (group string) {
 	group = c.found(1, abc...)[0]
 	c.stop(group, "c")
@@ -153,8 +154,8 @@ func TestHostThatIsTakenOutWhileItJoinsStaysOut(t *testing.T) {
 	})
 }
 
-// A host that was started with Join takes no part in founding a group, even after a restart, until Open is called with
-// a list of hosts.
+// A host that has called Join for a group never helps to bootstrap that group, even after a restart. That changes only
+// when Open is called with a list of hosts.
 func TestJoinFoundsNoGroup(t *testing.T) {
 	for _, joins := range abc {
 		virtual(t, func(c *cluster) {

@@ -77,8 +77,8 @@ func TestRemoveIsAtomic(t *testing.T) {
 	})
 }
 
-// failRemoval calls Remove on host a and makes it fail before it deletes a file. Clearing the returned flag ends the
-// disk's failures.
+// failRemoval calls Remove on host "a", and injects a disk error so that Remove fails before it deletes any file. The
+// disk keeps returning errors until the caller clears the returned flag.
 func (c *cluster) failRemoval(group string) (fails *atomic.Bool) {
 	fails = new(atomic.Bool)
 	fails.Store(true)

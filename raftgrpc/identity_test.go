@@ -78,7 +78,7 @@ func TestCertificates(t *testing.T) {
 		accepted                   bool
 	}{
 		{"of both servers", "n1", "n2", "n1", "n2", true},
-		{"and a request without a sender", "n1", "n2", "", "n2", false}, // the certificate has two names, so the sender is ambiguous
+		{"and a request without a sender", "n1", "n2", "", "n2", false}, // the certificate has two names, so the transport cannot infer the sender's ID
 		{"and a request in another's name", "n1", "n2", "n3", "n2", false},
 		{"and an answer in another's name", "n1", "n2", "n1", "n3", false},
 		{"of another server than is meant", "n1", "n3", "n1", "n3", false},

@@ -40,7 +40,7 @@ func TestProxy(t *testing.T) {
 	answer(t, to, func(rpc raft.RPC) { rpc.Respond(new(raft.AppendEntriesResponse), nil) })
 	_, port, err := net.SplitHostPort(string(to.LocalAddr()))
 	must(t, err)
-	addr := raft.ServerAddress("0.0.0.0:" + port) // also the local machine; 127.0.0.1 would always bypass the proxy
+	addr := raft.ServerAddress("0.0.0.0:" + port) // 0.0.0.0 also reaches the local machine, but unlike 127.0.0.1 it is not exempt from the proxy
 	must(t, open(t).AppendEntries("n2", addr, heartbeat(), new(raft.AppendEntriesResponse)))
 
 	from := open(t, raftgrpc.WithProxyFromEnvironment())
@@ -140,7 +140,8 @@ func heartbeat() *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{RPCHeader: header, Term: 1, Leader: header.Addr}
 }
 
-// A slowly sent snapshot is passed on in small pieces, so that the receiver sees progress and does not time out.
+// When a snapshot's data is produced slowly, the transport sends the data in small pieces. The receiver therefore sees
+// progress and does not time out.
 func TestSlowSnapshot(t *testing.T) {
 	from, to := open(t), open(t)
 	const part, size = 64 << 10, 4 * 64 << 10

@@ -20,7 +20,8 @@ var damages = flag.Int("damages", 100, "how many times a file is damaged at rand
 
 const pageSize = storetest.PageSize
 
-// A file that is damaged after Close is either refused with advice, or still has all stored data and accepts writes.
+// If a file is damaged after Close, the store either refuses to open with an error that says what to do, or still has
+// all its data and accepts writes.
 func TestDamage(t *testing.T) {
 	s := openNew(t)
 	storetest.Fill(t, s)

@@ -78,9 +78,9 @@ func TestOpenReadsTheDisk(t *testing.T) {
 	}
 }
 
-// An unreadable page of an entry fails only the calls that read this entry.
+// If a page that holds part of an entry cannot be read, only the calls that read this entry fail.
 func TestReadError(t *testing.T) {
-	crashtest.InChild(t, func(base string) { // an unhandled fault would end the process
+	crashtest.InChild(t, func(base string) { // run in a child, because an unhandled memory fault would kill the process
 		s := openIn(t, base)
 		for i := range uint64(9) { // these writes leave free pages, so only the large entry needs new pages at the end of the file
 			must(t, s.StoreLogs(entries(i+1, i+1, 1)))
@@ -96,8 +96,8 @@ func TestReadError(t *testing.T) {
 	})
 }
 
-// limitedFiles is a file system that can refuse new files with ENOSPC. Removing a file raises the limit on the size of
-// files.
+// limitedFiles is a file system that can refuse to create files with ENOSPC. Its Remove method raises the process's file
+// size limit, to simulate the space that the removal frees.
 type limitedFiles struct {
 	vfs.FS
 	limit func(size uint64)
@@ -116,8 +116,9 @@ func (l *limitedFiles) Remove(name string) error {
 	return l.FS.Remove(name)
 }
 
-// On a full disk, writes of stable values and deletions may use the reserved disk space, but new entries may not. Once a
-// deletion has freed pages in the file, the store accepts entries again, even though it cannot reserve the space again.
+// On a full disk, the store may use its reserved disk space to delete entries and to write stable values, but not to
+// append entries. Once a deletion has freed pages in the file, the store accepts entries again, even though it cannot
+// restore the reserve.
 func TestRoomForDeleting(t *testing.T) {
 	var none syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &none))

@@ -80,7 +80,8 @@ func filesIn(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// expectInspect checks the result of raftctl inspect, and that it changes nothing.
+// expectInspect runs raftctl inspect and checks its exit status and output. It also checks that the command changes no
+// file.
 func expectInspect(t *testing.T, path string, wantExit int, want string) {
 	t.Helper()
 	before := filesIn(t, path)

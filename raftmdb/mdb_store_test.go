@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// openIn opens a store without flushes. It is closed at the end of the test.
+// openIn opens a store with fsync disabled. The store is closed at the end of the test.
 func openIn(t testing.TB, base string) *MDBStore {
 	t.Helper()
 	s, err := open(base, 0, false)

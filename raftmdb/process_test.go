@@ -111,8 +111,8 @@ func scan(t *testing.T, out *bufio.Scanner) string {
 	return out.Text()
 }
 
-// This store and raft-mdb cannot have the same directory open at once, whichever comes first. That holds even though
-// raft-mdb ignores the lock that this store takes on the directory itself.
+// This store and raft-mdb cannot have the same directory open at once, whichever of them opens it first. That holds even
+// though raft-mdb ignores the lock that this store takes on the directory itself.
 func TestLockedByRaftMDB(t *testing.T) {
 	s := openNew(t)
 	expectLocked(t, s)

@@ -20,7 +20,8 @@ import (
 
 var runs = flag.Int("founding.runs", 15, "how many clusters are founded under faults")
 
-// world holds the servers of one test run, which uses testing/synctest, and the writes that they have acknowledged.
+// world holds the state of one test run in a synctest bubble: the servers, and the writes that the servers have
+// acknowledged.
 type world struct {
 	t       *testing.T
 	rng     *rand.Rand
@@ -172,8 +173,8 @@ func TestFounding(t *testing.T) {
 }
 
 // Once a cluster has been formed, it accepts writes whenever a majority of its voters is running with intact disks. That
-// holds even if the server that formed the cluster is down, and one of the running voters has received no entry since
-// then.
+// holds even if the server that formed the cluster is down, and one of the running voters has not received any entry
+// yet.
 func TestFoundedMajority(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3)

@@ -28,7 +28,8 @@ var processRuns = flag.Int("founding.processes", 1, "how many clusters of proces
 // address.
 const serverVariable = "RAFTNODE_TEST_SERVER"
 
-// kindVariable is the environment variable that selects which function in the map servers the child process runs.
+// kindVariable is the environment variable that selects the kind of server that the child process runs. Its value is a
+// key of the map "servers".
 const kindVariable = "RAFTNODE_TEST_KIND"
 
 var servers = map[string]func(addr, dir string, join []string){"": serve}

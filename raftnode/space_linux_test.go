@@ -36,8 +36,8 @@ const (
 
 func init() { servers["values"] = serveValues }
 
-// values is a state machine that maps keys to large values; a copy of the map serves as its snapshot. A command is a
-// value whose first eight bytes are its key.
+// values is a state machine that maps keys to large values. Its snapshot is a copy of the map. Each command is stored as
+// a value, and the command's first eight bytes are the key.
 type values map[uint64][]byte
 
 func (v values) Apply(e *raft.Log) any {
@@ -118,8 +118,9 @@ func smallDisk(t *testing.T, inodes int) (dir string, resize func(size int)) {
 	}
 }
 
-// writeWhile writes through all servers at once, with one client for each. A client continues while more returns true
-// for its counts of successful and refused writes. writeWhile returns the total counts; any other answer fails the test.
+// writeWhile writes through all servers at once, with one client per server. Each client passes its counts of successful
+// and refused writes to the function "more", and stops when that function returns false. writeWhile returns the total
+// counts. An answer other than success or refusal fails the test.
 func writeWhile(t *testing.T, phase string, all []*process, key func() int64, more func(ok, full int) bool) (allOK, allFull int) {
 	var (
 		clients sync.WaitGroup

@@ -156,8 +156,8 @@ func TestFailedCommandRecordsNoTicket(t *testing.T) {
 	same(t, do(t, s, ticketAt(2, 0), 3, "b"), applied("b"))
 }
 
-// strictStore is a Store whose nth call fails, where n is the field fail. Like a database, strictStore keeps the slices
-// that are passed to Put, and reuses the memory of Get's result.
+// strictStore is a Store that can fail one call; the field "fail" is the number of that call. Like a database,
+// strictStore keeps the slices that are passed to Put, and reuses the memory of Get's result.
 type strictStore struct {
 	values      map[string][]byte
 	lent        []byte
@@ -243,7 +243,8 @@ func TestMapSurvivesEncoding(t *testing.T) {
 	same(t, fromGob, m)
 }
 
-// Servers of different releases must write the same records, with the same default limit.
+// The format of the stored records and the default limit must not change, because servers of different releases must
+// write the same records.
 func TestStoredRecords(t *testing.T) {
 	s := new(raftonce.Map)
 	must(t, raftonce.SetLimit(s, 1))

@@ -30,7 +30,7 @@ func TestLeaderKills(t *testing.T) {
 		onBolt bool
 		limit  uint64
 	}{
-		"memory":             {false, 300}, // keep enough tickets to cover a call's retries, but few enough for small snapshots
+		"memory":             {false, 300}, // 300 tickets are enough to outlast a call's retries, and few enough to keep snapshots small
 		"bbolt":              {true, 300},
 		"memory, 10 tickets": {false, 10},
 		"bbolt, 10 tickets":  {true, 10},
@@ -60,7 +60,7 @@ type world struct {
 
 	mu                 sync.Mutex
 	effects            map[raftonce.Ticket]effect
-	repeats, forgotten int // answers for tickets that had taken effect before
+	repeats, forgotten int // how often an already applied ticket was answered as repeated or as forgotten
 }
 
 // effect records which log entry applied a ticket's command, and the command's result.
@@ -168,8 +168,8 @@ func (w *world) isExercised() bool {
 	return w.unknown.Load() > 0 && w.snapshots.Load() > 0 && w.repeats > 0 && (w.forgotten > 0 || !w.mayForget)
 }
 
-// killLeader kills the leader, and restarts it once the other servers have moved on. Sometimes it first drops the
-// leader's messages to one follower, so that the follower misses the leader's last answers.
+// killLeader kills the leader, and restarts it once the other servers have moved on. Sometimes killLeader first cuts the
+// link from the leader to one follower, so that the follower misses the leader's last answers to forwarded commands.
 func (w *world) killLeader() {
 	leader := w.LeaderNode()
 	if deaf := w.Nodes()[rand.IntN(3)]; deaf != leader {

@@ -17,7 +17,7 @@ import (
 // The tests in this file crash a store at every file system call. For each crash they vary which unsynced data reaches
 // the disk.
 
-// disk is a simulated disk that counts the calls that change it, and can fail or crash at a chosen call.
+// disk is a simulated disk that counts modifying operations. It can fail or crash at a chosen operation.
 type disk struct {
 	*crashtest.Disk
 	calls int
@@ -275,8 +275,8 @@ func TestCrashes(t *testing.T) {
 					t.Fatalf("seed %d, call %d, round %d: %v", seed, limit, round, err)
 				}
 				d = d.restarted()
-				// Data that Open has read must be durable, so it must survive a power cut that comes before any further
-				// write.
+				// Open must make durable whatever it has read. Check that by sometimes cutting the power before any
+				// further write.
 				if rng.IntN(2) == 0 {
 					d = d.crash(rng)
 				}

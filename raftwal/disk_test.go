@@ -184,8 +184,8 @@ func TestFullDiskOfOneSegment(t *testing.T) {
 	}
 }
 
-// When entries are copied into a new segment, they are synced before the segment gets its final name, so a crash can't
-// tear them. Damage to these entries is therefore reported as corruption, even if no record follows them.
+// When the store copies entries into a new segment, it syncs them before the segment gets its final name, so a crash
+// can't tear them. Damage to these entries is therefore reported as corruption, even if no record follows them.
 func TestDamagedEntriesCarriedOver(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -259,7 +259,7 @@ func TestSettledSegmentsAreNotReloaded(t *testing.T) {
 	}
 }
 
-// reloads counts the segments that are reloaded.
+// reloads is a file system that counts the calls of Reload on segment files.
 type reloads struct {
 	vfs.FS
 	count int

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// countedReads counts the reads of the files.
+// countedReads is a file system that counts the reads from its files.
 type countedReads struct {
 	vfs.FS
 	reads int
@@ -93,7 +93,7 @@ func TestReadLogsChecks(t *testing.T) {
 	}
 }
 
-// BenchmarkReadLogs visits entries; an operation is one entry.
+// BenchmarkReadLogs measures ReadLogs. The results are per entry.
 func BenchmarkReadLogs(b *testing.B) {
 	const n = 10_000
 	s := open1(b, Options{Dir: b.TempDir(), NoSync: true})

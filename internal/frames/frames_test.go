@@ -12,7 +12,7 @@ type withdrawn struct{}
 func (withdrawn) Begin() bool { return false }
 func (withdrawn) Written()    { panic("a withdrawn frame was written") }
 
-// failingWriter returns the written bytes as the text of an error.
+// failingWriter fails every Write. The text of the error is the bytes that were passed to Write.
 type failingWriter struct{}
 
 func (failingWriter) Write(p []byte) (int, error) { return 0, errors.New(string(p)) }

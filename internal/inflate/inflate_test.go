@@ -30,7 +30,8 @@ func sample(random *rand.Rand, size int) (b []byte) {
 	return b[:size]
 }
 
-// compare checks that a Decoder accepts exactly the input that package flate expands within limit, with the same result.
+// compare checks a Decoder against package flate. The Decoder must accept src if and only if package flate decompresses
+// src to at most limit bytes, and both must produce the same output.
 func compare(t *testing.T, d *Decoder, src []byte, limit int) {
 	t.Helper()
 	rest := bytes.NewReader(src)

@@ -27,13 +27,13 @@ func TestFirstSenderServes(t *testing.T) {
 	}
 }
 
-// Under many concurrent senders every event is taken, and the events of each sender stay in order.
+// With many concurrent senders the mailbox delivers every event, and the events of each sender stay in order.
 func TestNoEventIsLost(t *testing.T) {
 	const senders, each = 4, 2000
 	var (
 		b       Box
 		running sync.WaitGroup
-		next    [senders]int // The race detector checks that only one goroutine serves at a time.
+		next    [senders]int // next has no lock, so the race detector reports any two goroutines that process events at once.
 	)
 	serve := func() {
 		for range 3 {

@@ -48,8 +48,8 @@ func namesOf[V any](names []string, kind string, values map[string]V) []string {
 	return names
 }
 
-// Every metric reaches each library in which the service has installed a global sink, whether that is one library or
-// both.
+// A service may install a global sink in armon/go-metrics, in hashicorp/go-metrics, or in both. Every metric reaches
+// each installed sink.
 func TestEmitsIntoGlobalSinks(t *testing.T) {
 	if Installed() || first.unset == nil || second.unset == nil {
 		t.Error("a library's default instance, which discards all metrics, is mistaken for an installed sink")

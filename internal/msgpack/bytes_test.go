@@ -13,7 +13,8 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// read decodes one value of the named type and prints it, or "error".
+// read decodes one value of the type that the argument "as" names. It returns the value as text, or "error" if decoding
+// fails.
 func read(d *Bytes, as string) string {
 	var v any
 	var err error
@@ -215,7 +216,8 @@ func TestReadTimeOfTooManyNanoseconds(t *testing.T) {
 	}
 }
 
-// The decoder allocates no memory for a length that the input claims but does not contain (R17).
+// If the input declares a huge length but does not contain that much data, the decoder does not allocate the declared
+// length (R17).
 func TestReadAllocatesNoMoreThanItReceived(t *testing.T) {
 	for _, in := range []string{"dbffffffff", "c6ffffffff", "ddffffffff01", "dfffffffff0101"} {
 		b, _ := hex.DecodeString(in)

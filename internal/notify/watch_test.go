@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A receiver that does not read in time gets only the newest value, and then sees its channel closed.
+// A slow receiver misses older values and gets only the newest one. After End, the receiver's channel is closed.
 func TestSlowReceiverGetsNewestValue(t *testing.T) {
 	var w Watch[int]
 	c := w.Subscribe(t.Context())

@@ -23,7 +23,8 @@ func tcpPair(t *testing.T) (a, b net.Conn) {
 	return a, b
 }
 
-// Writes after Hurry return although the peer reads nothing, and the peer later gets all bytes in order.
+// After Hurry is called, writes do not block even if the peer is not reading. The peer later receives all bytes in
+// order.
 func TestHurriedWritesNeverBlock(t *testing.T) {
 	for name, connect := range map[string]func(*testing.T) (a, b net.Conn){
 		"TCP":  tcpPair,

@@ -27,7 +27,7 @@ func TestBlockedTasksHoldUpNoOther(t *testing.T) {
 }
 
 func TestPoolThatIsNeverIdleStaysSmall(t *testing.T) {
-	p := Pool{hasSpare: true} // With hasSpare set, the pool starts no goroutine, and the test takes the tasks.
+	p := Pool{hasSpare: true} // With hasSpare set, the pool starts no goroutine, so the test can dequeue the tasks itself.
 	p.Go(func() {})
 	for range 1000 {
 		p.Go(func() {})
@@ -39,7 +39,7 @@ func TestPoolThatIsNeverIdleStaysSmall(t *testing.T) {
 }
 
 func TestGoNextOvertakes(t *testing.T) {
-	p, order := Pool{hasSpare: true}, "" // With hasSpare set, the pool starts no goroutine, and the test takes the tasks.
+	p, order := Pool{hasSpare: true}, "" // With hasSpare set, the pool starts no goroutine, so the test can dequeue the tasks itself.
 	p.Go(func() { p.GoNext(func() { order += "a" }) })
 	p.Go(func() { order += "b" })
 	for task := p.take(false); task != nil; task = p.take(false) {

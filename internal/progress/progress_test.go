@@ -29,7 +29,7 @@ func (p *Progress) do(t *testing.T, event string) {
 		p.Fetched(int(a), 10*int(a), 0)
 	case "acked2": // the arguments are the match index and the request's number of entries
 		p.Acked(a, 10*int(b), epoch)
-	case "rejected2": // the arguments are prev and hint; the leader's log spans indexes 2 to 1,000,000
+	case "rejected2": // the arguments are the request's previous index and the follower's last index; the leader has entries 2 to 1,000,000
 		if p.Rejected(a, b, 0, epoch, 2, 1_000_000) {
 			p.Install()
 		}
@@ -245,7 +245,7 @@ func TestProgressSentCommit(t *testing.T) {
 	}
 }
 
-// walkRequest is a request in flight on a random walk.
+// walkRequest is a request that is in flight during one of the random event sequences of TestProgressInvariant.
 type walkRequest struct {
 	prev           uint64
 	entries, epoch int
@@ -314,8 +314,8 @@ func TestProgressInvariant(t *testing.T) {
 	}
 }
 
-// search simulates a leader that looks for the last entry that its log and a follower's log have in common. It returns the
-// number of round trips, and the last probe.
+// search simulates a leader that probes a follower to find the last entry that their logs have in common. It returns the
+// number of round trips, and the previous-entry index of the last probe.
 func search(t *testing.T, last, floor, common uint64, hint func() uint64) (trips int, prev uint64) {
 	t.Helper()
 	p := New(last, 4)
@@ -349,8 +349,8 @@ func search(t *testing.T, last, floor, common uint64, hint func() uint64) (trips
 	return trips, prev
 }
 
-// The leader finds the last common entry with a diverged follower in a logarithmic number of round trips, needs no
-// snapshot, and resends few entries.
+// When a follower's log has diverged, the leader finds the last common entry in a logarithmic number of round trips. The
+// leader needs no snapshot, and resends few entries.
 func TestProgressSearch(t *testing.T) {
 	for seed := range uint64(3000) {
 		rng := rand.New(rand.NewPCG(seed, 0))

@@ -12,7 +12,7 @@ import (
 
 const size = 1000
 
-// Give frees the reserved space on a full disk, even if an earlier process created the filler file.
+// Give frees the reserved space on a full disk, even if an earlier process created the file that holds the space.
 func TestRoom(t *testing.T) {
 	d := crashtest.NewDisk()
 	d.Room = 1 + size + 10 // crashtest.Disk.Room is the free space plus 1
@@ -84,7 +84,8 @@ func TestGiveSome(t *testing.T) {
 	free(size)
 }
 
-// If the filler file does not fit on the disk, Keep removes the partial file, and Give has nothing to free.
+// If the file that reserves the space does not fit on the disk, Keep removes the partly written file. Give then has
+// nothing to free.
 func TestNoRoom(t *testing.T) {
 	d := crashtest.NewDisk()
 	d.Room = 1 + size/2
@@ -97,8 +98,8 @@ func TestNoRoom(t *testing.T) {
 	}
 }
 
-// Where the filler file is written as plain data, it gets content that cannot be compressed, so it takes up its full size
-// on a compressing file system too.
+// If the space is reserved by writing data to a file, that data is incompressible. The file therefore takes up its full
+// size even on a file system that compresses.
 func TestIsNotCompressible(t *testing.T) {
 	fsys := crashtest.NewDisk()
 	if err := New(fsys, "/reserve", size).Keep(); err != nil {

@@ -2,7 +2,7 @@ package ring
 
 import "testing"
 
-// The ring keeps consecutive entries within its limits, whatever is added or dropped.
+// After any additions and drops, the ring holds consecutive entries and stays within its limits on entries and bytes.
 func TestRing(t *testing.T) {
 	r := New(3, 10, func(size *int) int { return *size })
 	add := func(index uint64, size int) func() { return func() { r.Add(index, &size) } }

@@ -42,7 +42,7 @@ func write(t *testing.T, segmentSize int64, script string) (dir string, logs []s
 	return dir, logs
 }
 
-// describe returns the data of all entries.
+// describe returns the data of all entries in p, concatenated.
 func describe(t *testing.T, p *Prefix) (text string) {
 	t.Helper()
 	for i := p.first; i <= p.last && i > 0; i++ {
@@ -91,8 +91,8 @@ func TestPrefixIsOfOneHistory(t *testing.T) {
 func TestPrefixIsTheLongest(t *testing.T) {
 	for _, tt := range []struct {
 		about    string
-		near     string // a bit is flipped at this text
-		offset   int    // the bit's distance in bytes from that text
+		near     string // the test finds this text in the segment file, and flips a bit nearby
+		offset   int    // the offset of the damaged byte from the start of that text
 		snapshot raft.SnapshotMeta
 		want     string
 	}{

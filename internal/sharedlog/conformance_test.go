@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// owner is a group's store whose Close also closes the shared log.
+// owner wraps the store of one group, so that closing the store also closes the shared log.
 type owner struct {
 	*sharedlog.Store
 	log *sharedlog.Log

@@ -185,8 +185,9 @@ func (h *history) live(d *crashtest.Disk, failEvery int) *crashtest.Disk {
 	return d.Restart()
 }
 
-// A crash before any file system operation loses no acknowledged write, and the call in progress is either complete or
-// absent. This includes crashes during cleaning and after failed writes and fsyncs.
+// The test simulates a crash before each file system operation. No acknowledged write may be lost, and the interrupted
+// call must take effect completely or not at all. The crashes also happen during cleaning, and after failed writes and
+// fsyncs.
 func TestCrashes(t *testing.T) {
 	states, cleaned := 0, 0
 	for seed := range *crashSeeds {

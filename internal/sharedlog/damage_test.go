@@ -129,7 +129,7 @@ func TestLargerDamage(t *testing.T) {
 		damaged []string // nil: the log is refused
 	}{{"LIVEc", []string{"c"}}, {"LIVEv", nil}, {"\x01\x01c", nil}} {
 		d := good.Crash(crashtest.Everything)
-		overwrite(t, d, files[0], bytes.Index(readFile(t, d, files[0]), []byte(c.find)), 1, 1, 'm') // in the last case, this renames the group in a truncation record to m
+		overwrite(t, d, files[0], bytes.Index(readFile(t, d, files[0]), []byte(c.find)), 1, 1, 'm') // in the last test case, this changes the group name in a truncation record to "m"
 		if c.damaged == nil {
 			wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
 		} else if _, damaged := survivors(t, d, want); !slices.Equal(damaged, c.damaged) {

@@ -30,7 +30,7 @@ func overwrite(t testing.TB, d *crashtest.Disk, name string, at int, b ...byte) 
 	must(t, errors.Join(errOf(f.WriteAt(b, int64(at))), f.Close()))
 }
 
-// written returns the disk of a closed log of three segments, of which the first holds only a vote.
+// written returns a disk that holds a closed log with three segments. The first segment contains only a vote.
 func written(t testing.TB) *crashtest.Disk {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -94,7 +94,8 @@ func TestEndIsKnownAfterKill(t *testing.T) {
 	}
 }
 
-// An entry that is damaged while the log is open stays damaged when it is moved, and harms no other group.
+// An entry is damaged while the log is open. After cleaning has moved the entry to a new segment, reading the entry
+// still fails, and other groups are unaffected.
 func TestDamagedEntryIsMoved(t *testing.T) {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))

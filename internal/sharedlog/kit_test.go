@@ -29,7 +29,7 @@ func open(t testing.TB, dir string, options Options) *Log {
 	return l
 }
 
-// small returns options for the smallest segments.
+// small returns options with the smallest allowed segment size.
 func small(fsys vfs.FS) Options { return Options{FS: fsys, SegmentSize: minSegmentSize} }
 
 func storeOf(t testing.TB, l *Log, name string) *Store {
@@ -39,7 +39,7 @@ func storeOf(t testing.TB, l *Log, name string) *Store {
 	return s
 }
 
-// entry returns an entry whose data follows from its group and index.
+// entry returns a log entry with size bytes of data. The data is derived from the group's name and the index.
 func entry(s *Store, index uint64, size int) *raft.Log {
 	word := fmt.Appendf(nil, "%s/%d.", s.group.name, index)
 	return &raft.Log{Index: index, Term: 1, Data: bytes.Repeat(word, size/len(word)+1)[:size]}

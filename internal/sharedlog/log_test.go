@@ -74,8 +74,8 @@ func TestReadOnly(t *testing.T) {
 	checkLog(t, s, 3)
 }
 
-// While a host writes, truncates and cleans its log, a read-only Open either succeeds or returns ErrChanged. It never
-// reports that the log has lost its end.
+// While another Log appends to, truncates and cleans the same directory, a read-only Open either succeeds or returns
+// ErrChanged. Open never reports that the last records are missing.
 func TestReadOnlyWhileWriting(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, small(&quickFS{FS: wal.OS}))
@@ -248,7 +248,7 @@ func TestTenThousandGroups(t *testing.T) {
 }
 
 // BeginStoreLogs reports the result of a write only once the write is durable. It accepts a write only if the write is
-// small, continues the log without a gap, and finds no other write in progress. All other writes must use StoreLogs.
+// small, the entries leave no gap in the log, and no other write is in progress. All other writes must use StoreLogs.
 func TestBeginStoreLogs(t *testing.T) {
 	disk := &quickFS{FS: crashtest.NewDisk()}
 	s := storeOf(t, open(t, "/log", Options{FS: disk}), "g")

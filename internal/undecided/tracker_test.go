@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// command is a Command of term 1 that records its outcome.
+// command is a fake Command in term 1. It records the outcome that the Tracker reports.
 type command struct {
 	index uint64
 	done  bool

@@ -190,7 +190,7 @@ func TestReloadRepairsExtents(t *testing.T) {
 	}
 }
 
-// ReadAhead prefetches most of a 64 MiB file, which is more than any device's readahead window.
+// ReadAhead prefetches most of a 64 MiB file. The file is larger than the readahead window of any device.
 func TestReadAhead(t *testing.T) {
 	f := create(t, make([]byte, 64<<20))
 	count := func() (cached, all int) {
@@ -212,7 +212,7 @@ func TestReadAhead(t *testing.T) {
 		t.Skip("temporary files stay in memory here")
 	}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		ReadAhead(f) // a kernel that is short of memory ignores the hint
+		ReadAhead(f) // repeated, because the kernel ignores the request while memory is low
 		if cached, all := count(); cached > all*3/4 {
 			return
 		} else if time.Now().After(deadline) {

@@ -75,7 +75,8 @@ func (c *conn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// keepAlive is the time after which the other end of a dead connection notices that it was closed.
+// keepAlive simulates TCP keep-alive. When one end closes a dead connection, the other end notices only after this
+// delay.
 const keepAlive = time.Minute
 
 func (c *conn) Close() error {

@@ -41,7 +41,7 @@ func (m *Monitor) Fail(err error) {
 // Failure returns the error that Fail has recorded, or nil.
 func (m *Monitor) Failure() error { return context.Cause(m.failed) }
 
-// A Poll says when a status was requested, and from which process.
+// A Poll describes one status request: when it was sent, and to which process.
 type Poll struct {
 	At  time.Time
 	Run *Child
@@ -63,8 +63,8 @@ func (m *Monitor) Watch(ctx context.Context, s *Server, poll func(Poll)) {
 	}
 }
 
-// Await waits until cond holds. It returns an error after timeout, after a failure, or when ctx ends. The
-// argument what describes the condition for the error.
+// Await waits until cond holds. It returns an error if the timeout expires, the Monitor records a failure, or ctx ends.
+// The error includes the argument "what", which describes the condition.
 func (m *Monitor) Await(ctx context.Context, timeout time.Duration, what string, cond func() bool) error {
 	deadline := time.After(timeout)
 	for !cond() {

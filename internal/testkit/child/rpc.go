@@ -29,7 +29,7 @@ func ServeRPC(receiver any) error {
 	return nil
 }
 
-// StartRPC is like Start for a program that calls [ServeRPC]. [Server.Call] reaches the new process from then on.
+// StartRPC is like Start, but for a program that calls [ServeRPC]. Later calls of [Server.Call] go to the new process.
 func (s *Server) StartRPC(name string, cmd *exec.Cmd) error {
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -45,7 +45,7 @@ func (s *Server) StartRPC(name string, cmd *exec.Cmd) error {
 // ErrHangs is the error of a call that the process has not answered in time.
 var ErrHangs = errors.New("the process does not answer")
 
-// Call calls a method in the process that StartRPC has started last. Calls fail once that process has ended.
+// Call makes an RPC to the process that StartRPC started most recently. It fails if that process has exited.
 func (s *Server) Call(method string, args, reply any, timeout time.Duration) error {
 	select {
 	case call := <-s.client.Load().Go("Child."+method, args, reply, make(chan *rpc.Call, 1)).Done:

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Doubler is the receiver in the child process of TestCall.
+// Doubler provides the RPC methods that the child process of TestCall serves.
 type Doubler struct{}
 
 func (Doubler) Double(n int, twice *int) error { *twice = 2 * n; return nil }

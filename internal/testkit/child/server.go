@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// A Server is a member of a test cluster: a sequence of processes that share a log file, of which at most one runs
-// at a time. Its methods may be called from any goroutine.
+// A Server is a member of a test cluster. Each start of the server runs a new process, and at most one of these
+// processes runs at a time. All of them write to the same log file. A Server's methods may be called from any goroutine.
 type Server struct {
 	LogPath string // receives the standard error of every process
 
@@ -29,7 +29,7 @@ type Server struct {
 	failures int
 }
 
-// ErrDown is the error of a call that needs a running process.
+// ErrDown is returned by methods that need a running process when the server is down.
 var ErrDown = errors.New("process is down")
 
 // Start runs cmd as the server's next process, and returns without waiting for the process to answer. Start sets GORACE so

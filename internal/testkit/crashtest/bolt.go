@@ -59,8 +59,8 @@ func UnflushedCrashes(before, after Image, limit int, seed uint64) (crashes []Cr
 
 func isMeta(n int64) bool { return n < 2 }
 
-// unflushed returns the file contents that a crash may leave while the given pages are not yet synced: any
-// subset of them written, whole or torn.
+// unflushed returns the file contents that a crash may leave while the given pages are not yet synced. Any subset of
+// those pages may have reached the disk, and a page may be only partly written.
 func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Crash {
 	subsets, _ := States(limit, seed, func(choose Choose) Image {
 		return choosePages(before, after, pages, choose)
@@ -79,12 +79,12 @@ func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Cra
 	return crashes
 }
 
-// maxSingled is the approximate maximum number of pages per write that get crash states of their own. In those states,
-// just that one page is written, missing or torn.
+// maxSingled limits, approximately, how many pages of one write are tested individually. Testing a page individually
+// means simulating crashes in which only that page is written, missing or torn.
 const maxSingled = 16
 
-// singled returns simulated crash states of a file in which pages[i] is the only page written, the only one
-// missing, or torn.
+// singled returns crash states that single out pages[i]. In each state, that page is the only one written, or is the
+// only one missing, or is partly written.
 func singled(before, after Image, pages []int64, i, limit int) []Crash {
 	n := pages[i]
 	others := slices.Delete(slices.Clone(pages), i, i+1)

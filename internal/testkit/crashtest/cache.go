@@ -8,8 +8,8 @@ import (
 // This file simulates the page cache of a [Disk] during and after a failed sync.
 
 // reach simulates the arrival of a write at the disk: it applies the write to c, the durable content of a file. The
-// data is lost if an earlier failed sync left its page marked as unwritten. The write must lie within one page or be
-// a truncation.
+// write is dropped if an earlier failed sync marked the target page as unwritten (see [leftPage]). The write must be a
+// truncation or lie within one page.
 func (n *diskNode) reach(c *content, w diskWrite) {
 	if !w.cut && n.left[int(w.at)/cachePage].unwritten {
 		c.resize(max(len(c.bytes), int(w.at)+len(w.data)))
@@ -18,7 +18,8 @@ func (n *diskNode) reach(c *content, w diskWrite) {
 	c.apply(w)
 }
 
-// flush simulates a successful sync. It returns the unreported error of an earlier writeback, if there is one.
+// flush simulates a sync that stores all pending writes. If an earlier background writeback failed and no sync has
+// reported the error yet, flush returns that error.
 func (n *diskNode) flush() error {
 	for _, w := range n.writes {
 		if len(n.left) == 0 {
@@ -94,8 +95,8 @@ func (d *Disk) Evict(choose Choose) {
 	d.root.files(func(n *diskNode) { n.evict(choose) })
 }
 
-// FailWriteback simulates a failed background writeback of all unsynced data. The next Sync of each affected
-// file returns err, even in another process; later ones do not.
+// FailWriteback simulates a failed background writeback of all unsynced data. The next Sync of each affected file
+// returns err, even in another process. Later calls of Sync do not repeat the error.
 func (d *Disk) FailWriteback(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

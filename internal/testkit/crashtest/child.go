@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// childDir is the environment variable that tells a test that it runs as a child process, and which directory
-// to use.
+// childDir names the environment variable that is set when a test runs as a child process. Its value is the directory
+// that the child must use.
 const childDir = "RAFT_CRASHTEST_CHILD_DIR"
 
 // skipped is the exit code by which a child process tells the parent test that it has called t.Skip.

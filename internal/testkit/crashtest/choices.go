@@ -71,7 +71,8 @@ func Some(seed, i uint64) Choose {
 	}
 }
 
-// tape enumerates every combination of outcomes for the unsynced writes of a simulated crash, like an odometer.
+// tape records the choices made for one simulated crash. It steps through every combination of choices, like an
+// odometer.
 type tape struct {
 	made, of []int
 	at       int

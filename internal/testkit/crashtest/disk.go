@@ -38,7 +38,7 @@ type Disk struct {
 	// and does not look unlimited.
 	Room int
 
-	// Reached chooses which sectors a failed sync stores nevertheless. The default is Nothing.
+	// Reached chooses which sectors still reach the disk when a sync fails. The default is Nothing.
 	Reached Choose
 
 	turn sync.Mutex // held during an operation and its call of Before
@@ -244,7 +244,8 @@ func (n *diskNode) rename(change func(names map[string]*diskNode)) {
 	n.renames = append(n.renames, change)
 }
 
-// do runs a file system operation, unless the test's Before hook fails or skips it.
+// do calls the Before hook and then runs a file system operation. If the hook returns an error, the operation is not
+// run.
 func (d *Disk) do(op, path string, f func() error) error {
 	d.turn.Lock()
 	defer d.turn.Unlock()
@@ -537,7 +538,7 @@ func (f *diskFile) Sync() error {
 	return flushError(err)
 }
 
-// flushError marks the error of a simulated fsync as a disk failure, unless it is nil or a simulated crash.
+// flushError wraps the error of a simulated fsync with vfs.Broken. It returns nil and ErrCrashed unchanged.
 func flushError(err error) error {
 	if err == ErrCrashed {
 		return err

@@ -60,7 +60,7 @@ func (i Image) WriteFile(path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// page returns the n-th page of the file's content, or zeros for a hole. It must not be modified.
+// page returns page n of the file, or zeros if that page is a hole. The caller must not modify the result.
 func (i Image) page(n int64) []byte {
 	if p := i.pages[n]; p != nil {
 		return p

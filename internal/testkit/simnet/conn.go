@@ -20,7 +20,7 @@ type conn struct {
 	woken    chan struct{} // signals the reader; its capacity is 1
 }
 
-// packet is data in transit. A packet without data ends the connection.
+// packet is data in transit. A packet without data signals that the sender has closed the connection.
 type packet struct {
 	data []byte
 	due  time.Time
@@ -75,7 +75,8 @@ func (c *conn) take(b []byte) (int, error) {
 	return n, nil
 }
 
-// setAlarm sets the timer that wakes the reader, to the read deadline or the next packet's arrival, whichever is first.
+// setAlarm sets the timer that wakes the reader. The timer fires at the read deadline or when the next packet arrives,
+// whichever is earlier.
 func (c *conn) setAlarm() {
 	at := c.deadline
 	if len(c.incoming) > 0 && c.in.cuts == 0 && (at.IsZero() || c.incoming[0].due.Before(at)) {

@@ -37,7 +37,8 @@ func LogState(s Store) (string, error) {
 	return b.String(), nil
 }
 
-// An Explorer opens the files that simulated crashes leave, and compares each with the states that the store may have.
+// An Explorer opens a store on each file that a simulated crash leaves, and checks that the store is in one of the
+// allowed states.
 type Explorer struct {
 	// Load opens a store on a file's content, checks the structure of the file, and returns the store's state as text.
 	Load func(crashtest.Image) (state string, err error)
@@ -53,7 +54,8 @@ type Explorer struct {
 	Tally crashtest.Tally
 }
 
-// Try returns an error for each crash after which the store does not open, or has none of the allowed states.
+// Try opens the store after each of the crashes. It returns one error for each crash after which the store fails to open
+// or is in a state that is not allowed.
 func (x *Explorer) Try(crashes []crashtest.Crash, allowed ...string) (wrong []error) {
 	for _, c := range crashes {
 		if c.Kind == x.Skip {

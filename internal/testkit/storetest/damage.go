@@ -15,8 +15,8 @@ import (
 // PageSize is the size of a page in the files of raftboltdb and raftmdb.
 const PageSize = 4096
 
-// Damage returns a copy of a file that is corrupted in one random way, and a description of the corruption. metaBytes
-// is the number of bytes in use on each of the two meta pages, with which the file begins.
+// Damage returns a copy of a database file with one random corruption, and a description of the corruption. The file
+// begins with two meta pages, and metaBytes is the number of bytes in use on each of them.
 func Damage(whole []byte, metaBytes int, seed int) (what string, b []byte) {
 	rng := rand.New(rand.NewPCG(uint64(seed), 0))
 	b = bytes.Clone(whole)

@@ -162,7 +162,7 @@ func CheckGetLogAllocates(t *testing.T, open Open) {
 	if l.Data != nil || l.Extensions != nil {
 		t.Errorf("entry 3 is empty, but was read with the bytes %q, %q of another entry", l.Data, l.Extensions)
 	}
-	Must(t, s.Close()) // unmaps the file
+	Must(t, s.Close()) // Close unmaps the file, so the next line would fault if Data pointed into the mapping
 	kept.Data[0] = 'F'
 }
 

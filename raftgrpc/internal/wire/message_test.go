@@ -195,7 +195,7 @@ func FuzzMessages(f *testing.F) {
 		s := all[int(kind)%len(all)]
 		got, want := s.empty(), s.generated.ProtoReflect().New().Interface()
 		var err error
-		const constant, perByte = 256 << 10, 2 * memoryPerByte // twice the decoder's budget, because growing a slice allocates again
+		const constant, perByte = 256 << 10, 2 * memoryPerByte // twice the decoder's memory limit, because a slice is reallocated as it grows
 		if took := allocated(func() { err = proto.Unmarshal(b, got) }); took > constant+perByte*uint64(len(b)) {
 			t.Errorf("%d bytes took %d bytes of memory", len(b), took)
 		}
