@@ -418,9 +418,9 @@ func TestWriterTruncatesWhatWasSplitOff(t *testing.T) {
 	}
 }
 
-// A voter promises not to vote during a leader's lease. It stores the longest duration of such a promise, and relies
-// on the stored value after a restart (R20). The duration is queued for writing only once, so the writer must not
-// lose it when a batch is split or the log store fails.
+// A voter promises not to vote during a leader's lease. The voter stores the duration of its longest promise, and
+// relies on the stored value after a restart (R20). The duration is queued for writing only once, so the writer must
+// not lose it when a batch is split or the log store fails.
 func TestWriterKeepsPromiseLength(t *testing.T) {
 	large := func(index uint64) *Log { return &Log{Index: index, Term: 1, Data: make([]byte, maxBatchBytes-1000)} }
 	b := &batch{stableWrites: stableWrites{longest: time.Second, hard: &hardState{term: 1}}, entries: []*Log{large(1), large(2)}}
@@ -436,8 +436,8 @@ func TestWriterKeepsPromiseLength(t *testing.T) {
 	}
 }
 
-// If a reply is waiting for entries to reach the disk, and a truncation or a log reset drops those entries, the reply
-// does not wait for the entries that replace them.
+// A reply may be waiting for entries to reach the disk when a truncation or a log reset drops those entries. The reply
+// must not go on to wait for the new entries at the same indexes.
 func TestWriterClampsPromises(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -581,7 +581,8 @@ func idle(index uint64) string {
 	return fmt.Sprint(index)
 }
 
-// After a failure the writer drops its pending entries and fails their replies, but still writes the term and vote.
+// After a failed write, the writer drops its pending entries and fails the replies that were waiting for those entries.
+// It still writes the term and vote.
 func TestWriterFail(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1", false)
 	r.cut(2)
@@ -688,7 +689,8 @@ func TestWriterCompactionMakesWay(t *testing.T) {
 	}
 }
 
-// Compaction continues until it has reached its target, and then reports an event, which Raft.Snapshot waits for.
+// Compaction continues until it has reached its target, and then the writer sends a completion event. Raft.Snapshot
+// waits for that event.
 func TestWriterCompactsAll(t *testing.T) {
 	r := newWriterRig(t, "", false)
 	if err := r.store.InmemStore.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, 500))); err != nil {
@@ -730,7 +732,8 @@ func TestWriterCompactionKeepsUp(t *testing.T) {
 	})
 }
 
-// The fixed cost of every write on a slow disk does not make compaction use smaller chunks.
+// On a slow disk, even the smallest write takes a long time. That fixed cost must not make compaction use smaller
+// chunks.
 func TestWriterCompactsOnSlowDisk(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
@@ -880,7 +883,8 @@ func (c *crashRun) step() {
 	}
 }
 
-// installed resets the log to a received snapshot that conflicts with the log and may have an older term.
+// installed simulates installing a snapshot from a leader, and resets the log to that snapshot. The snapshot conflicts
+// with the log, and its term may be older than that of the log's last entry.
 func (c *crashRun) installed() {
 	snap := entryID{c.log.snap.index + 1 + c.rng.Uint64N(c.log.last.index-c.log.snap.index+3), 0}
 	snap.term = c.log.snap.term + c.rng.Uint64N(c.term-c.log.snap.term+1)
@@ -955,8 +959,8 @@ func TestWriterCrash(t *testing.T) {
 	}
 }
 
-// A crash while the log is being reset to a snapshot may leave old entries below the snapshot, which are ignored. The
-// crash never leaves old entries that seem to follow the snapshot.
+// If a node crashes while its log is being reset to a snapshot, old entries may remain below the snapshot's index.
+// Those entries are ignored. The crash never leaves old entries that seem to follow the snapshot.
 func TestWriterCrashInReset(t *testing.T) {
 	for _, monotonic := range []bool{false, true} {
 		for works := range 4 {
@@ -1014,8 +1018,8 @@ func TestWriterVoteDoesNotWaitForAllEntries(t *testing.T) {
 	}
 }
 
-// Compaction uses few, large chunks if small ones are no faster, as with stores that rewrite whole files on every
-// delete.
+// Some stores rewrite whole files on every delete, so a small delete is no faster than a large one. With such a store,
+// compaction uses a few large chunks.
 func TestWriterCompactsInLargeChunksIfAsFast(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)

@@ -21,8 +21,8 @@ import (
 	"github.com/hashicorp/raft/raftwal"
 )
 
-// release makes the tests record the current API and data as a release, for later versions to
-// be compared with. `make release` sets it.
+// release is a flag that makes the tests record the current API and data under a release name. Later versions are
+// compared with that recording. `make release` sets the flag.
 var release = flag.String("release", "", "add the API and the data of a release with this name to testdata/releases")
 
 // layouts are the ways to keep a server's state in a directory. Each zip file in
@@ -35,8 +35,8 @@ var layouts = map[string]func(dir string) (store, error){
 	},
 }
 
-// releasedWords is the number of commands that each server in testdata/releases has applied.
-// Its only snapshot covers the first half.
+// releasedWords is the number of commands that each server in testdata/releases has applied. Each server has one
+// snapshot, which covers the first half of those commands.
 const releasedWords = 40
 
 // wordList is an FSM that keeps its commands as a list of words.
@@ -88,8 +88,8 @@ func wordsTo(n int) string {
 	return l.String()
 }
 
-// lead starts the server in a directory, waits until it leads, calls use, and shuts the server
-// down. A new server forms a cluster of one.
+// lead starts a server on the data in dir, waits until the server is the leader, calls the function use, and shuts the
+// server down. If dir has no data yet, the server bootstraps a cluster of one.
 func lead(t *testing.T, dir, layout string, use func(*raft.Raft, *wordList)) {
 	t.Helper()
 	stores, err := layouts[layout](dir)
@@ -153,8 +153,8 @@ func TestReleasedData(t *testing.T) {
 	}
 }
 
-// checkEntries reads the whole log, because a starting server skips the entries that its
-// snapshot covers.
+// checkEntries reads every entry of the log. Starting the server would not test them all, because the server skips the
+// entries that its snapshot covers.
 func checkEntries(t *testing.T, dir, layout string) {
 	t.Helper()
 	s, err := layouts[layout](dir)

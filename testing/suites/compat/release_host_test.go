@@ -78,7 +78,7 @@ func TestReleasedHost(t *testing.T) {
 // groupWord returns the nth command of a group. No two groups have the same command.
 func groupWord(group string, n int) string { return fmt.Sprint("word ", n, " of ", group) }
 
-// groupWords returns a group's commands from first to last, as a wordList prints them.
+// groupWords returns a group's commands with the numbers first through last, in the format that a wordList prints.
 func groupWords(group string, first, last int) string {
 	var words []string
 	for n := first; n <= last; n++ {
@@ -87,7 +87,7 @@ func groupWords(group string, first, last int) string {
 	return strings.Join(words, "\n")
 }
 
-// runHost runs the host in a directory, in virtual time, until use returns.
+// runHost starts a host on the data in dir, calls the function use, and then stops the host. It runs in virtual time.
 func runHost(t *testing.T, dir string, use func(*testing.T, *raftgroups.Host)) {
 	t.Helper()
 	race.Synctest(t, func(t *testing.T) {

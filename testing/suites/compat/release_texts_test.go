@@ -54,8 +54,8 @@ func loggedTexts(t *testing.T, root string) (lines []string) {
 // metricPrefixes maps each helper function that builds a metric name to the prefix that the function adds.
 var metricPrefixes = map[string]string{"name": "raft.boltdb.", "metric": "raft.replication."}
 
-// textsOf returns the texts that a call logs, or the metric that it names. A log text is the argument right after
-// a logger's method, as in Info("text") or Failed(now, logger.Info, "text").
+// textsOf returns the log messages or the metric name in a call expression. A log message is the first argument after
+// the name of a logger method, as in Info("text") or Failed(now, logger.Info, "text").
 func textsOf(call *ast.CallExpr) (lines []string) {
 	if f, ok := call.Fun.(*ast.Ident); ok && metricPrefixes[f.Name] != "" {
 		return []string{"metric, " + metricPrefixes[f.Name] + strings.Join(literals(call.Args), ".")}

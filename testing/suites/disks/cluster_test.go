@@ -40,7 +40,8 @@ func TestCluster(t *testing.T) {
 // writesPerFault is the number of commands that are proposed while a disk fails.
 const writesPerFault = 25
 
-// failBesideMajority breaks the victim's disk while both other servers run. They must keep committing.
+// failBesideMajority breaks the victim's disk while both other servers run. Those two servers must keep committing
+// commands.
 func (c *cluster) failBesideMajority(victim, other *server) {
 	c.breakDisk(victim)
 	for range writesPerFault {
@@ -50,9 +51,9 @@ func (c *cluster) failBesideMajority(victim, other *server) {
 	c.restart(victim)
 }
 
-// failWithinMajority breaks victim's disk while the third server, absent, is down. Every commit then depends on that
-// disk. Next it stops partner and starts absent. Victim now has the only available copy of the new entries, so the
-// check notices if victim has lost an acknowledged one.
+// failWithinMajority breaks the disk of the server victim while the server absent is down, so that every commit depends
+// on the broken disk. It then stops the server partner and starts absent. At that point victim is the only running
+// server that has the new entries, so the check fails if victim has lost an acknowledged entry.
 func (c *cluster) failWithinMajority(victim, partner, absent *server) {
 	c.cutPower(absent)
 	c.await("a write to two servers", func() error { return c.write(partner) })
@@ -121,8 +122,8 @@ func (c *cluster) cutPower(servers ...*server) {
 	c.sum.PowerCuts += len(servers)
 }
 
-// restart repairs the disks of stopped servers and starts their nodes. Data of failed writes stays in the page
-// cache, unless the file system has shut down and needs a reboot.
+// restart repairs the disks of stopped servers and starts their nodes. It reboots a machine only if the file system no
+// longer accepts writes. Without a reboot, the data of failed writes stays in the page cache.
 func (c *cluster) restart(servers ...*server) {
 	c.t.Helper()
 	for _, s := range servers {

@@ -24,7 +24,7 @@ type machine struct {
 const diskSize = 320 << 20 // xfs needs at least 300 MiB
 
 // fileSystems maps each file system type to the command that formats a file with it. ext4 is set to turn read-only
-// after an error, as in common distributions. It accepts writes again after a remount.
+// after an error, as in common distributions. A remount makes ext4 writable again.
 var fileSystems = map[string][]string{
 	"ext4": {"mkfs.ext4", "-q", "-e", "remount-ro", "-E", "lazy_itable_init=0"},
 	"xfs":  {"mkfs.xfs", "-q"},
@@ -67,7 +67,8 @@ func (m *machine) boot() error {
 	return err
 }
 
-// halt kills the process and unmounts the file system. The kernel writes back its cache, if the disk allows it.
+// halt kills the process and unmounts the file system. The kernel writes back its cache, unless the disk fails those
+// writes.
 func (m *machine) halt() {
 	m.kill()
 	if m.mounted {

@@ -95,7 +95,7 @@ func runRackAndTests() error {
 	return errors.Join(err, server.Wait())
 }
 
-// startWithOwnMounts starts this program in a new mount namespace. The new process takes over the socket.
+// startWithOwnMounts starts this program in a new mount namespace. The given socket is handed over to the new process.
 func startWithOwnMounts(role string, socket int, attributes syscall.SysProcAttr) (*exec.Cmd, error) {
 	conn := os.NewFile(uintptr(socket), role)
 	defer conn.Close()

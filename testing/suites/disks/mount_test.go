@@ -18,7 +18,8 @@ const maxFUSERequest = 1 << 20
 
 var maxRequest = maxFUSERequest / os.Getpagesize() * sector
 
-// mount mounts the file system in a file, through a new loop device that the kernel detaches at the unmount.
+// mount mounts, at dir, the file system that is stored in file. It uses a new loop device, which the kernel detaches
+// when the file system is unmounted.
 func mount(file, dir, system string) error {
 	loop, err := attach(file)
 	if err != nil {
@@ -64,9 +65,9 @@ func attach(file string) (*os.File, error) {
 	}
 }
 
-// unmount waits until a file system is no longer in use, and unmounts it. The kernel may hold the files of a
-// process for a moment after the process has exited. A lazy unmount is no alternative, because it returns while
-// the file system is still active.
+// unmount waits until a file system is no longer in use, and unmounts it. The kernel may hold the files of a process
+// for a moment after the process has exited. A lazy unmount would not work here, because it returns while the file
+// system is still active.
 func unmount(dir string) error {
 	for retry := time.Tick(10 * time.Millisecond); ; <-retry {
 		if err := unix.Unmount(dir, 0); err != unix.EBUSY && err != unix.EINTR {

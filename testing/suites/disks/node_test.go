@@ -67,7 +67,7 @@ func (s *Server) Propose(number uint64, _ *none) error {
 	return errors.Join(err, s.node.Err())
 }
 
-// Applied replies with the numbers of the commands that this node has applied, by a linearizable read.
+// Applied does a linearizable read, and replies with the numbers of the commands that this node has applied.
 func (s *Server) Applied(_ none, numbers *[]uint64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
@@ -89,7 +89,8 @@ func numbered(number uint64) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, number), content(number, 0)...)
 }
 
-// A ledger is a state machine that lists the numbers of its commands. A damaged command is left out.
+// A ledger is a state machine that records the number of each command that it applies. It skips commands whose data is
+// corrupt.
 type ledger struct {
 	mu      sync.Mutex
 	numbers []uint64

@@ -21,7 +21,7 @@ type Rack struct {
 	calls *rpc.Server
 
 	mu    sync.Mutex
-	slots map[string]slot // by image
+	slots map[string]slot // keyed by the path of the disk's image file
 }
 
 // A slot is a disk that is being served.
@@ -37,7 +37,7 @@ type NewDisk struct {
 	Seed  uint64
 }
 
-// none is the argument or reply of a call that has none.
+// none is the type for an RPC that takes no argument or returns no reply.
 type none = struct{}
 
 // serveRack answers calls until the test process has ended, cleanly or not, and then removes the disks that the
@@ -97,7 +97,8 @@ func (r *Rack) Remove(image string, _ *none) error {
 	return r.slots[image].close()
 }
 
-// close keeps serving the disk until no loop device refers to it, and then releases it.
+// close waits until no loop device refers to the disk, and then releases the disk. The disk is still served during the
+// wait.
 func (s slot) close() error {
 	err := unmount(s.dir)
 	s.server.Wait()

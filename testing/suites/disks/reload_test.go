@@ -13,9 +13,10 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This test makes an fsync fail for a range that holds only zeros. The page cache and the disk then read the same,
-// and only the file's extents show the failure. Some kernels lose later writes to such a range. After Reload,
-// these writes must survive a reboot. The random tests almost never produce this case.
+// This test makes an fsync fail for a range of a file that holds only zeros. The page cache and the disk then have the
+// same content, and only the file's extents show the failure. Some kernels lose later writes to such a range. The test
+// checks that these writes survive a reboot if Reload was called first. The random tests almost never produce this
+// case.
 func TestZerosAfterFailedSync(t *testing.T) {
 	m := newMachine(t, "ext4", 1)
 	name, want := filepath.Join(m.dir, "log"), bytes.Repeat([]byte("entry..."), 8<<10)

@@ -25,8 +25,7 @@ type store interface {
 	io.Closer
 }
 
-// stores has a function that opens each kind of store in a directory. The build tag lmdb adds
-// raftmdb.
+// stores maps each kind of store to a function that opens such a store in a directory. The build tag lmdb adds raftmdb.
 var stores = map[string]func(dir string) (store, error){
 	"raftboltdb": func(dir string) (store, error) { return raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db")) },
 	"raftwal": func(dir string) (store, error) {

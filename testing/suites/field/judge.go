@@ -15,7 +15,7 @@ import (
 // These limits are the same for both libraries.
 const (
 	patience = 2 * time.Minute // the timeout of one test
-	tries    = 5               // some tests are flaky, above all on busy machines
+	tries    = 5               // the maximum number of runs of one test; some tests are flaky, especially on busy machines
 )
 
 // An outcome is how a test ended.

@@ -4,7 +4,7 @@ package main
 type module struct {
 	path, version string
 	licence       string // the name at the top of its LICENSE file; must be open source
-	packages      string // a pattern below path, as the go command takes it
+	packages      string // a package pattern for the go command, relative to the module's path
 	tests         string // a regular expression for the tests that have to do with Raft
 	args          []string
 }

@@ -20,7 +20,7 @@ func row(m module, theirs, ours []result) string {
 	return fmt.Sprintf("%s %s | %s | %s |", rowHead(m), counts(theirs), counts(ours), difference)
 }
 
-// emptyRow is the row of a module without results.
+// emptyRow returns the table row for a module that has no test results.
 func emptyRow(m module, reason string) string {
 	return fmt.Sprintf("%s %s | | |", rowHead(m), reason)
 }

@@ -9,7 +9,7 @@ import (
 
 // This file has the actions that make a server fall behind and then let it catch up.
 
-// follow waits until p has applied further commands of the clients.
+// follow waits until p has applied 50 more client commands.
 func (n *nemesis) follow(ctx context.Context, p *process) error {
 	const more = 50
 	before, _ := n.c.last(p)
@@ -65,9 +65,9 @@ func (n *nemesis) largeEntries(ctx context.Context, lead, p *process) (bool, err
 	return acked == count && s.Installs == 0, nil
 }
 
-// userRestore pauses the clients and makes the leader restore its own current snapshot. The
-// state stays the same, but every other server must be sent the snapshot. userRestore reports
-// whether the restore succeeded and p received it.
+// userRestore pauses the clients and makes the leader call Restore with a snapshot of its own current state. The state
+// does not change, but the leader must still send the snapshot to every other server. userRestore reports whether
+// Restore succeeded and p received the snapshot.
 func (n *nemesis) userRestore(ctx context.Context, lead, p *process) (bool, error) {
 	n.writers.pause()
 	defer n.writers.resume()

@@ -137,9 +137,9 @@ type dump struct {
 }
 
 // checkLogs checks that two logs have the same entry at every index that both contain. All entries are committed by the
-// time of this check. A difference at an index that either node's snapshot covers is not an error. The result dead
-// counts such differences. They occur because hashicorp/raft keeps its old entries when it installs a snapshot, even
-// entries that were never committed.
+// time of this check. A difference is tolerated at an index that either node's snapshot covers, because hashicorp/raft
+// keeps its old entries when it installs a snapshot, even entries that were never committed. The return value named
+// dead counts the tolerated differences.
 func checkLogs(a, b dump) (dead int, err error) {
 	var wrong suite.Findings
 	at := map[uint64]control.Entry{}

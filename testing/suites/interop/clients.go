@@ -28,7 +28,7 @@ type writers struct {
 	mu      sync.Mutex
 	history []write
 
-	// These fields belong to burst, which only one goroutine calls.
+	// Only the goroutine that calls the method burst uses these fields.
 	extra, extraSeq uint32
 	rng             *rand.Rand
 
@@ -36,10 +36,10 @@ type writers struct {
 	ackedTerm atomic.Uint64
 }
 
-// applyTimeout is how long a client waits before it gives a command up.
+// applyTimeout is how long a client waits for the outcome of a command before giving up.
 const applyTimeout = 5 * time.Second
 
-// startWriters starts n clients that run until ctx ends; wait waits for them.
+// startWriters starts n clients that run until ctx ends. Call the method wait to wait until they have exited.
 func startWriters(ctx context.Context, c *cluster, n int, pace time.Duration, seed uint64) *writers {
 	w := &writers{c: c, pace: pace, extra: uint32(n) + 1, rng: rand.New(rand.NewPCG(seed, uint64(n)+1))}
 	for i := range n {
@@ -159,10 +159,10 @@ func sum(cmd []byte) uint64 {
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
-// verify repeatedly calls VerifyLeader on every server that was last seen as the leader. If a command of a newer
-// term was acknowledged before the call, the call must fail, because a read from that server would miss the
-// command. verify does not wait for one call before it makes the next. That way a paused leader also gets calls
-// after it has been replaced, which is the interesting case.
+// verify repeatedly calls VerifyLeader on every server that was last seen as the leader. If a command of a newer term
+// was acknowledged before the call, the call must fail, because a read from that server would miss the command. verify
+// does not wait for one call before it makes the next. This ensures that a suspended leader still receives calls after
+// a new leader is elected, when a stale read is possible.
 func (w *writers) verify(ctx context.Context) {
 	var asked sync.WaitGroup
 	defer asked.Wait()

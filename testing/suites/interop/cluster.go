@@ -34,7 +34,7 @@ type cluster struct {
 	stats   stats
 }
 
-// seen is the last status that a server gave, and when it was asked for.
+// seen is the latest status that a server reported, with the time at which the status was requested.
 type seen struct {
 	control.Status
 	child.Poll
@@ -92,7 +92,7 @@ func (c *cluster) layOut(lib library) (*process, error) {
 	return p, os.MkdirAll(p.dir, 0o755)
 }
 
-// members returns the present servers.
+// members returns the servers that currently belong to the test cluster.
 func (c *cluster) members() []*process {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,7 +107,7 @@ func (c *cluster) setMembers(members []*process) {
 	c.procs = members
 }
 
-// add creates a server, and copies its flags and library from the argument like. The new server is not in any Raft
+// add creates a server with the same flags and library as the given server. The new server is not in any Raft
 // configuration yet, but the clients, the wait functions and the checks now include it.
 func (c *cluster) add(ctx context.Context, like *process) (*process, error) {
 	p, err := c.layOut(like.library())
@@ -211,8 +211,8 @@ func (c *cluster) learn(p *process, now seen) {
 	}
 }
 
-// noteInstall records in the statistics that p has installed n snapshots. The count is kept per pair of libraries: the
-// leader's and p's.
+// noteInstall records in the statistics that p has installed n snapshots. There is a separate count for each
+// combination of the leader's library and p's library.
 func (c *cluster) noteInstall(p *process, now seen, n int) {
 	from := "unknown"
 	for _, q := range c.procs {
@@ -231,7 +231,8 @@ func (c *cluster) last(p *process) (seen, bool) {
 	return s, s.IsCurrent(&p.Server)
 }
 
-// leader returns the server that recently claimed the leadership in the highest term, or nil.
+// leader returns the server with the highest term among those that recently reported being the leader. It returns nil
+// if there is none.
 func (c *cluster) leader() *process {
 	var best *process
 	var term uint64

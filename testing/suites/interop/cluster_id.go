@@ -54,8 +54,8 @@ func upgradeTwice(s *session) []step {
 	}
 }
 
-// upgradeWithoutOne upgrades all servers but one, which is dead. The dead server then returns
-// with the earlier library, is upgraded too, and must adopt the cluster ID of the others.
+// upgradeWithoutOne upgrades all servers except one, which is down. That server then restarts with the old library and
+// is upgraded too. It must adopt the cluster ID of the other servers.
 func upgradeWithoutOne(s *session) []step {
 	n, all := s.nemesis, s.c.members()
 	dead := all[n.rng.IntN(len(all))]
@@ -75,8 +75,8 @@ func upgradeWithoutOne(s *session) []step {
 	}
 }
 
-// roll returns a step that switches all servers to the library lib in random order, skipping those that already
-// run it. Each server must apply further commands before the next one is restarted.
+// roll returns a step that switches all servers to the library lib in random order, skipping those that already run it.
+// After each restart, the step waits until the restarted server has applied new commands.
 func (s *session) roll(lib library, stop func(*process) error) step {
 	return step{"change all libraries", func(ctx context.Context) error {
 		n, members := s.nemesis, s.c.members()

@@ -17,7 +17,7 @@ type cell struct {
 
 func (c cell) String() string { return fmt.Sprintf("%s: %s -> %s", c.scenario, c.from, c.to) }
 
-// coverage counts how often each cell, a scenario with a pair of libraries, has passed. The zero value is ready to use.
+// coverage counts how often each scenario has passed with each pair of libraries. The zero value is ready to use.
 type coverage struct {
 	mu    sync.Mutex
 	times map[cell]int
@@ -39,7 +39,7 @@ func (c *coverage) count(x cell) int {
 	return c.times[x]
 }
 
-// missing returns the cells of want that have never passed.
+// missing returns the coverage table entries in want whose scenario has never passed.
 func (c *coverage) missing(want []cell) []cell {
 	return slices.DeleteFunc(slices.Clone(want), func(x cell) bool { return c.count(x) > 0 })
 }

@@ -7,8 +7,7 @@ import (
 
 // This file has the actions in which one library runs on the data that another has written.
 
-// replace ends p with the function stop, and restarts it with another library on the same data
-// directory.
+// replace calls the given stop function on p. It then restarts p on the same data directory, with the library lib.
 func (n *nemesis) replace(ctx context.Context, p *process, lib library, stop func(*process) error) error {
 	if err := stop(p); err != nil {
 		return err
@@ -27,7 +26,7 @@ func (n *nemesis) replace(ctx context.Context, p *process, lib library, stop fun
 func (n *nemesis) kill(p *process) error { n.shoot(p); return nil }
 func (n *nemesis) stop(p *process) error { return p.stop() }
 
-// restart ends p with the function end, and starts it again.
+// restart calls the given function to stop p, and then starts p again.
 func (n *nemesis) restart(ctx context.Context, p *process, end func(*process) error) error {
 	if err := end(p); err != nil {
 		return err

@@ -94,8 +94,8 @@ func nothingChanges(n *nemesis, ctx context.Context, _, old *process, own []*pro
 	return nil
 }
 
-// onEach repeats a call on each server until isWanted accepts the result. It retries because
-// an election may make a few calls fail.
+// onEach sends a control request to each server, and repeats the request until isWanted accepts the result. The retries
+// are needed because a few requests may fail during an election.
 func (n *nemesis) onEach(ctx context.Context, servers []*process, path string, isWanted func(control.Result) bool) error {
 	for _, p := range servers {
 		var res control.Result
@@ -110,7 +110,8 @@ func (n *nemesis) onEach(ctx context.Context, servers []*process, path string, i
 	return nil
 }
 
-// refusesVersion checks that RequireVersion fails without an effect, and that its error names the old server.
+// refusesVersion checks that RequireVersion fails and changes nothing. The error must name the server that runs the old
+// library.
 func refusesVersion(n *nemesis, ctx context.Context, leader, old *process, own []*process) error {
 	err := n.onEach(ctx, own, control.Require, func(res control.Result) bool {
 		return res.Outcome == control.Refused && res.IsTooOld && strings.Contains(res.Error, old.id) && !strings.Contains(res.Error, "does not answer")
@@ -121,8 +122,8 @@ func refusesVersion(n *nemesis, ctx context.Context, leader, old *process, own [
 	return nothingChanges(n, ctx, leader, old, own)
 }
 
-// comparesWithout checks that CompareStates lists the server with the old library as missing. If that server
-// leads, the call must fail as unsupported.
+// comparesWithout checks that CompareStates reports the server that runs the old library as not compared. If that
+// server is the leader, CompareStates must instead fail with errors.ErrUnsupported.
 func comparesWithout(n *nemesis, ctx context.Context, _, old *process, own []*process) error {
 	err := n.onEach(ctx, own, control.Compare, func(res control.Result) bool {
 		if n.c.leader() == old {

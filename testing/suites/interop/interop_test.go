@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestMatrix runs every scenario against the newest release of hashicorp/raft: with either
-// library in the majority, and in an upgrade and a downgrade.
+// TestMatrix runs every scenario in clusters that mix this library with the newest release of hashicorp/raft. Each
+// library takes a turn as the majority. The test also runs a rolling upgrade and a rolling downgrade.
 func TestMatrix(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")

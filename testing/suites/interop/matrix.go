@@ -32,8 +32,8 @@ const (
 // jobTimeout is the time limit for running one test cluster.
 const jobTimeout = 8 * time.Minute
 
-// job describes one test cluster. Its tune function adjusts the options, which all clusters start from, for this
-// cluster.
+// job describes one test cluster. All clusters start from the same options, and the tune function adjusts those options
+// for this cluster.
 type job struct {
 	name string
 	mix  []string
@@ -70,10 +70,10 @@ func jobs(releases []string, short bool) []job {
 	return append(all, job{"tour of all", slices.Concat([]string{ours, ours}, releases), whole})
 }
 
-// cautious returns the libraries in mix that must run with pre-vote disabled. This matters only if mix includes the
-// old release noPreVotes, which never grants a pre-vote. A server of a newer hashicorp/raft release could then not be
-// elected when it needs the old server's vote. The documentation also advises operators to disable pre-vote in this
-// case. This library does not need the setting.
+// cautious returns the libraries in mix that must run with pre-vote disabled. There are such libraries only if mix
+// includes the release noPreVotes, which never grants a pre-vote. With pre-vote enabled, a server of a newer
+// hashicorp/raft release could not win an election in which it needs the old server's vote. The documentation also
+// advises operators to disable pre-vote in this case. Servers of this library can leave pre-vote enabled.
 func cautious(mix []string) []string {
 	if !slices.Contains(mix, noPreVotes) {
 		return nil
@@ -123,7 +123,7 @@ type matrix struct {
 	earlier   []string // the libraries to upgrade from, in the cluster ID scenarios
 	restorers []string // the libraries to mix with this one, in the Restore scenarios
 	unguarded []string // the libraries to mix with this one, in the CompareStates and RequireVersion scenarios
-	short     bool     // skips the protocol versions and the mixes of three libraries
+	short     bool     // skips the scenarios that mix protocol versions, and the clusters that mix three libraries
 	parallel  int      // how many clusters run at a time
 	options            // the options that all clusters share; every cluster writes its output to options.out
 }

@@ -50,7 +50,7 @@ func (n *nemesis) do(ctx context.Context, s step) error {
 	return nil
 }
 
-// leader waits for a leader other than the excluded server, and returns it.
+// leader waits until a server other than the given one is the leader, and returns that leader.
 func (n *nemesis) leader(ctx context.Context, not *process) (*process, error) {
 	var lead *process
 	err := n.c.Await(ctx, recovery, "there is a leader", func() bool {
@@ -60,7 +60,7 @@ func (n *nemesis) leader(ctx context.Context, not *process) (*process, error) {
 	return lead, err
 }
 
-// whole waits until the cluster is healthy: every server runs, follows one leader, and has applied as many
+// whole waits until the cluster is healthy: all servers are running, agree on the leader, and have applied as many
 // commands as the leader had at the start of the wait. If a hashicorp/raft leader has stopped replicating, whole
 // restarts that leader and waits again.
 func (n *nemesis) whole(ctx context.Context) error {
@@ -177,7 +177,7 @@ func (n *nemesis) restartAll(ctx context.Context) error {
 	return n.whole(ctx)
 }
 
-// with restarts p with additional flags, calls f, and restarts p with its usual flags.
+// The method with restarts p with additional flags, calls f, and restarts p with its usual flags.
 func (n *nemesis) with(ctx context.Context, p *process, flags []string, f func() (bool, error)) (bool, error) {
 	usual := p.flags()
 	set := func(flags []string) error {

@@ -20,8 +20,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// process is one server of the cluster. Its ID, address and data directory stay the same,
-// while its operating system process comes and goes.
+// process is one server of the cluster. Its ID, address and data directory stay the same, even when its operating
+// system process is restarted.
 type process struct {
 	child.Server
 	id, addr, dir string
@@ -160,8 +160,8 @@ func (p *process) call(ctx context.Context, method, path string, params url.Valu
 	return json.NewDecoder(resp.Body).Decode(out)
 }
 
-// do sends a POST request and returns its result. If no answer arrives, the outcome is
-// Unknown, unless the process was down.
+// do sends a POST request and returns its result. If the process is down, the outcome is Refused. If the request gets
+// no answer for another reason, the outcome is Unknown.
 func (p *process) do(ctx context.Context, timeout time.Duration, path string, params url.Values, body []byte) control.Result {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

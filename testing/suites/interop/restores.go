@@ -24,7 +24,7 @@ type mishap struct {
 	name     string
 	isKilled bool // the leader is killed; otherwise it is only cut off
 	isShared bool // one follower, which runs the other library, gets the restored state
-	prevails bool // that follower is elected; otherwise it is cut off with the leader, and the restore is lost
+	prevails bool // the follower with the restored state is elected; if false, it is cut off with the leader and the restore is lost
 }
 
 const restoreSucceeds = "Restore of another state"
@@ -61,8 +61,9 @@ func restoreCells(others []string) []cell {
 	return cells
 }
 
-// restores returns the steps in which a leader of each library calls Restore. If the leader is lost during the
-// call, the next leader's library is chosen at random. With the option everyHeir, each library is tried instead.
+// restores returns the steps in which a leader of each library calls Restore. If the leader is lost during the call,
+// the next leader's library is chosen at random. If the option everyHeir is set, the scenario instead runs once with
+// each library as the next leader.
 func restores(s *session) []step {
 	var steps []step
 	for _, pair := range s.pairs() {
@@ -139,8 +140,8 @@ func (m mishap) followedBy(next library) play {
 	}
 }
 
-// restoreAmong disconnects the given servers (few) from the rest of the cluster, and calls Restore on the first of
-// them. It reports whether all of the disconnected servers got the restored state.
+// restoreAmong disconnects the servers in the slice few from the rest of the cluster, and calls Restore on few[0]. It
+// reports whether all of the disconnected servers got the restored state.
 func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*process) (isMeant bool, err error) {
 	n.writers.pause()
 	defer n.writers.resume()
@@ -205,8 +206,8 @@ func (n *nemesis) goOnWithout(ctx context.Context, m mishap, few []*process, nex
 	return n.follow(ctx, heir)
 }
 
-// settleRestore waits until all servers of this library have the leader's state. It reports whether that state
-// contains the command mark, which means that the restore took effect.
+// settleRestore waits until all servers of this library have the leader's state. It reports whether the restore took
+// effect, that is, whether that state contains the given mark.
 //
 // The other libraries treat a restore as committed at once, so their servers keep the restored state even if the
 // cluster loses the restore. In that case settleRestore replaces each server in few that runs such a library with

@@ -7,10 +7,10 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// scenario is an interaction that must work between servers of two libraries. Its run function gets two servers: p
-// leads or acts, and q is affected. The function reports whether the intended interaction took place. If it did not,
-// for example because another server won an election, the scenario is retried. In both cases the cluster is healthy
-// afterwards.
+// scenario is an interaction that must work between servers of two libraries. Its run function is called with two
+// servers: p is the leader or starts the interaction, and q is the other party. The function reports whether the
+// intended interaction took place. If the interaction did not happen, for example because another server won an
+// election, the scenario is retried. Either way, the function leaves the cluster healthy.
 type scenario struct {
 	name string
 	run  play
@@ -37,8 +37,8 @@ func changed(changes ...change) play {
 	})
 }
 
-// joined returns a scenario in which the leader p replaces q with a new server of the same
-// library, which joins through the given changes.
+// joined returns a scenario in which the leader p replaces q with a new server of the same library, and adds the new
+// server by making the given membership changes.
 func joined(changes ...change) play {
 	return led(func(n *nemesis, ctx context.Context, _, q *process) error { return n.join(ctx, q, changes...) })
 }
@@ -55,8 +55,8 @@ func succeeded(f func(n *nemesis, ctx context.Context, p *process) (*process, er
 	}
 }
 
-// refusesToPass checks that q refuses a proposal, without effect, because it cannot forward
-// the command to the leader p.
+// refusesToPass checks that a Propose call on q fails and has no effect. The call must fail because q cannot forward
+// commands to the leader p.
 func refusesToPass(n *nemesis, ctx context.Context, p, q *process) error {
 	res := q.do(ctx, callTimeout, control.Propose, nil, []byte("never applied"))
 	if res.Outcome != control.Refused {
@@ -121,8 +121,8 @@ var directed = []scenario{
 }
 
 // alone lists the scenarios in which p must be the only server that runs its library. This guarantees that the next
-// leader after p runs the other library. The list also has some slow scenarios, so that those run only once with each
-// library as the leader.
+// leader after p runs the other library. Some slow scenarios are listed here only to save time, because each scenario
+// in this list runs just once with each library as the leader.
 var alone = []scenario{
 	{"transfer to anyone", succeeded(func(n *nemesis, ctx context.Context, p *process) (*process, error) {
 		return n.handOver(ctx, p, nil)
@@ -181,11 +181,12 @@ func protocol(n *nemesis, ctx context.Context, _, q *process) (bool, error) {
 	return n.lag(ctx, q)
 }
 
-// attempts is how often a scenario is tried before the run fails because the intended interaction never took place.
+// attempts is the maximum number of tries of a scenario. The run fails if the intended interaction takes place in none
+// of them.
 const attempts = 6
 
-// show returns a step that repeats a scenario between servers of two libraries until the
-// intended interaction takes place, and records it as covered.
+// show returns a step that repeats a scenario between servers of two libraries until the intended interaction takes
+// place. The step then records the scenario in the coverage table.
 func (n *nemesis) show(s scenario, from, to library) step {
 	return step{s.name, func(ctx context.Context) error {
 		for range attempts {

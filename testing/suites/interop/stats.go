@@ -15,7 +15,7 @@ import (
 type stats struct {
 	writes    map[control.Outcome]int
 	elected   map[string]int // leaders, by library
-	installs  map[string]int // snapshots installed, "FROM -> TO"
+	installs  map[string]int // installed snapshots, keyed by "LEADER'S LIBRARY -> FOLLOWER'S LIBRARY"
 	transfers map[string]int // acknowledged leadership transfers, by the old leader's library
 	members   map[string]int // acknowledged membership changes, by kind
 	taken     map[string]int // how often a server started on data written by another library, keyed by "OLD -> NEW"

@@ -9,7 +9,8 @@ import (
 // and leaves the cluster healthy.
 type story func(*session) []step
 
-// tour runs every scenario for every ordered pair of libraries. At the end it kills all servers at once.
+// tour returns steps that run every scenario for every ordered pair of libraries. The last step kills all servers at
+// once.
 func tour(s *session) []step {
 	var steps []step
 	for _, pair := range s.pairs() {
@@ -84,9 +85,9 @@ const (
 	rollingDowngrade = "rolling downgrade"
 )
 
-// upgrade returns the steps of a rolling upgrade to the named library and a rolling downgrade. The upgrade kills
-// each server, and the downgrade stops each server cleanly. Each server leads once with its new library. After the
-// upgrade and after the downgrade no write may be lost, and all servers must agree.
+// upgrade returns the steps of a rolling upgrade to the named library and a rolling downgrade. For the upgrade each
+// server is killed, and for the downgrade each server is stopped cleanly. Each server becomes the leader once with its
+// new library. After each of the two phases, the steps check that no write is lost and that all servers agree.
 func upgrade(name string) story {
 	return func(s *session) []step {
 		n, to, from := s.nemesis, s.libs[name], s.libs[s.o.mix[0]]

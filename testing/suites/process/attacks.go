@@ -98,8 +98,8 @@ func highTerm(from role, message func(identity, uint64) []byte) func(*stranger, 
 	}
 }
 
-// raiseTermWhileNobodyLeads suspends all nodes but one, and sends that node very high terms
-// while no leader can contradict them.
+// raiseTermWhileNobodyLeads suspends all nodes but one, and waits until that node has no leader. It then sends the node
+// requests with very high terms.
 func (s *stranger) raiseTermWhileNobodyLeads(ctx context.Context) (err error) {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -153,7 +153,8 @@ func (s *stranger) campaign(ctx context.Context) error {
 	return nil
 }
 
-// timeoutNowFrom sends TimeoutNow to all nodes, in each of the given roles.
+// timeoutNowFrom returns an attack that sends TimeoutNow to all nodes. The attack is repeated with each of the given
+// roles as the claimed sender.
 func timeoutNowFrom(roles ...role) func(*stranger, context.Context) error {
 	return func(s *stranger, ctx context.Context) error {
 		now, err := s.scene(ctx)
@@ -270,8 +271,8 @@ func (s *stranger) sendEndlessSnapshots(ctx context.Context) error {
 	return nil
 }
 
-// sendHugeNames asks for votes with an ID or an address of several megabytes, which a voter
-// would store with its vote.
+// sendHugeNames sends vote requests in which the candidate's ID or address is several megabytes long. A voter that
+// granted such a request would store that ID or address with its vote.
 func (s *stranger) sendHugeNames(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -304,7 +305,8 @@ func (s *stranger) forgeLogLines(ctx context.Context) error {
 	return nil
 }
 
-// together combines attacks into one in which several strangers run them at the same time.
+// together combines several attacks into one. The combined attack runs them concurrently, each with its own simulated
+// attacker.
 func together(all ...attack) attack {
 	return attack{fmt.Sprintf("%s, and %d others", all[0].name, len(all)-1), func(s *stranger, ctx context.Context) error {
 		errs := make(chan error)

@@ -53,7 +53,7 @@ func newClients(nodes []*node, now func() time.Duration) *clients {
 		http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 32}}}
 }
 
-// start starts n clients, which run until ctx ends. wait waits for them.
+// start starts n clients, which run until ctx ends. Call the method wait to wait until they have exited.
 func (c *clients) start(ctx context.Context, n int, seed uint64) {
 	for i := range n {
 		rng := rand.New(rand.NewPCG(seed, uint64(i)+1))
@@ -116,7 +116,7 @@ func body(value string) string {
 	return value + "\n" + strings.Repeat("x", n)
 }
 
-// unbody extracts the value from an HTTP body that the function body has built.
+// unbody is the inverse of the function named body: it extracts the value from an HTTP body.
 func unbody(b string) (value string, ok bool) {
 	value, _, _ = strings.Cut(b, "\n")
 	return value, b == body(value)
@@ -227,16 +227,16 @@ func (o *op) understand(status int, text []byte) error {
 	return nil
 }
 
-// snapshot returns the history so far, and the invalid answers as an error.
+// snapshot returns the history so far, and an error that lists any invalid answers that the clients have received.
 func (c *clients) snapshot() (history []op, wrong error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.history[:len(c.history):len(c.history)], c.wrong.Err()
 }
 
-// keys holds the keys that the clients currently use. The linearizability search gets slower the more operations on a
-// key overlap. A key is therefore replaced by a new one after maxTaken operations, or after maxUnknown deletions
-// whose outcome is unknown. The zero value is ready to use.
+// keys holds the keys that the clients currently use. Overlapping operations on the same key slow down the
+// linearizability check. A key is therefore replaced by a new one after maxTaken operations, or after maxUnknown
+// deletions whose outcome is unknown. The zero value is ready to use.
 type keys struct {
 	mu    sync.Mutex
 	inUse [slots]keyUse
@@ -250,7 +250,7 @@ const (
 	maxUnknown = 4
 )
 
-// take returns the current key of a slot, and counts one use of it.
+// take returns the key that is currently at the given position in the set, and counts one use of that key.
 func (k *keys) take(slot int) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()

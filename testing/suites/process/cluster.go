@@ -150,7 +150,8 @@ func (c *cluster) last(n *node) (s seen, up bool) {
 	return s, s.IsCurrent(&n.Server)
 }
 
-// leader returns the node that recently claimed the leadership in the highest term, or nil.
+// leader returns the node with the highest term among those that recently reported being the leader. It returns nil if
+// there is none.
 func (c *cluster) leader() (best *node) {
 	var term uint64
 	for _, n := range c.nodes {
@@ -170,7 +171,7 @@ func (c *cluster) awaitLeader(ctx context.Context, not ...*node) (lead *node, er
 	return lead, err
 }
 
-// whole reports whether every node runs, has a vote, and follows one leader.
+// whole reports whether all nodes are running, are voters, and agree on the leader.
 func (c *cluster) whole() bool {
 	lead := c.leader()
 	if lead == nil {
@@ -185,7 +186,7 @@ func (c *cluster) whole() bool {
 	return true
 }
 
-// awaitWhole waits until all nodes run, vote and follow one leader, and then until they have
+// awaitWhole waits until all nodes are running, are voters, and agree on the leader. It then waits until they have
 // applied all entries committed so far.
 func (c *cluster) awaitWhole(ctx context.Context) error {
 	if err := c.await(ctx, "all follow one leader", c.whole); err != nil {

@@ -20,8 +20,8 @@ func crowd(size int, talk func(*line, *rand.Rand)) func(*stranger, context.Conte
 	}
 }
 
-// These are unfinished requests. Each begins correctly, with a type, a map, and the name of a
-// field.
+// These are unfinished requests. Each has a valid beginning: a request type byte, a MessagePack map header, and a field
+// name.
 var (
 	halfRequest   = "\x00\x81\xa6Leader\xda\x03\xe8x"                                           // announces 1,000 bytes and sends one
 	endlessString = "\x00\x81\xa6Leader\xdb\x7f\xff\xff\xff" + "x"                              // announces a string of 2 GiB
@@ -40,8 +40,8 @@ func dribble(l *line, _ *rand.Rand) {
 // are full.
 func askAndNeverRead(l *line, _ *rand.Rand) { l.repeat(preVote(outsider, 1), 10_000, 0) }
 
-// goesOn sends the beginning of a request, and then repeats its last byte for the given number
-// of megabytes.
+// goesOn returns a function that sends the beginning of a request, and then repeats the last byte until it has sent the
+// given number of megabytes.
 func goesOn(begun string, megabytes int) func(*line, *rand.Rand) {
 	more := bytes.Repeat([]byte(begun[len(begun)-1:]), 1<<20)
 	return func(l *line, _ *rand.Rand) {

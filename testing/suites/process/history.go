@@ -129,8 +129,8 @@ func checkLinearizable(key string, history []op, dir string) error {
 	return errors.Join(err, porcupine.VisualizePath(register, info, page))
 }
 
-// checkFinal checks that the value which the final local reads returned for a key is not older than any acknowledged
-// write. This check is weaker than checkLinearizable, but its error message names the lost write.
+// checkFinal checks the value that the final local reads returned for a key. That value must not be older than any
+// acknowledged write. This check is weaker than checkLinearizable, but its error message names the lost write.
 func checkFinal(history []op) error {
 	var wrong suite.Findings
 	byValue := map[string]op{}
@@ -155,9 +155,9 @@ func checkFinal(history []op) error {
 	return wrong.Err()
 }
 
-// overwritten reports whether a later operation may have legitimately replaced the value of the acknowledged put w.
-// If known is true, only source is considered, which is the operation that set the key's final value. Otherwise every
-// deletion in history is considered.
+// overwritten reports whether a later operation may have legitimately replaced the value of the acknowledged put w. If
+// known is true, source is the operation that set the key's final value, and no other operation is considered. If known
+// is false, every deletion in history is considered.
 func overwritten(w, source op, known bool, history []op) bool {
 	if known {
 		return source.Outcome == unknown || source.End >= w.Start
@@ -167,9 +167,9 @@ func overwritten(w, source op, known bool, history []op) bool {
 	})
 }
 
-// checkOrder checks the reported log indexes against real time, across all keys. A write must
-// have a larger index than every operation that was answered before it began, a read must have
-// at least that index, and no two writes may share an index.
+// checkOrder checks the reported log indexes against real time, across all keys. If operation A was answered before
+// operation B began, then B's index must be at least A's index. If B is a write, its index must be strictly larger. No
+// two writes may share an index.
 func checkOrder(history []op) error {
 	var wrong suite.Findings
 	var told []op

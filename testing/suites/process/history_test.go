@@ -75,7 +75,7 @@ func TestCheckOrderAcrossKeys(t *testing.T) {
 	wantError(t, "order", checkOrder([]op{write, read}), "order")
 }
 
-// A history that is not linearizable leaves a picture file behind.
+// If a history is not linearizable, the check writes an HTML visualization of the history to a file.
 func TestPicture(t *testing.T) {
 	dir := t.TempDir()
 	if checkLinearizable("a/b", []op{did(get, "z", 0, 1, 3)}, dir) == nil {

@@ -52,7 +52,7 @@ func newKubernetes(t *testing.T, manifest map[string][]object) *kubernetes {
 	k.build(filepath.Join("..", "..", "..", "cmd", "raftctl"), "raftctl")
 	must(t, os.WriteFile(filepath.Join(k.volume("", "token"), "token"), []byte(rand.Text()), 0o600))
 	for _, port := range k.container().Ports {
-		l, err := net.Listen("tcp", "127.0.0.1:0") // reserves the port against programs that listen on all addresses
+		l, err := net.Listen("tcp", "127.0.0.1:0") // keeps programs that listen on all addresses from taking this port
 		must(t, err)
 		t.Cleanup(func() { l.Close() })
 		_, k.ports[port.Name], _ = net.SplitHostPort(l.Addr().String())
@@ -77,7 +77,7 @@ func newKubernetes(t *testing.T, manifest map[string][]object) *kubernetes {
 
 func (k *kubernetes) container() container { return k.set.Spec.Template.Spec.Containers[0] }
 
-// build compiles a program of the image, together with testdata/resolver.go.
+// build compiles one of the programs in the container image, and adds testdata/resolver.go to the program's source.
 func (k *kubernetes) build(source, name string) {
 	overlay, err := program.Overlay(k.dir, filepath.Join(source, "resolver.go"), filepath.Join("testdata", "resolver.go"))
 	must(k.t, err)
@@ -95,7 +95,8 @@ func (k *kubernetes) volume(pod, name string) string {
 	return dir
 }
 
-// command returns the command of a container, with its variables, volumes and ports replaced.
+// command returns a container's command, adapted to the simulation. It expands the environment variables, and replaces
+// the manifest's volume paths and ports with local ones.
 func (k *kubernetes) command(c container, p *pod) *exec.Cmd {
 	var pairs []string
 	for _, env := range c.Env {

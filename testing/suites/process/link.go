@@ -126,8 +126,8 @@ func (l *link) remove(c *conn) {
 	delete(l.conns, c)
 }
 
-// pump copies one direction of a connection until either end is closed, and then closes both
-// directions. Neither Raft nor HTTP uses half-closed connections.
+// pump copies the data that flows in one direction of a connection. When either end is closed, pump closes the whole
+// connection. Half-closed connections need no support, because neither Raft nor HTTP uses them.
 func (l *link) pump(c *conn, from, to int) {
 	defer c.close()
 	buf := make([]byte, chunk)

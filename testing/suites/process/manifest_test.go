@@ -155,7 +155,7 @@ func TestManifestIsValid(t *testing.T) {
 	}
 }
 
-// apiServer is an API server of Kubernetes with no cluster behind it.
+// apiServer is a Kubernetes API server that runs on its own, without the rest of a Kubernetes cluster.
 type apiServer struct {
 	url, token string
 	client     *http.Client
@@ -195,7 +195,8 @@ func startAPIServer(t *testing.T) *apiServer {
 	return &apiServer{"https://" + api, token, &http.Client{Transport: transport, Timeout: time.Minute}}
 }
 
-// create posts an object, and returns an error for a refusal or a warning.
+// create posts an object to the API server. It returns an error if the server rejects the object or answers with a
+// warning.
 func (a *apiServer) create(path, text string) error {
 	req, err := http.NewRequest(http.MethodPost, a.url+path+"?fieldValidation=Strict", strings.NewReader(text))
 	if err != nil {

@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// nemesis injects faults into the cluster, one after the other. The function of each fault waits until the fault
-// has had an effect, ends the fault, and returns. If the fault had no effect, the function returns an error. After
-// each fault the cluster must recover by itself.
+// nemesis injects faults into the cluster, one after the other. Each kind of fault has a function that injects the
+// fault, waits until it has had an effect, and then ends it. If the fault had no effect, the function returns an error.
+// After each fault the cluster must recover by itself.
 type nemesis struct {
 	c   *cluster
 	rng *rand.Rand
@@ -176,8 +176,9 @@ func (n *nemesis) stopped(ctx context.Context, p *node, wait func() error) error
 	return errors.Join(err, p.Signal(syscall.SIGCONT))
 }
 
-// limits are the file size limits to test: a node's writes beyond the limit fail. The first limit allows no write
-// at all, the second only the first of bbolt's two meta pages, and the third only the two meta pages.
+// limits are the file size limits to test. A node's writes beyond the limit fail. The first limit allows no write at
+// all. The second allows writes only to the first of bbolt's two meta pages, and the third allows writes only to those
+// two pages.
 var limits = []uint64{0, 4 << 10, 8 << 10}
 
 // limitLeader limits the size of the leader's files, so that its writes fail and it must step
@@ -268,7 +269,7 @@ func (n *nemesis) resetAll(ctx context.Context) error {
 type netFault struct {
 	mode  mode
 	where string
-	// deposes is set if the fault makes the side without the leader elect a new one.
+	// deposes is true if the fault makes the nodes that are cut off from the leader elect a new leader.
 	deposes bool
 	links   func(net *network, side, rest []int) links
 	side    func(n *nemesis, lead *node) []*node

@@ -191,7 +191,8 @@ func TestLate(t *testing.T) {
 	}
 }
 
-// A proxy accepts connections only from the other nodes, and puts each on the sender's link.
+// A proxy accepts connections only from the other nodes. It routes each connection through the link from the sending
+// node.
 func TestStrangers(t *testing.T) {
 	w := newWire(t)
 	w.wantNoWay(1) // the receiver's own address

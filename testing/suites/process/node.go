@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// node is one server of the cluster. Its name, addresses and data directory stay the same,
-// while its process comes and goes.
+// node is one server of the cluster. Its name, addresses and data directory stay the same, even when its process is
+// restarted.
 type node struct {
 	child.Server
 	index  int

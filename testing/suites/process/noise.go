@@ -34,8 +34,9 @@ func (s *stranger) replay(ctx context.Context) error {
 	return s.sendRecorded(ctx, func(b []byte, _ *rand.Rand) []byte { return b })
 }
 
-// replayChanged resends recorded requests with some bits flipped. It leaves out requests with entries or a
-// snapshot, because the changed request could still be valid, and followers would accept it as the leader's.
+// replayChanged resends recorded requests with some bits flipped. It skips requests that carry entries or a snapshot.
+// Such a request could still be valid after the change, and the followers would then accept the corrupt data as the
+// leader's.
 func (s *stranger) replayChanged(ctx context.Context) error {
 	return s.sendRecorded(ctx, func(b []byte, rng *rand.Rand) []byte {
 		if strings.Contains(string(b), "AppendedAt") || requestType(b[0]) == installSnapshot {

@@ -23,7 +23,7 @@ type options struct {
 	nodes    int            // three or more
 	fronts   []front        // if set, these attacks run instead of faults
 	faults   *regexp.Regexp // selects faults or attacks by name
-	duration time.Duration  // every fault runs once, and repeats until this much time has passed
+	duration time.Duration  // every fault runs at least once; the faults then repeat until this much time has passed
 	seed     uint64
 	clients  int
 	race     bool     // build the service with the race detector

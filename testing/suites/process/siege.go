@@ -44,7 +44,8 @@ type siege struct {
 	attacks  []*besieger
 }
 
-// besieger is an attack with its measured effects. Unless noted, each field holds the worst value over all runs.
+// besieger holds an attack and the measurements of its effects. Unless noted, each field holds the worst value over all
+// runs.
 type besieger struct {
 	attack
 	runs      int
@@ -53,7 +54,7 @@ type besieger struct {
 	failed    int           // client operations that failed during the attack
 	recovery  time.Duration // the time until all nodes served again
 	memory    int64         // the peak memory of one node
-	gaveWay   error         // set if the attack succeeded; it is then not repeated
+	gaveWay   error         // not nil if the attack succeeded; a successful attack is not repeated
 }
 
 const (
@@ -64,9 +65,8 @@ const (
 	maxMemory = 512 << 20
 )
 
-// standSieges runs the attacks that the options select, one list of attacks (a front) at a time. The run's duration
-// is divided evenly among the lists that the cluster must withstand. In a list whose attacks are allowed to succeed,
-// each attack runs only once.
+// standSieges runs the attacks that the options select, one list of attacks at a time. A list whose attacks are allowed
+// to succeed runs each attack only once. The run's duration is divided evenly among the other lists.
 func standSieges(ctx context.Context, o options, dir string) error {
 	var sieges []*siege
 	trials := 0
@@ -102,9 +102,9 @@ func standSieges(ctx context.Context, o options, dir string) error {
 	return wrong.Err()
 }
 
-// run tries every attack once, and repeats the attacks until the time is up. Normally a successful attack is an
-// error. If the attacks are allowed to succeed (front.believed), the only errors are a crash, and a panic or data
-// race in a node's log.
+// run tries every attack once, and repeats the attacks until the time is up. Normally a successful attack is an error.
+// If the attacks are allowed to succeed (front.believed), run fails only if a node crashes, or if a node's log shows a
+// panic or a data race.
 func (g *siege) run(ctx context.Context) error {
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return err
@@ -143,8 +143,8 @@ func (b *besieger) seed() uint64 {
 	return h.Sum64()
 }
 
-// besiege attacks a new cluster until an attack succeeds or the time is up. A successful attack is recorded in its
-// gaveWay field, and is not returned as an error. besiege returns only other failures, such as a crash.
+// besiege attacks a new cluster until an attack succeeds or the time is up. besiege records a success in the attack's
+// gaveWay field instead of returning an error. besiege returns only other failures, such as a crash.
 func (g *siege) besiege(ctx context.Context, attacks []*besieger) error {
 	g.clusters++
 	dir := filepath.Join(g.dir, fmt.Sprint("cluster", g.clusters))
@@ -239,8 +239,8 @@ func (s *session) servesAgain(ctx context.Context) (time.Duration, error) {
 	return s.c.Now() - start, err
 }
 
-// tookAnElection checks that the recovery from an attack took at most twice as long as an
-// election on this machine. It kills the leader to measure an election.
+// tookAnElection checks that the recovery from an attack took at most twice as long as an election on this machine. To
+// measure how long an election takes, it kills the leader.
 func (s *session) tookAnElection(ctx context.Context, effect time.Duration) error {
 	start := s.c.Now()
 	if err := s.nemesis.killLeader(ctx); err != nil {

@@ -15,9 +15,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// stranger is a simulated attacker that can reach the nodes' ports. It knows only what any
-// answer reveals: names, addresses and the term. It connects only to nodes that this process
-// has started on this host.
+// stranger is a simulated attacker that can reach the nodes' ports. It knows only what a node reveals to anyone who
+// sends a request: server names, addresses and the term. It connects only to nodes that this process has started on
+// this host.
 type stranger struct {
 	c   *cluster
 	rng *rand.Rand
@@ -106,7 +106,7 @@ func (l *line) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// ask sends a request and waits for the beginning of an answer. A node is free not to answer.
+// ask sends a request and waits for the beginning of an answer. It is not a test failure if the node does not answer.
 func (l *line) ask(request []byte) error {
 	if _, err := l.Write(request); err != nil {
 		return err

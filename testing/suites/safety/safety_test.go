@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// This library must be safe in every scenario, and README.md must have a row for each scenario that says so. With
-// -race the scenarios are built with the race detector, and a data race fails the scenario.
+// This library must be safe in every scenario, and the table in README.md must list every scenario with that verdict.
+// With -race the scenarios are built with the race detector, and a data race fails the scenario.
 func TestOursIsSafe(t *testing.T) {
 	p, err := suite.Build(t.Context(), t.TempDir(), "scenarios", suite.Ours, race.Enabled)
 	if err != nil {

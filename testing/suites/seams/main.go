@@ -1,6 +1,6 @@
-// Seams runs services with custom parts (stores, FSMs, transports, observers) through the same
-// histories with hashicorp/raft v1.8.0 and with this library. It prints a table of the
-// behaviour that those parts can rely on with each library.
+// Seams runs services with custom parts (stores, FSMs, transports, observers) through the same test scenarios, called
+// histories, with hashicorp/raft v1.8.0 and with this library. It prints a table of the behaviour that those parts can
+// rely on with each library.
 //
 //	go run .                   # all histories; takes a few seconds
 //	go run . -run 'snapshot'   # the histories whose name matches

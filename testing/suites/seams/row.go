@@ -21,8 +21,9 @@ type breach struct{ history, example string }
 
 func (r *row) same(other *row) bool { return r.part == other.part && r.fact == other.fact }
 
-// differences returns the histories in which hashicorp/raft shows the row's behaviour but this library does not. A
-// history that cannot run to its end with this library always counts, even if it fails with hashicorp/raft too.
+// differences returns the histories in which hashicorp/raft shows the row's behaviour but this library does not. If
+// this library cannot complete a history, that history is always returned, even if hashicorp/raft cannot complete it
+// either.
 func (r *row) differences() []breach {
 	return slices.DeleteFunc(slices.Clone(r.broken[1]), func(here breach) bool {
 		return r.fact != finding.Works(here.history) &&

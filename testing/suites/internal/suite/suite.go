@@ -32,7 +32,8 @@ const Timeout = 90 * time.Second
 // NAME it prints the outcome of that case, both as JSON.
 type Program struct{ path string }
 
-// Build compiles the command in the directory source into dir. The working directory must be the suite's directory.
+// Build compiles the main package in the directory source, and writes the executable to dir. The working directory must
+// be the suite's directory.
 func Build(ctx context.Context, dir, source, library string, race bool) (Program, error) {
 	var flags []string
 	if library != Ours {

@@ -64,7 +64,8 @@ func (n *node) failed(err error) control.Result {
 	return control.Result{Outcome: n.outcome(err), Error: err.Error()}
 }
 
-// outcome classifies an error by what the API documentation promises about its effect.
+// outcome returns Refused if the API documentation promises that a call with this error has had no effect. Otherwise it
+// returns Unknown.
 func (n *node) outcome(err error) control.Outcome {
 	for _, refusal := range []error{raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout, n.lib.NoEffect} {
 		if refusal != nil && errors.Is(err, refusal) {

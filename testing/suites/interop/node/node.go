@@ -43,9 +43,9 @@ type Library struct {
 	Listen func(addr string) (Transport, error)
 	// DisablePreVote sets PreVoteDisabled; nil if the library has no pre-vote.
 	DisablePreVote func(*raft.Config)
-	// Configure sets options that only this library has. It may be nil.
+	// Configure sets any options that are specific to the library being built. It may be nil.
 	Configure func(*raft.Config)
-	// Propose applies a command from any server; nil if the library can't.
+	// Propose submits a command on any server, even a follower. It is nil if the library cannot forward commands.
 	Propose func(*raft.Raft, context.Context, []byte) (response any, index uint64, err error)
 	// NoEffect is the error that marks a call as having had no effect; nil if the library has
 	// none.

@@ -41,7 +41,8 @@ func (s *stage) files() (*raft.FileSnapshotStore, string) {
 	return store, filepath.Join(dir, "snapshots")
 }
 
-// snapshotOf puts a snapshot of a machine with these commands into a store.
+// snapshotOf writes a snapshot to the store. The snapshot holds the state of an FSM that has applied the given
+// commands.
 func (s *stage) snapshotOf(store raft.SnapshotStore, index, term uint64, conf raft.Configuration, commands ...string) (id string) {
 	sink, err := store.Create(1, index, term, conf, 1, s.net.join("writer", "writer"))
 	s.must(err)
@@ -89,8 +90,8 @@ type endless struct{}
 
 func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
-// Hazard P5: The newer of the leader's two snapshots is damaged. The leader must send the older one,
-// which together with the log gives the follower everything.
+// Hazard P5: The newer of the leader's two snapshots is damaged. The leader must send the older one, and then the log
+// entries after it, so that the follower gets the whole state.
 func corruptIsSent(s *stage) {
 	conf := voters("n", "b", "c")
 	n := s.server("n")
@@ -137,8 +138,8 @@ func corruptIsSkipped(s *stage) {
 	}
 }
 
-// Hazard P6: The store must delete the directory of a snapshot that a crash left unfinished.
-// Otherwise each crash leaks one more.
+// Hazard P6: The store must delete the directory of a snapshot that a crash left unfinished. Otherwise each crash leaks
+// another directory.
 func leftovers(s *stage) {
 	conf := voters("n")
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(conf)...)

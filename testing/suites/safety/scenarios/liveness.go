@@ -37,7 +37,7 @@ func hungLeader(s *stage) {
 	}
 }
 
-// cluster starts servers that know each other.
+// cluster starts one server for each ID. All of them are voters in the same configuration.
 func (s *stage) cluster(ids ...raft.ServerID) (list []*server) {
 	for _, id := range ids {
 		list = append(list, s.server(id).timeouts(500*time.Millisecond).holds(logOf(voters(ids...))...))
@@ -118,9 +118,8 @@ func failingLeader(s *stage) {
 	}
 }
 
-// Hazard L4: Replication must continue after a follower rejects one pipelined request. Both ends use
-// a real network transport. The scripted follower accepts slowly, so that the pipeline is full
-// when it rejects.
+// Hazard L4: Replication must continue after a follower rejects one pipelined request. Both ends use a real network
+// transport. The scripted follower answers slowly, so that the pipeline is full at the time of the rejection.
 func wedgedPipeline(s *stage) {
 	n := s.server("n")
 	n.transport = s.tcp()
@@ -178,8 +177,8 @@ func headerOf(t raft.Transport, id raft.ServerID) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: t.EncodePeer(id, t.LocalAddr())}
 }
 
-// serve answers a transport's requests like a follower that grants every vote and accepts
-// every entry. edit may change each AppendEntries response.
+// serve answers a transport's requests like a follower that grants every vote and accepts every entry. The callback
+// edit can modify each AppendEntries response before it is sent.
 func serve(s *stage, t raft.Transport, id raft.ServerID, edit func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse)) {
 	p := &peer{endpoint: &endpoint{id: id, addr: t.LocalAddr()}, stage: s}
 	for rpc := range t.Consumer() {

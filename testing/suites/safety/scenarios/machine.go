@@ -100,7 +100,7 @@ func (p *picture) Persist(sink raft.SnapshotSink) error {
 
 func (p *picture) Release() {}
 
-// encodeState returns the snapshot of a machine with these commands.
+// encodeState returns the snapshot data of an FSM that has applied the given commands.
 func encodeState(commands ...string) []byte {
 	b, err := json.Marshal(append([]string{}, commands...))
 	if err != nil {

@@ -85,8 +85,8 @@ func demotedLeader(s *stage) {
 	}
 }
 
-// Hazard A1: GetConfiguration must return the configuration's index, because callers need it for
-// prevIndex.
+// Hazard A1: GetConfiguration must return the configuration's index, because callers pass that index as the prevIndex
+// argument of a membership change.
 func configurationIndex(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b"))...).start()
 	n.leads(s.peer("b"))

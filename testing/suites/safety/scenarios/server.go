@@ -48,14 +48,14 @@ func (n *server) timeouts(d time.Duration) *server {
 	return n
 }
 
-// holds stores entries in the log before the start, and sets the stored term to that of the
-// last entry.
+// holds stores the given entries in the log of a node that has not started yet. It also sets the stored term to the
+// term of the last entry.
 func (n *server) holds(entries ...*raft.Log) *server {
 	n.stage.must(n.disk.logs.StoreLogs(entries))
 	return n.inTerm(entries[len(entries)-1].Term)
 }
 
-// inTerm sets the term on disk before the start.
+// inTerm sets the stored term of a node that has not started yet.
 func (n *server) inTerm(term uint64) *server {
 	n.stage.must(n.disk.stable.SetUint64([]byte("CurrentTerm"), term))
 	return n
@@ -164,8 +164,8 @@ func (p *peer) accept(req *raft.AppendEntriesRequest) *raft.AppendEntriesRespons
 	}
 }
 
-// refuse returns the rejection of a follower whose log ends at last and does not match the
-// request.
+// refuse returns the rejection that a follower sends if its log does not match the request. The parameter last is the
+// follower's last log index.
 func (p *peer) refuse(req *raft.AppendEntriesRequest, last uint64) *raft.AppendEntriesResponse {
 	return &raft.AppendEntriesResponse{RPCHeader: p.header(), Term: req.Term, LastLog: last, NoRetryBackoff: true}
 }
@@ -215,7 +215,7 @@ func (p *peer) timeoutNow(to *server) {
 	p.stage.must(p.TimeoutNow(to.id, to.addr, &raft.TimeoutNowRequest{RPCHeader: p.header()}, new(raft.TimeoutNowResponse)))
 }
 
-// sendSnapshot sends a snapshot of a machine with these commands.
+// sendSnapshot sends the server a snapshot of an FSM that has applied the given commands.
 func (p *peer) sendSnapshot(to *server, term, index, indexTerm uint64, conf raft.Configuration, commands ...string) *raft.InstallSnapshotResponse {
 	state := encodeState(commands...)
 	resp, err := p.trySnapshot(to, p.snapshotRequest(term, index, indexTerm, conf, len(state)), bytes.NewReader(state))

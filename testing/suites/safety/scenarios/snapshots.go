@@ -107,8 +107,8 @@ func voteDuringRestore(s *stage) {
 	s.must(s.mustEnd(func() error { return c.asksAsTarget(n, 3, 100, 2) }, "a vote request while the FSM restores"))
 }
 
-// asksAsTarget asks for a vote as the target of a leadership transfer, so that the voter does not refuse on the
-// grounds that it still has a leader.
+// asksAsTarget sends a vote request that is marked as part of a leadership transfer. Without that flag, a voter that
+// still has a leader would refuse the request.
 func (p *peer) asksAsTarget(to *server, term, last, lastTerm uint64) error {
 	req := p.voteRequest(term, last, lastTerm)
 	req.LeadershipTransfer = true

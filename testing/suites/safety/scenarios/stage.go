@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// patience is the timeout for a step that must happen with any library.
+	// patience is the timeout for a step that even a faulty library completes.
 	patience = 20 * time.Second
 
-	// prompt is the timeout for a step that only a correct library takes. It is far longer than a correct library
-	// needs, so a step that times out reveals a bug.
+	// prompt is the timeout for a step that a faulty library may never complete. The timeout is far longer than a
+	// correct library needs, so a step that times out reveals a bug.
 	prompt = 10 * time.Second
 
 	// settle is how long a scenario waits for internal events that it cannot observe. A correct library passes the

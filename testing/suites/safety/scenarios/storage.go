@@ -111,7 +111,8 @@ func (s *stage) tracking() (*server, *raft.InmemCommitTrackingStore) {
 	return n, store
 }
 
-// Hazard D6: With many committed entries to restore, NewRaft must apply all of them and return.
+// Hazard D6: With RestoreCommittedLogs, NewRaft must apply all committed entries and return, even if there are
+// thousands.
 func manyCommitted(s *stage) {
 	const last = 9000
 	n, store := s.tracking()

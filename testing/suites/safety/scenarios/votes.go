@@ -55,8 +55,8 @@ func termGoesBack(s *stage) {
 	}
 }
 
-// Hazard S7b: A voter must check the candidate's log again for a repeated vote request, because the
-// candidate may have lost entries in between.
+// Hazard S7b: When a candidate repeats its vote request, the voter must check again that the candidate's log is up to
+// date. The candidate may have lost entries since its first request.
 func repeatedVote(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"), commandsOf(2, 10, 1, "x")...)...).start()
 	b := s.peer("b")

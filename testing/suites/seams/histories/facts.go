@@ -2,16 +2,15 @@ package main
 
 import "slices"
 
-// fact is a behaviour of the Raft library that one of a service's parts, such as its FSM or
-// its LogStore, may rely on.
+// fact is a behaviour of the Raft library that a service's components, such as its FSM or its LogStore, may rely on.
 type fact struct {
 	part string
 	name string
 	look func(*record, see)
 }
 
-// see is the callback through which a check reports each event that it has examined. holds says whether the event
-// shows the expected behaviour.
+// see is the callback through which a check reports each event that it has examined. The argument holds is true if the
+// event shows the expected behaviour.
 type see func(holds bool, e *event)
 
 var facts = []fact{
@@ -87,7 +86,7 @@ func (r *record) calls(kind string, names ...string) (list []*event) {
 	return list
 }
 
-// each is like the method calls, but groups the calls by the component instance that received them.
+// each returns the same events as record.calls, but groups them by the component instance that received the call.
 func (r *record) each(kind string, names ...string) (list [][]*event) {
 	places := map[part]int{}
 	for _, e := range r.calls(kind, names...) {
@@ -122,9 +121,9 @@ func oneAtATime(kind string, names ...string) func(*record, see) {
 	}
 }
 
-// nothingAfter returns a check that a component is not used after its final method, such as Close, has been called.
-// The parameter last names that method. Every call of the methods in names must have returned before the final call
-// began.
+// nothingAfter returns a check that a component is not used after its final method, such as Close, has been called. The
+// parameter last is the name of the final method, and names lists the methods to check. Every call of those methods
+// must have returned before the final method was called.
 func nothingAfter(kind, last string, names ...string) func(*record, see) {
 	return func(r *record, see see) {
 		ends := r.calls(kind, last)

@@ -16,9 +16,9 @@ type history struct {
 	tell func(*story)
 }
 
-// Many histories are named after an unusual behaviour of the service that they test (see the habits type). Most of
-// these histories add a new server, which must receive every command. If the unusual behaviour has damaged the log or
-// a snapshot, the new server ends up with a wrong state.
+// Many histories test a service with an unusual behaviour (see the habits type), and are named after that behaviour.
+// Most of these histories add a new server, which must receive every command. If the unusual behaviour has damaged the
+// log or a snapshot, the new server ends up with a wrong state.
 var histories = []history{
 	{"three servers write", habits{}, threeWrite},
 	{"a server is alone and restarts", habits{}, aloneAgain},

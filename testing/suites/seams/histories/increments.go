@@ -10,13 +10,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the FSM's and the SnapshotStore's halves of incremental snapshots, modelled on
-// rqlite.
+// This file implements incremental snapshots, in the FSM and in the SnapshotStore. The design is modelled on rqlite.
 //
-// FSM.Snapshot returns only the commands since the last Snapshot or Restore, and returns them
-// only once. The store appends them to the snapshot that it lists first. A snapshot is
-// therefore wrong if an earlier result of FSM.Snapshot has not reached the store, or if the
-// snapshot listed first is not the one that the FSM has restored.
+// FSM.Snapshot returns only the commands since the last Snapshot or Restore, and returns them only once. The store
+// appends those commands to the first snapshot that its List method returns. A snapshot is therefore wrong if an
+// earlier result of FSM.Snapshot has not reached the store, or if the snapshot listed first is not the one that the FSM
+// has restored.
 
 // incrementMark is the prefix of an incremental snapshot. A full snapshot is a plain JSON
 // list.
@@ -88,7 +87,7 @@ func (s *story) proveSnapshots(all ...*service) {
 	s.agree(all...)
 }
 
-// proven wraps the steps of a history. After the steps have run, the wrapper calls proveSnapshots to check that each
+// proven returns a function that runs the given steps of a history and then calls proveSnapshots. This checks that each
 // running server can restart from a new snapshot.
 func proven(tell func(*story)) func(*story) {
 	return func(s *story) {

@@ -222,8 +222,8 @@ func configurationStored(r *record, see see) {
 	}
 }
 
-// nothingAfterShutdown checks that the stores and the FSM get no call between the end of
-// Shutdown and the next start, because a service closes them then.
+// nothingAfterShutdown checks that the stores and the FSM get no call between the end of Shutdown and the next start,
+// because a service closes its stores and its FSM once Shutdown has returned.
 func nothingAfterShutdown(r *record, see see) {
 	for _, stop := range r.calls("service", "Shutdown") {
 		for _, e := range r.events {

@@ -25,7 +25,7 @@ type machine struct {
 
 	mu    sync.Mutex
 	state []string
-	saved int // how many commands earlier snapshots hold; the next increment omits them
+	saved int // the number of commands that earlier snapshots hold; the next incremental snapshot omits them
 }
 
 func (m *machine) Apply(l *raft.Log) any {

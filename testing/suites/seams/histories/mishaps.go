@@ -86,7 +86,7 @@ func takenForPeer(s *story) {
 // logFull makes the LogStore fail as if it were full, until the server has tried to take a snapshot to make room.
 func logFull(s *story) { fill(s, false) }
 
-// diskFull is logFull with a SnapshotStore that has no room either.
+// diskFull is like logFull, except that the SnapshotStore is full too.
 func diskFull(s *story) { fill(s, true) }
 
 func fill(s *story, snapshotsToo bool) {
@@ -140,8 +140,8 @@ func (s *story) restoreAlone(l *service) {
 	s.must("the FSM has the state", differs(true, slices.Equal(l.machine.commands(), []string{"restored"})))
 }
 
-// restoreLost cuts the leader off, calls Restore on it, and lets the other servers continue. Their new leader has
-// no snapshot, and must take one to replace the old leader's restored state.
+// restoreLost cuts the leader off, calls Restore on it, and lets the other servers continue. The new leader has no
+// snapshot. It must take one and send it to the old leader, to overwrite the restored state.
 func restoreLost(s *story) {
 	all := s.warmCluster()
 	s.restoreAlone(all[0])
@@ -150,10 +150,10 @@ func restoreLost(s *story) {
 	s.agree(all...)
 }
 
-// stranded sets up a cluster of three in which only two servers still run, and returns those two. The first,
-// restorer, called Restore while it was disconnected. The second, other, has since been elected leader. It has
-// committed nothing in its term, and needs restorer for a majority. A snapshot store would list all of the new
-// leader's snapshots as older than the restored snapshot.
+// stranded sets up a cluster of three in which only two servers are still running, and returns those two. The first
+// server (restorer) called Restore while it was disconnected. The second server (other) has since been elected leader.
+// This new leader has committed nothing in its term, and needs the first server for a majority. A snapshot store would
+// sort the restored snapshot as newer than any snapshot of the new leader.
 func (s *story) stranded() (restorer, other *service) {
 	all := s.warmCluster()
 	s.snapshotAll(all)

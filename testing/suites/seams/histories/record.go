@@ -13,7 +13,7 @@ import (
 // transport, every raft.Observation, and every call that the service makes to the library.
 type record struct {
 	start     time.Time
-	scribbled bool // the service itself modifies memory that it shares with the library, so changes are not checked
+	scribbled bool // if true, memory is not checked for changes, because the service itself modifies memory that it shares with the library
 
 	mu     sync.Mutex
 	places int // a counter that orders the starts and ends of events
@@ -47,8 +47,8 @@ type part struct {
 	number int    // distinguishes the components of the same kind on this server
 }
 
-// kept refers to memory that the library passed to a store, FSM or transport. It also holds the content that the
-// memory had during that call.
+// A kept value tracks a piece of memory that the library passed to a store, FSM or transport. It holds a copy of what
+// the memory contained during that call.
 type kept struct {
 	event *event
 	now   func() string

@@ -16,27 +16,27 @@ type habits struct {
 	reusesBuffer      bool // callers encode each command into the same buffer
 	changesCommands   bool // the FSM decodes commands in place
 	asksFromFSM       bool // the FSM calls methods of Raft from within Apply
-	locksState        bool // the FSM's snapshots are read transactions, and Restore waits for their end
+	locksState        bool // each FSM snapshot is a read transaction, and Restore waits until all of them are released
 	leavesSinkOpen    bool // Persist closes the sink only when it fails
 	batches           bool // the FSM is a BatchingFSM and a ConfigurationStore
 	configured        bool // the FSM is a ConfigurationStore
 	incremental       bool // snapshots are increments, see increments.go
 	wholeAfterRestore bool // the first snapshot after a Restore is a full one
 	tracksCommit      bool // the LogStore is a raft.CommitTrackingLogStore, though RestoreCommittedLogs is not set
-	readsRanges       bool // the LogStore tracks the commit index, and is this library's RangeLogStore
+	readsRanges       bool // the LogStore tracks the commit index, and also implements this library's RangeLogStore
 	countsFirst       bool // like hashicorp/raft's InmemStore, FirstIndex returns the last deleted index plus 1, even if no such entry exists
 	smallWrites       bool // the LogStore refuses batches of more than 100 entries
 	noGaps            bool // the LogStore is a raft.MonotonicLogStore
 	cachesLogs        bool // the LogStore is behind a raft.LogCache
 	threeKeys         bool // the StableStore accepts only the three keys of hashicorp/raft
-	fullAtFirst       bool // the StableStore has no room for a vote in the first seconds
-	namesLate         bool // the SnapshotStore names snapshots when they are closed
+	fullAtFirst       bool // for the first few seconds, the StableStore is too full to store a vote
+	namesLate         bool // the SnapshotStore gives a snapshot its ID only when the sink is closed
 	tapsAnew          bool // each call of the transport's Consumer method creates a new channel and a new goroutine
 	noPipelines       bool // the transport refuses pipelines with its own error
 	brokenPipelines   bool // every pipeline fails, as if a proxy ended long streams
 	hangsUpFirst      bool // the service closes the transport before Shutdown
 	bareTransport     bool // the transport has no optional interfaces
-	namesNobody       bool // messages lose the sender's ID and address on the way
+	namesNobody       bool // the transport strips the sender's ID and address from each message
 	encodesPeers      bool // the transport has its own encoding of addresses
 	packsSnapshots    bool // the transport compresses snapshots
 	reusesRequests    bool // the transport reuses a request's memory once the request is answered
@@ -183,8 +183,8 @@ func differs[T comparable](want, is T) error {
 
 var errSilent = errors.New("no answer in a minute")
 
-// ask runs a function that calls a method of Raft, and waits for the future that the function returns. It records the
-// call under the given name.
+// ask calls the given function, which must call a method of Raft and return that method's future. ask waits for the
+// future, and records the call under the given name.
 func (v *service) ask(call, text string, ask func() raft.Future) error {
 	e := v.client.called(call, 0, text)
 	future, done := ask(), make(chan error, 1)

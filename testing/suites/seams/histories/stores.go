@@ -54,8 +54,8 @@ func (d *disk) lockSnapshots() {
 	}
 }
 
-// write applies a change to the disk after a short delay, which exposes a caller that does not
-// wait for the write.
+// write applies a change to the disk after a short delay. The delay makes the test fail if a caller does not wait for
+// the write to finish.
 func (d *disk) write(change func()) error {
 	time.Sleep(time.Millisecond)
 	d.mu.Lock()
@@ -64,7 +64,7 @@ func (d *disk) write(change func()) error {
 	return nil
 }
 
-// logStore is a LogStore on a disk that records its calls.
+// logStore is a LogStore that records its calls, and keeps its entries on the simulated disk.
 type logStore struct {
 	part
 	disk    *disk
@@ -192,7 +192,7 @@ func (s rangeStore) ReadLogs(first, last uint64, visit func(*raft.Log) bool) err
 	return nil
 }
 
-// stableStore is a StableStore on a disk that records its writes.
+// stableStore is a StableStore that records its writes, and keeps its values on the simulated disk.
 type stableStore struct {
 	part
 	disk    *disk
@@ -206,8 +206,8 @@ func isOfThree(key string) bool {
 
 var errNotFound = errors.New("not found")
 
-// knows returns an error for a key that the store does not accept. The store refuses keys only if the service has
-// threeKeys set.
+// knows returns an error for a key that the store does not accept. The store accepts every key unless the service's
+// threeKeys option is set.
 func (s *stableStore) knows(key []byte) error {
 	if s.service.threeKeys && !isOfThree(string(key)) {
 		return fmt.Errorf("this store has no field %q", key)

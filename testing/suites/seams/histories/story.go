@@ -134,8 +134,8 @@ func (s *story) write(n int, among ...*service) {
 	}
 }
 
-// agree waits until all FSMs have the same commands. Those must include every acknowledged command, and must not
-// include a command that no client sent.
+// agree waits until all FSMs have the same commands. Every acknowledged command must be among them, and each of them
+// must have been sent by a client.
 func (s *story) agree(among ...*service) {
 	s.soon("commands", func() error {
 		first := among[0].machine.commands()

@@ -43,7 +43,7 @@ func (t *transport) Consumer() <-chan raft.RPC {
 	return t.requests
 }
 
-// tap returns a channel that delivers the incoming requests after the method receive has processed them.
+// tap returns a channel that delivers the incoming requests. Each request first passes through transport.receive.
 func (t *transport) tap() <-chan raft.RPC {
 	from, to := t.NetworkTransport.Consumer(), make(chan raft.RPC)
 	go func() {
@@ -210,7 +210,7 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 		return nil, e.returns(errors.New("a proxy ended the stream"))
 	}
 	f, err := p.AppendPipeline.AppendEntries(args, resp)
-	time.Sleep(time.Millisecond) // exposes a Close that runs concurrently with a send
+	time.Sleep(time.Millisecond) // this delay lets the checks detect a Close that overlaps a send
 	return f, e.returns(err)
 }
 

@@ -2,9 +2,8 @@
 // loopback address. It imports no Raft library, so the driver builds without one.
 package control
 
-// These are the paths of a node's control interface, each with its method, parameters and
-// reply type. Parameters are in the query, except that the body of Apply, Propose and Restore
-// is a command.
+// These are the paths of a node's control interface. The comment on each path gives its HTTP method, its query
+// parameters if any, and its reply type. Apply, Propose and Restore also take a command as the request body.
 const (
 	Apply    = "/apply"    // POST, Result
 	Propose  = "/propose"  // POST, Result; calls Propose, which works on any server, or Apply if the library has no Propose
@@ -22,8 +21,7 @@ const (
 	Applied  = "/applied"  // GET, []Record
 )
 
-// Hello is the first and only line of a node's standard output. It is printed
-// when the node runs.
+// Hello is the first and only line of a node's standard output. The node prints it once it has started.
 type Hello struct {
 	Control string // host:port of the control interface
 }

@@ -1,4 +1,4 @@
-// This program is the node with this repository's library and package raftgrpc.
+// This program is the test node, built with this repository's library and the transport of package raftgrpc.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// This program is the node with this repository's library.
+// This program is the test node, built with this repository's library.
 package main
 
 import (

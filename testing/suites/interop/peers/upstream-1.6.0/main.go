@@ -1,4 +1,4 @@
-// This program is the node with hashicorp/raft v1.6.0.
+// This program is the test node, built with hashicorp/raft v1.6.0.
 package main
 
 import (
