@@ -28,7 +28,8 @@ func newOffline() *offline {
 	return d
 }
 
-// restart replaces the node's disk with files, and removes the hook so that all store operations succeed again.
+// restart replaces the node's simulated disk with the given one. It also clears the hook d.before, so that all store
+// operations succeed again.
 func (d *offline) restart(files *crashtest.Disk) {
 	d.before = func(op string) error { return nil }
 	d.files = files
@@ -304,8 +305,8 @@ func TestHasExistingState(t *testing.T) {
 	}
 }
 
-// histories lists states of a node's stores, each with the expected recovery plan and the commands that the FSM should
-// get.
+// histories lists test cases for recovery. Each case sets up a node's stores, and gives the expected recovery plan and
+// the commands that the FSM should receive.
 var histories = []struct {
 	name  string
 	make  func(t *testing.T, d *offline)
@@ -548,8 +549,8 @@ func TestRecoverClusterOfATerm(t *testing.T) {
 	}
 }
 
-// Recovery refuses to run if a damaged snapshot is newer than all other state. Even after a recovery, the server would
-// not start until that snapshot is removed.
+// RecoverCluster refuses to run if the stores' newest state is in a damaged snapshot. A recovery would not help, because
+// the server could still not start until that snapshot is removed.
 func TestRecoverClusterBesideADamagedSnapshot(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1)
@@ -768,8 +769,8 @@ func TestRecoverTwoServers(t *testing.T) {
 	}
 }
 
-// A server that has lost its disk is barred from voting, and RecoverCluster with a nil FSM lifts that bar. The call fails
-// if the new configuration has more than one member, or if the server's FSM has not restored the newest snapshot.
+// A server that has lost its disk may not vote, and RecoverCluster with a nil FSM allows it to vote again. The call
+// fails if the new configuration has more than one member, or if the server's FSM has not restored the newest snapshot.
 func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1, "(a b c)", "x")

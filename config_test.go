@@ -48,7 +48,8 @@ func TestConfigGolden(t *testing.T) {
 	}
 }
 
-// change applies a description from the golden file, such as "LocalID empty and HeartbeatTimeout=0 (why)", to a Config.
+// change modifies c as a test case in the golden file describes. An example of a description is "LocalID empty and
+// HeartbeatTimeout=0 (a remark)". The remark in parentheses is ignored.
 func change(t *testing.T, c *Config, description string) {
 	t.Helper()
 	description, _, _ = strings.Cut(description, " (")

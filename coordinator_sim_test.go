@@ -38,8 +38,8 @@ func hasCoordinator(n *simNode, c *Coordinator) bool {
 	return n.raft != nil && n.raft.group.coordinator == c
 }
 
-// on runs f after the delay, as if in the Coordinator's goroutine. If f has signalled the main loop of node n to wake
-// up, n then handles those signals.
+// The method on runs f after the delay, as the Coordinator's goroutine would. If f sends wake-up signals to the main
+// loop of node n, the node handles them right afterwards.
 func (c *coordinated) on(n *simNode, coordinator *Coordinator, delay time.Duration, f func()) {
 	c.in(delay, func() {
 		if !hasCoordinator(n, coordinator) {

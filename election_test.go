@@ -138,9 +138,9 @@ func TestLeaderThatRemovesItselfStillCampaigns(t *testing.T) {
 }
 
 // A server whose version lacks pre-vote closes the connection when it gets a pre-vote request. Candidates count the
-// closed connection as a granted pre-vote. If a server that used to support pre-vote campaigns without a pre-vote, that
-// server has been downgraded. Candidates must then count its closed connections as granted pre-votes again. Otherwise
-// no candidate that needs that server's vote could win.
+// closed connection as a granted pre-vote, unless they know that the server supports pre-vote. If such a server later
+// requests votes without a pre-vote round, it must have been downgraded. Candidates must then go back to counting its
+// closed connections as granted pre-votes. Otherwise a candidate that needs the server's vote could never win.
 func TestServerForgetsPreVote(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -414,9 +414,9 @@ func (o *staleConnection) preVote(to Server, req *RequestPreVoteRequest, c *camp
 	o.n.w.in(0, func() { o.n.step(preVoteAnsweredEvent{c, to.ID, req.Term, nil, syscall.ECONNRESET}) })
 }
 
-// n3 has refused n2's pre-vote request, because n3 still followed the dead leader. n2 does not ask n3 again, because n3
-// may run hashicorp/raft and keep refusing. n2's campaign therefore lacks n3's support. So when n3 later campaigns, n2
-// must not refuse n3 in favour of that campaign.
+// In this test, n3 has refused n2's pre-vote request because n3 still followed the dead leader. n2 does not ask n3
+// again, because n3 may run hashicorp/raft and keep refusing. As a result, n2's campaign will never get n3's support.
+// When n3 later campaigns itself, n2 must not reject n3 in order to protect its own campaign.
 func TestLoyalVoterMayCampaign(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1", "lost n2 n1"} {
@@ -456,8 +456,8 @@ func TestRefusedVoteDelaysNoCampaign(t *testing.T) {
 	}
 }
 
-// A cluster keeps its leader even if a round trip takes longer than LeaderLeaseTimeout. If a round trip also exceeds
-// the other timeouts, no leader lasts, and the log names the settings that are too short.
+// A cluster keeps its leader even if a round trip takes longer than LeaderLeaseTimeout. If a round trip also exceeds the
+// other timeouts, every leader soon loses its leadership. A log message then names the timeouts that are too short.
 func TestDistantServers(t *testing.T) {
 	for way, lasts := range map[time.Duration]bool{300 * time.Millisecond: true, 700 * time.Millisecond: false, 1500 * time.Millisecond: false} {
 		w := newWorld(t, 1)
@@ -503,9 +503,9 @@ func TestOnlyAFormerLeaderHurries(t *testing.T) {
 	}
 }
 
-// A server may get an endless series of pre-vote requests that never lead to an election. They delay the server's own
-// campaign only once (R34). Such requests come from a member whose address has changed, or from a candidate that
-// receives no answers.
+// A server may get an endless series of pre-vote requests that never lead to an election. Such requests come from a
+// member whose address has changed, or from a candidate that receives no answers. The whole series delays the server's
+// own campaign only once (R34).
 func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 	w := newWorld(t, 1)
 	w.timers = true

@@ -16,11 +16,11 @@ import (
 	"github.com/hashicorp/raft/internal/pace"
 )
 
-// This file runs the individual nodes for TestExplore. It gives a node one event, identifies the node's resulting state,
-// and caches that transition.
+// This file runs individual nodes for TestExplore. The code passes one event to a node, determines the node's resulting
+// state, and caches that state transition.
 
-// move is the next event for a node. A value of 0 or more is the number that identifies an arriving message. The negative
-// values are the constants below.
+// move is an event that the search passes to a node. A value of 0 or more means that the message with that number
+// arrives. The constants below define the negative values.
 type move int32
 
 const (
@@ -247,18 +247,18 @@ type exploredNode struct {
 	expected map[int32]interface{} // for each unanswered request, the event that will carry its answer
 	calls    []*logFuture          // the clients' calls that have not completed
 	known    entryID               // the last entry that the node ever knew to be committed
-	replies  map[*batch][]move     // for each write batch, the moves that queued its replies; compared in place of the replies, which are closures
+	replies  map[*batch][]move     // the moves that queued each write batch's replies; the replies are closures and cannot be compared
 
 	// The remaining fields describe the current move.
 	move      move
 	sent      []int32
-	committed int32 // identifies the node's summary at the moment it committed entries as leader; -1 if it did not
+	committed int32 // the number of the node's summary when the node, as leader, committed entries; -1 if it committed none
 }
 
 func nodeID(i int) ServerID { return ServerID(fmt.Sprintf("n%d", i+1)) }
 
-// unhurried lets a node's short timers, such as CommitTimeout, expire, so that the node's decisions do not depend on
-// time. unhurried is called before each step.
+// unhurried is called before each step, to make a node's decisions independent of time. It ensures that the node's short
+// timers, such as CommitTimeout, have already expired.
 func unhurried(n *simNode) {
 	n.w.now = n.w.now.Add(time.Millisecond)
 	if c := *n.raft.config.Load(); c.CommitTimeout > 0 {
@@ -496,8 +496,7 @@ type walker struct {
 }
 
 // immaterial lists the types that the walker skips, because they affect no decision that a node makes during a search.
-// They are the types for time, monitoring, optimizations, the test harness and forwarding. Searches do not use
-// forwarding.
+// These types deal with time, monitoring, optimizations, the test harness, or request forwarding, which no search uses.
 var immaterial = func() map[reflect.Type]bool {
 	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true}
 	for _, v := range []interface{}{

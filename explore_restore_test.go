@@ -11,11 +11,11 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// TestExploreRestore runs one Raft.Restore on three servers, and injects a fault at each step of the restore in turn. Each
-// pair of servers must then commit a write while the third server is down. To do so, a server may have to undo the
-// uncommitted restore by installing the leader's older snapshot (see fork_switchover.go). The test then also injects a
-// crash at each step of that installation. The simulator's checker runs throughout, and all three servers must agree in
-// the end.
+// TestExploreRestore runs one Raft.Restore on three servers, and injects a fault at each step of the restore in turn.
+// After the fault, each pair of servers must be able to commit a write while the third server is down. For that, a
+// server may have to undo the uncommitted restore by installing the leader's older snapshot (see fork_switchover.go). In
+// that case the test also injects a crash at each step of the installation. The simulator's safety checks run
+// throughout, and all three servers must end with the same state.
 func TestExploreRestore(t *testing.T) {
 	for _, kind := range []string{"memory", "own state", "durable", "vault"} {
 		for _, isRefused := range []bool{false, true} {
@@ -54,7 +54,8 @@ var restoreFaults = map[string]func(s *sim){
 	"n2 or n3 is elected, briefly": func(s *sim) { s.takeOver(false) },
 }
 
-// takeOver partitions n1 until another server is the leader, and optionally until that leader has committed an entry.
+// takeOver cuts n1 off from the other servers until one of them is the leader. If commits is set, the partition lasts
+// until the new leader has also committed an entry.
 func (s *sim) takeOver(commits bool) {
 	for _, other := range []ServerID{"n2", "n3"} {
 		s.cut[link{"n1", other}], s.cut[link{other, "n1"}] = true, true
@@ -163,7 +164,8 @@ func (s *sim) commitWrite() {
 	})
 }
 
-// newCalmSim returns three servers with FSMs of one kind, led by n1, in a world without random faults.
+// newCalmSim returns a simulation of three servers without random faults. All servers use the given kind of FSM, and n1
+// is the leader.
 func newCalmSim(t *testing.T, kind string) *sim {
 	s := newSim(t, 1, 0)
 	s.plan = simPlan{size: 3, restores: true, latency: time.Millisecond, sync: time.Millisecond, apply: time.Millisecond}

@@ -217,8 +217,8 @@ func (x *explorer) summaryOf(s []int32, i int) *summary {
 	return x.summaries.values[x.tables[i].states[s[i]].summary]
 }
 
-// One number packs the counts of writes, crashes and membership changes so far. Each constant is the amount that one
-// such event adds to that number.
+// A cluster state packs three counters into one integer: the writes, crashes and membership changes so far. Each
+// constant is the amount that one such event adds to the integer.
 const (
 	aWrite  = 1
 	aCrash  = 1 << 8
@@ -327,7 +327,8 @@ func (x *explorer) check(s []int32, committed int32) error {
 	return judge(nodes, leader)
 }
 
-// judge runs the simulator's checker on a cluster. leader is the server that has just committed entries, or nil.
+// judge runs the simulator's safety checks on the summaries of a cluster's nodes. leader is the server that has just
+// committed entries, or nil.
 func judge(nodes []*summary, leader *view) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -360,7 +361,8 @@ func judge(nodes []*summary, leader *view) (err error) {
 	return nil
 }
 
-// learn records that the entry id and all entries before it are committed, as known to a server in the given term.
+// learn records that the entry id and all entries before it are committed. term is the current term of the server that
+// knows them to be committed.
 func (c *checker) learn(id entryID, term uint64) {
 	var news []fact
 	for at := id; at.index > c.last(); {
@@ -413,7 +415,7 @@ func (x *explorer) checkEnds() error {
 		reaches := make([]bool, len(x.parents))
 		for found := true; found; {
 			found = false
-			at, next := len(reaches)-1, false // next is true if some successor of the state numbered at can reach a state with end.flag.
+			at, next := len(reaches)-1, false // next: whether a successor of state number at can reach a state with end.flag
 			for _, g := range slices.Backward(x.graph) {
 				if g >= 0 {
 					next = next || reaches[g]
@@ -438,8 +440,8 @@ func (x *explorer) checkEnds() error {
 	return nil
 }
 
-// checkPlanDone fails unless some history commits all planned changes. Otherwise the bounds are too narrow to test
-// those changes.
+// checkPlanDone fails unless at least one explored history commits all planned membership changes. A failure means that
+// the search's bounds are too narrow to test those changes.
 func (x *explorer) checkPlanDone() error {
 	for _, n := range x.summaries.values {
 		changes := 0
@@ -527,8 +529,8 @@ func (x *explorer) command(i int, m move) string {
 	}
 }
 
-// The search computes the states of each node in isolation. Running a script that the search prints on a whole
-// simulated cluster must lead to the same states.
+// The search computes the states of each node in isolation, and can print a history as a script. When a whole simulated
+// cluster runs that script, its nodes must reach the states that the search computed.
 func TestExploreScripts(t *testing.T) {
 	for _, b := range []bounds{{nodes: 3, terms: 2}, {nodes: 2, terms: 3, changes: "any remove n2", preVote: true}} {
 		x := newExplorer(t, b, "")

@@ -115,8 +115,8 @@ func TestManyWaitersCostNothing(t *testing.T) {
 	}
 }
 
-// The FSM runner clears completed futures from the array that it shares with pending ones, so that they can be garbage
-// collected.
+// Completed and pending futures share one backing array. The FSM runner sets the completed futures' elements to nil, so
+// that those futures can be garbage collected.
 func TestAppliedFuturesAreForgotten(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "1"})
@@ -153,7 +153,7 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 	n1.apply("x")
 	s.run(nil)
 	s.wait([]string{"100ms", "n1"})
-	n3.snapshot() // The FSM will roll back to this snapshot when it refuses another.
+	n3.snapshot() // The FSM will roll back to this snapshot after it fails to restore the leader's.
 	s.run(nil)
 	own := n3.raft.log.snap
 	do("cut", "n3")
@@ -295,9 +295,9 @@ func diskOf(t *testing.T, snap, log string, voters ...ServerID) *simDisk {
 	return d
 }
 
-// A crash, a lost disk or an operator can leave many combinations of DurableFSM state, snapshot and log. With each one,
-// a node either starts correctly or refuses to start (R27). The result "at 7" means that the FSM continues with entry
-// 8.
+// A crash, a lost disk or an operator can leave many combinations of DurableFSM state, snapshot and log. For each
+// combination, a node must either start correctly or refuse to start (R27). In the table, the result "at 7" means that
+// the next entry that the FSM applies is entry 8.
 func TestDurableFSMAtStart(t *testing.T) {
 	const nobodyElse, ofAnother = "remove this server from the cluster", "empty the FSM's directory"
 	for _, tt := range []struct {

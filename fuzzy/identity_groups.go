@@ -71,8 +71,8 @@ func (n *namesakes) settleCurrent() bool {
 	return !n.hasFailed() && n.settle(running(hosts))
 }
 
-// found creates a new group on the first three hosts that have no replica. Taking the first hosts, not random ones,
-// makes the new group reuse hosts from which the previous group was deleted.
+// found creates a new group on the first three hosts that have no replica. It does not choose the hosts at random, so
+// that the new group reuses hosts from which the previous group was deleted.
 func (n *namesakes) found() {
 	l := &lineage{name: fmt.Sprint("g", len(n.lineages)+1)}
 	n.lineages = append(n.lineages, l)
@@ -86,8 +86,8 @@ func (n *namesakes) found() {
 	}
 }
 
-// delete removes the group from some of its hosts. Up to two hosts keep their replica, as long
-// as three hosts remain free for the next group.
+// delete removes the current group from some of its hosts. Up to two hosts keep their replicas, but delete always leaves
+// at least three hosts free for the next group.
 func (n *namesakes) delete() {
 	hosts := n.hostsOf(n.current())
 	n.rng.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
@@ -162,9 +162,8 @@ func (n *namesakes) idle() {
 	time.Sleep(3 * electionTimeout)
 }
 
-// checkDeleted checks the replicas that remain of deleted groups. If they are a majority of their group,
-// the group must keep working. Otherwise they must have no leader. No two groups may have the same cluster
-// ID.
+// checkDeleted checks the leftover replicas of deleted groups. If a majority of a group's replicas is left, the group
+// must keep working. Otherwise the group must have no leader. No two groups may have the same cluster ID.
 func (n *namesakes) checkDeleted() {
 	var ids []raft.ClusterID
 	for _, l := range n.lineages {

@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// This file has the code shared by the histories, which are short random scenarios that test the cluster ID
-// and restores. The code runs a history's random steps, and records what happens.
+// A history is a short random scenario that tests cluster IDs or restores. This file has the code that all histories
+// share. It runs a history's random steps, and records what happens.
 
 const (
 	// electionTimeout is also the heartbeat timeout and the lease of every server in a history.
@@ -90,8 +90,8 @@ func playHistory(t *testing.T, kind string, seed uint64, set historySettings) ou
 	return historyKinds[kind].play(t, seed, set)
 }
 
-// inBubble returns a function that runs one seed by calling play inside a synctest bubble, that is, in virtual time.
-// The function play runs the history's steps.
+// inBubble wraps play, a function that runs the steps of a history. The returned function runs play for one seed inside
+// a synctest bubble, that is, in virtual time.
 func inBubble(play func(*history)) func(*testing.T, uint64, historySettings) outcome {
 	return func(t *testing.T, seed uint64, set historySettings) outcome { return playSteps(t, play, seed, set) }
 }
@@ -141,7 +141,7 @@ func (h *history) note(e event, subjects ...any) {
 	h.tell("%s: %v", e, subjects)
 }
 
-// fail records the first violation of a property.
+// fail records that a property was violated. Only the first violation of each property is kept.
 func (h *history) fail(property, format string, args ...any) {
 	f := failure{property, fmt.Sprintf(format, args...)}
 	h.mu.Lock()
@@ -155,8 +155,8 @@ func (h *history) fail(property, format string, args ...any) {
 	}
 }
 
-// succeeds checks the result err of a call that must not fail. It reports whether err is nil, and otherwise records a
-// failure of the history.
+// succeeds reports whether err is nil. It is for calls that must not fail, so any error is recorded as a failure of the
+// history.
 func (h *history) succeeds(err error, call string, subject any) bool {
 	if err != nil {
 		h.fail(failedCall, "%s of %v: %v", call, subject, err)
@@ -170,8 +170,8 @@ func (h *history) hasFailed() bool {
 	return len(h.failures) > 0
 }
 
-// await polls until obstacle returns nil. It returns false if the history fails or
-// settleTimeout passes first.
+// await polls the function obstacle until it returns nil, and then returns true. If the history fails or settleTimeout
+// passes first, await returns false.
 func (h *history) await(obstacle func() error) bool {
 	for deadline := time.Now().Add(settleTimeout); !h.hasFailed(); time.Sleep(electionTimeout / 5) {
 		err := obstacle()
@@ -185,12 +185,12 @@ func (h *history) await(obstacle func() error) bool {
 	return false
 }
 
-// pauses lists the possible delays between two steps. They last no time, part of a round trip, a few round trips, or a
-// whole election.
+// pauses lists the possible delays between two steps. They range from zero, through part of a round trip and a few round
+// trips, to the length of a whole election.
 var pauses = []time.Duration{0, 3 * time.Millisecond, 30 * time.Millisecond, electionTimeout / 3, 2 * electionTimeout}
 
-// takeSteps runs n steps, each chosen at random from steps, and stops early if the history fails. After
-// each step it calls the function between, and then pauses.
+// takeSteps runs n functions, each chosen at random from steps, and stops early if the history fails. After each step,
+// takeSteps calls the callback "between" and then sleeps for a random time.
 func (h *history) takeSteps(n int, between func(), steps ...func()) {
 	for ; n > 0 && !h.hasFailed(); n-- {
 		pick(h, steps)()

@@ -30,7 +30,7 @@ type fleet struct {
 // host is a machine. Its name is its server ID and its address.
 type host struct {
 	name    string
-	process *raftgroups.Host // the lineage of the replica that this host stores; nil if it stores none
+	process *raftgroups.Host // nil while the host is down
 	stream  *blackhole.Stream
 	stored  *lineage // the group of which the host has a replica; nil if none
 	run     *replica // nil unless that replica runs
@@ -46,7 +46,7 @@ func scratchDir() (string, error) {
 	return os.MkdirTemp("", "raft-fuzzy-")
 }
 
-// start starts a host that is down, with the replica that it stores.
+// start starts a host that is down. If the host has a replica on its disk, start also opens that replica.
 func (f *fleet) start(h *host) {
 	if h.process != nil {
 		return
@@ -67,8 +67,8 @@ func (f *fleet) start(h *host) {
 	}
 }
 
-// open starts a host's replica of the group l by calling the function how, which is Host.Open or Host.Join. Host.Open
-// needs the list of servers only when it creates the group.
+// open starts a host's replica of the group l. The parameter "how" is the method to call: Host.Open or Host.Join.
+// Host.Open needs the list of servers only when it creates the group.
 func (f *fleet) open(h *host, l *lineage, how func(string, raft.FSM, ...string) (*raftnode.Node, error), list ...string) {
 	fsm := new(rafttest.MockFSM)
 	node, err := how(groupName, fsm, list...)

@@ -33,7 +33,7 @@ func (l *lineage) owns(command []byte) bool {
 	return name == l.name || l.parent != nil && number <= l.forkedAt && l.parent.owns(command)
 }
 
-// replica is one run of a server, from its start to its crash.
+// replica is one incarnation of a server, which lasts from the server's start until its crash.
 type replica struct {
 	*raft.Raft
 	name    string

@@ -9,10 +9,10 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// This file checks that the members of one cluster do not refuse each other because of the cluster ID (a lock-out). A
-// lock-out is tolerated only after the following sequence. While a version without cluster IDs runs, the servers that
-// store the cluster ID become a minority. Then all of those servers stop answering or are removed. A leader therefore
-// cannot learn the ID, and generates a new one.
+// This file checks for lock-outs. In a lock-out, members of the same cluster refuse each other because their cluster IDs
+// differ. A lock-out is tolerated only after the following sequence of events. While the cluster runs a version without
+// cluster IDs, the servers that store the ID become a minority. Then all of those servers stop answering or are removed.
+// A new leader then cannot learn the ID, and generates a new one.
 
 const (
 	abandonedID event = "excepted: new ID while all holders of the old one are away"
@@ -47,8 +47,8 @@ func newLockOuts(h *history) *lockOuts {
 	}
 }
 
-// admits lets every request pass, but watches for new cluster IDs. When a leader sends a new ID, admits looks at
-// the cluster's earlier IDs. If the leader could not have learned one of them, admits marks that ID as abandoned.
+// admits lets every request pass, but watches for new cluster IDs. When a leader sends a new ID, admits checks each of
+// the cluster's earlier IDs. An earlier ID is marked as abandoned if the leader had no way to learn it.
 func (l *lockOuts) admits(c *call) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

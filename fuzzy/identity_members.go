@@ -127,10 +127,10 @@ func (m *members) wait() {
 	}
 }
 
-// dwindle runs the sequence of steps that is most likely to lose a cluster ID. Random steps rarely produce it.
-// First, all members but one are replaced while they run a version without cluster IDs, so that only the remaining
-// member (keeper) still stores the ID. Then the new members are upgraded. Meanwhile keeper is down or also runs
-// the old version, and may return at a random moment.
+// dwindle runs the sequence of steps that is most likely to make a cluster lose its ID. Random steps rarely produce this
+// sequence. First, all members but one are downgraded to a version without cluster IDs, and are then replaced. Only the
+// remaining member, keeper, still stores the ID. Then the new members are upgraded. Throughout, keeper is either down or
+// runs the old version. A later step may bring keeper back at a random moment.
 func (m *members) dwindle() {
 	keeper := pick(m.history, m.servers)
 	others := filter(m.servers, func(srv *server) bool { return srv != keeper })
@@ -213,9 +213,9 @@ func (m *members) addVoter() {
 	}
 }
 
-// renew brings a server with an empty disk into the cluster. If srv uses JoinCluster, renew replaces the
-// disk of srv, provided that the other voters can do without srv. If srv was bootstrapped, renew adds a new
-// server instead, because a former voter on an empty disk could vote twice.
+// renew brings a server with an empty disk into the cluster. If srv uses JoinCluster, renew gives srv an empty disk, but
+// only if the other voters form a majority without srv. If srv was bootstrapped, renew adds a new server instead,
+// because a voter that has lost its disk could vote twice in one term.
 func (m *members) renew(srv *server) {
 	switch leader, voters := m.leader(); {
 	case leader == nil:
@@ -244,9 +244,9 @@ func (m *members) areCurrent(leader *replica, voters []raft.ServerID) bool {
 	})
 }
 
-// gather takes one step towards a cluster in which all servers are voters and have the same state. It returns an error
-// until the cluster gets there. After a tolerated lock-out (see identity_lockouts.go), gather applies the documented
-// remedy: it starts the servers once with ClusterIDDisabled.
+// gather does one step of the work that makes all servers voters with the same state. It returns nil only when that goal
+// is reached. After a tolerated lock-out (see identity_lockouts.go), gather applies the documented remedy: it starts the
+// servers once with ClusterIDDisabled.
 func (m *members) gather() error {
 	if m.lockOuts.take() {
 		for _, v := range []version{{isIDDisabled: true}, {}} {

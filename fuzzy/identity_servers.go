@@ -69,9 +69,9 @@ type server struct {
 	isUp      bool
 }
 
-// drive is a disk with the data of one cluster.
+// drive is a simulated disk of one server. The data on it belongs to one cluster (its lineage).
 type drive struct {
-	name    string // also used as the address on the rafttest.Network, so a request for this name reaches only the server that uses this disk
+	name    string // also an address on the rafttest.Network, which leads only to the server that uses this disk
 	lineage *lineage
 	disk    *rafttest.Disk
 	store   *raft.InmemStore // the durable content

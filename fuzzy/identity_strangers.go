@@ -32,7 +32,7 @@ var strangerEvents = append([]event{
 type strangers struct {
 	*site
 	lineages []*lineage
-	swapID   raft.ServerID // only servers with this server ID swap disks; if all did, a cluster could not find its members
+	swapID   raft.ServerID // only servers with this ID swap disks; if any server could, a cluster might not find its members
 	swapped  []*server     // the two servers that are in each other's place, if any
 }
 
@@ -63,8 +63,8 @@ func (s *strangers) serversOf(l *lineage) []*server {
 	return filter(s.servers, func(srv *server) bool { return srv.lineage == l })
 }
 
-// work writes to each cluster, and tries to add the empty servers that replace lost ones after
-// a recovery.
+// work writes to each cluster. If a cluster was recovered, work also tries to add the empty servers that replace the
+// cluster's lost members.
 func (s *strangers) work() {
 	for _, l := range s.lineages {
 		s.writeBeside(replicas(s.serversOf(l)))
@@ -107,8 +107,8 @@ func (s *strangers) settleAll() bool {
 	return true
 }
 
-// cross misroutes the address of a random server a: requests reach the server b, which has the same server ID in
-// another cluster. This lasts until a restarts. Half of the time, requests for b are also misrouted to a.
+// cross picks two servers, a and b, that have the same server ID in different clusters. It then routes a's address to b,
+// until server a restarts. Half of the time, cross also routes b's address to server a.
 func (s *strangers) cross() {
 	a := s.victim()
 	namesakes := filter(s.servers, func(b *server) bool { return b.id == a.id && b != a })
@@ -156,10 +156,10 @@ func (s *strangers) changePlaces(a, b *server) {
 	s.start(b)
 }
 
-// recover uses RecoverCluster to make one server the only member of its cluster, and starts empty servers with the
-// server IDs of the two other members. A recovery without an FSM makes a new cluster ID, so the two old servers
-// may come back and continue as a separate cluster. A recovery with an FSM keeps the cluster ID. The old servers
-// could then not be told from members, so they must not come back.
+// recover uses RecoverCluster to make one server the only member of its cluster. It then starts two empty servers that
+// reuse the server IDs of the two former members. A recovery without an FSM generates a new cluster ID, so the former
+// members may come back and continue as a separate cluster. A recovery with an FSM keeps the cluster ID. In that case
+// the former members must stay down, because nothing would distinguish them from the new members.
 func (s *strangers) recover() {
 	survivor := s.victim()
 	old := survivor.lineage
@@ -202,10 +202,10 @@ func (s *strangers) recover() {
 	}
 }
 
-// admits reports whether a request may be delivered. The cluster ID keeps two clusters apart only once the sender and
-// the receiver have stored their IDs, so admits blocks the requests between clusters that the ID cannot stop yet. A
-// server without a stored ID would ask any cluster to admit it, and would answer any server's requests. Unless that
-// server was started with JoinCluster, it would also follow any leader.
+// admits reports whether a request may be delivered. It blocks those requests between clusters that cluster IDs cannot
+// stop yet. Cluster IDs keep two clusters apart only after both the sender and the receiver have stored their IDs. A
+// server without a stored ID would ask to join any cluster, and would answer any server's requests. Unless that server
+// was started with JoinCluster, it would also follow any leader.
 func (s *strangers) admits(c *call) bool {
 	from, to := c.from.drive, c.to.drive
 	_, isForwarded := c.request.(*raft.ForwardRequest)

@@ -44,7 +44,7 @@ func (c *call) isAccepted() bool {
 		return resp.Success
 	case *raft.RequestVoteResponse:
 		return resp.Granted
-	case *raft.RequestPreVoteResponse: // AddServer probes with a pre-vote that has no cluster ID and no new term; that is not a vote
+	case *raft.RequestPreVoteResponse: // AddServer's probe is a pre-vote without a cluster ID or a new term, and does not count
 		req := c.request.(*raft.RequestPreVoteRequest)
 		return resp.Granted && req.Term != req.LastLogTerm
 	case *raft.ForwardResponse: // an identity request does not count, because a server answers it for any caller

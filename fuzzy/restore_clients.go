@@ -62,8 +62,8 @@ func (r *restores) append(at *replica) error {
 	})
 }
 
-// observe reads the FSM state of the first replica. Depending on the argument how, it reads after ReadIndex, after
-// WaitApplied, or from a backup. For WaitApplied, it first gets the index from the second replica.
+// observe reads the FSM state of the replica "at". The parameter "how" selects one of three methods: read after
+// ReadIndex, read after WaitApplied, or take a backup. The index for WaitApplied comes from the replica "other".
 func (r *restores) observe(at, other *replica, how event) error {
 	err := r.perform(at, rafttest.Operation{Kind: rafttest.Read, Query: stateKey, Via: string(how)}, func(ctx context.Context) (string, error) {
 		switch how {
@@ -75,7 +75,7 @@ func (r *restores) observe(at, other *replica, how event) error {
 		default:
 			index, err := other.ReadIndex(ctx)
 			if err == nil {
-				time.Sleep(10 * restoreTime) // simulates the client's delay in reaching the second server
+				time.Sleep(10 * restoreTime) // simulates the time that the client needs to go from one server to the other
 				err = at.WaitApplied(ctx, index)
 			}
 			return ledgerOf(at).state(), err
@@ -87,7 +87,7 @@ func (r *restores) observe(at, other *replica, how event) error {
 	return err
 }
 
-// backUp takes a backup on the replica at, and returns the FSM state that the backup contains.
+// backUp takes a backup on the given replica, and returns the FSM state that the backup contains.
 func backUp(ctx context.Context, at *replica) (string, error) {
 	var backup bytes.Buffer
 	if err := at.Backup(ctx, &backup); err != nil {
@@ -145,9 +145,9 @@ func (r *restores) restoreAt(at *replica, state string, isArchive, isTruncated b
 // checkOperations reports a failure unless the recorded writes, restores and reads are linearizable.
 //
 // Operations with an unknown outcome would multiply the orderings that the check must try, so checkOperations first
-// works out their outcome. Each operation writes a unique word. If any call has returned a state that contains the word,
-// the operation took effect before that call returned. The operation's response is then that state, cut off after the
-// word. If no call has returned the word, the operation is left out of the check.
+// infers their outcomes. Each such operation writes a unique word. If some call has returned a state that contains the
+// word, the operation took effect before that call returned. The operation's response must have been the part of that
+// state up to and including the word. If no call has returned the word, the operation is left out of the check.
 func (r *restores) checkOperations() {
 	ops := r.operations.Operations()
 	decided := filter(ops, func(op rafttest.Operation) bool { return op.Outcome == rafttest.Done })

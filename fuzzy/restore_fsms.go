@@ -20,9 +20,9 @@ const (
 	// foreignState is a prefix of a snapshot's data. Every FSM refuses to restore a snapshot that starts with it.
 	foreignState = "!"
 
-	// restoreTime is how long an FSM sleeps before and after it replaces its state. The sleep makes every restore take
-	// some virtual time. A client reads the state at the same virtual instant at which ReadIndex or WaitApplied returns,
-	// so the client cannot see the result of a restore that began later.
+	// restoreTime is how long an FSM sleeps before and after it replaces its state, so that every restore takes some
+	// virtual time. A client, in contrast, reads the state at the very instant at which ReadIndex or WaitApplied
+	// returns. The client therefore never sees the result of a restore that began after that call returned.
 	restoreTime = time.Millisecond
 )
 
@@ -153,7 +153,8 @@ func writing(content string) persister {
 	}
 }
 
-// durableLedger is a [raft.DurableFSM] that saves its state to disk after a third of the entries that it applies.
+// durableLedger is a [raft.DurableFSM] that saves its state to disk whenever it applies an entry whose index is a
+// multiple of three.
 type durableLedger struct{ *ledger }
 
 func (l durableLedger) Apply(e *raft.Log) any {

@@ -157,8 +157,8 @@ func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, record
 	conf.CompareInterval = electionTimeout / 2
 	snaps := srv.disk.SnapshotStore()
 	if r.service == plainFiles || r.service == durableFiles {
-		// The simulated disk does not wrap this store. The wrapper would hide the store's ability to remove a snapshot
-		// that the FSM has refused.
+		// This store is not wrapped in the simulated disk, because the wrapper would hide the store's ability to remove
+		// a snapshot that the FSM has refused.
 		snaps, err = raft.NewFileSnapshotStoreWithLogger(filepath.Join(r.dir, string(srv.id)), r.retained, conf.Logger)
 		r.succeeds(err, "NewFileSnapshotStore", srv)
 	}
@@ -263,9 +263,9 @@ func (r *restores) mend(up []*server) {
 	}
 }
 
-// needMajority stops all servers except a random majority, and checks that this majority acknowledges a write. With a
-// snapshot store like Vault's, all servers keep running instead. A server with such a store cannot undo an uncommitted
-// restore as long as the leader needs that server to form a majority.
+// needMajority stops all servers except a random majority, and checks that this majority acknowledges a write. If the
+// snapshot store imitates HashiCorp Vault's, no server is stopped. The reason is that a server with such a store cannot
+// undo an uncommitted restore while the leader needs that server for a majority.
 func (r *restores) needMajority() {
 	up := slices.Clone(r.servers)
 	r.rng.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] })

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the snapshot stores of the histories with restores. Two of them, vault and
-// journal, are also the FSM.
+// This file has the snapshot stores that the random restore scenarios use. Two of the stores, vault and journal, also
+// act as the FSM.
 
 // shelf imitates a third-party SnapshotStore. It keeps every snapshot, and gives a node no way to remove a snapshot.
 type shelf struct {
@@ -88,9 +88,9 @@ func (s *shelfSink) Close() error {
 	return nil
 }
 
-// vault is an FSM and a SnapshotStore like Vault's. Its state is a file, and that file is the
-// only snapshot that List returns. The FSM's own snapshots copy nothing. A received snapshot
-// is a temporary file, which Restore moves over the state file.
+// vault imitates HashiCorp Vault, where one object is both the FSM and the SnapshotStore. The state is a file, and that
+// file is the only snapshot that List returns. Taking a snapshot therefore copies no data. A snapshot from the leader is
+// written to a temporary file, which Restore renames to replace the state file.
 type vault struct {
 	*ledger
 	received shelf
@@ -114,8 +114,8 @@ func (v *vault) ApplyBatch(entries []*raft.Log) (responses []any) {
 }
 
 // Snapshot copies no state, because the state file already is the snapshot. Persisting the snapshot only updates the
-// index and term in that file. These two values may be out of date, because Raft does not pass every type of entry to
-// the FSM.
+// index and term in that file. The update is needed because Raft does not pass every type of entry to the FSM, so the
+// file's index and term may lag behind.
 func (v *vault) Snapshot() (raft.FSMSnapshot, error) {
 	return persister(func(sink raft.SnapshotSink) error {
 		own := sink.(*shelfSink)
@@ -215,7 +215,8 @@ func (i increment) Release() {
 	}
 }
 
-// has reports whether the store has a snapshot of state, on which an incremental snapshot can build.
+// has reports whether the store holds a snapshot of the given state. An incremental snapshot can then build on that
+// state.
 func (j *journal) has(state string) bool {
 	return state == "" || j.shelf.find(func(s *shelfSink) bool { return s.String() == state }) != nil
 }

@@ -48,7 +48,7 @@ func (w *watch) stored(d *disk, e *raft.Log) {
 	if e.Term > d.term {
 		w.fail(entryBeforeTerm, "%s stores %d@%d in term %d", d.server, e.Index, e.Term, d.term)
 	}
-	base, isBased := d.bases[e.Index-1] // check all stored snapshots: e may follow an older one if a newer one was stored first
+	base, isBased := d.bases[e.Index-1] // e may follow any stored snapshot, not only the one with the highest index
 	if d.last != 0 && e.Index > d.last+1 && !isBased {
 		w.fail(gap, "%s stores %d@%d, its log ends at %d and its snapshot is %v", d.server, e.Index, e.Term, d.last, d.snapshot)
 	}
@@ -179,7 +179,7 @@ func (s *snapshotSink) Close() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil {
-		d.bases[s.at.index] = s.at // record even an older snapshot: the node may have discarded the newer one
+		d.bases[s.at.index] = s.at // record the snapshot even if a newer one exists, because the node may have discarded the newer one
 	}
 	if err == nil && s.at.index >= d.snapshot.index {
 		w.happened(d, "snapshot", s.at, s.at)

@@ -50,7 +50,7 @@ type fact struct {
 // commit is an entry that some FSM has applied.
 type commit struct {
 	term  uint64
-	known uint64 // the highest term that had a leader when the entry was first applied
+	known uint64 // the value of watch.newest when the entry was first applied
 }
 
 // watch sees all requests, all disk writes and all applied entries. It checks the properties
@@ -73,7 +73,7 @@ type watch struct {
 	asked     map[link]bool // the links on which the sender has asked for the receiver's capabilities
 }
 
-// ballot is a voter and a term. At most one vote may be cast for each ballot.
+// ballot identifies one voter in one term. A voter may cast at most one vote per term.
 type ballot struct {
 	voter raft.ServerID
 	term  uint64
@@ -139,8 +139,8 @@ func newWatch() *watch {
 	}
 }
 
-// fail records a violation. The caller must hold the lock, as for all methods below that do
-// not say otherwise.
+// fail records a violation. The caller must hold w.mu. The same applies to all methods below, unless their comments say
+// that they take the lock.
 func (w *watch) fail(property, format string, args ...any) {
 	if w.broken == nil {
 		w.broken = &rafttest.Violation{Property: property, Detail: fmt.Sprintf(format, args...)}
@@ -250,9 +250,9 @@ func (w *watch) applied(e *raft.Log) {
 	w.isKept(f)
 }
 
-// isKept checks that a majority of the voters has the committed entry f on disk (R4). The majority may be of the
-// configuration in force at f, or of any later configuration. Exactly half of the voters is also enough, because the
-// leader may already use a new configuration with one voter fewer. The checker does not know that configuration until it
+// isKept checks that a majority of the voters has the committed entry f on disk (R4). The voters may be those of the
+// configuration in force at f, or those of any later configuration. isKept also accepts exactly half of the voters. The
+// leader may already use a new configuration with one voter fewer, and the watch learns of a configuration only when it
 // reaches a disk.
 func (w *watch) isKept(f *fact) {
 	enough := func(c *fact) bool {

@@ -22,9 +22,9 @@ func (w *watch) request(m rafttest.Message) error {
 	return w.found()
 }
 
-// sent checks a leader's AppendEntries request. The request's commit index must not exceed the index of the request's
-// last entry, unless the follower has the capability ChecksCommit. sent allows the higher commit index as soon as the
-// leader has asked whether the follower has that capability.
+// sent checks a leader's AppendEntries request. The request's commit index must not exceed the index of its last entry.
+// The library makes an exception for followers with the capability ChecksCommit. sent applies that exception to any
+// follower that the leader has asked about the capability.
 func (w *watch) sent(m rafttest.Message, req *raft.AppendEntriesRequest) {
 	prev := w.facts[id{req.PrevLogEntry, req.PrevLogTerm}]
 	for _, e := range req.Entries {

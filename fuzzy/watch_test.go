@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// stage is a test fixture: a watch (the safety checker) of three servers, whose disk writes and messages
-// the test supplies. All three servers begin in term 1, with their configuration as entry 1.
+// stage is a test fixture that holds a watch (the safety checker) for three servers. The test itself supplies the
+// servers' disk writes and messages. All three servers begin in term 1, with their configuration as entry 1.
 type stage struct {
 	*watch
 	stores map[string]rafttest.Stores

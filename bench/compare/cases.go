@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// A testCase is one workload together with the entrants that run it: the libraries, each with a choice of store and
+// A testCase is one workload together with the entrants that run it. An entrant is a library with a choice of store and
 // transport.
 type testCase struct {
 	table    string // Cases with the same table are printed together.
@@ -17,7 +17,8 @@ type testCase struct {
 
 func (c testCase) name() string { return strings.TrimSuffix(c.table+"/"+c.column, "/") }
 
-// A workload holds the flags that all entrants of a case get. For a zero field, the benchmark program uses its default.
+// A workload holds the flags that are passed to every entrant of a case. If a field is zero, the benchmark program uses
+// its default for that flag.
 type workload struct {
 	name                                                      string
 	nodes, processes, groups, clients, writers, size, entries int
@@ -75,8 +76,9 @@ const (
 	mib = 1 << 20
 )
 
-// allCases returns all cases in the order in which a round runs them. The baseline program peers/limit comes first in
-// every case that it runs, because a table gives each result as a ratio to the first entrant's result.
+// allCases returns all cases, in the order in which they run in each round. If a case includes the baseline program
+// peers/limit, that program is the first entrant, because the tables show each result as a ratio to the first entrant's
+// result.
 func allCases() []testCase {
 	return slices.Concat(writeCases(), readCases(), taskCases(), groupCases())
 }

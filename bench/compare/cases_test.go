@@ -16,8 +16,9 @@ func TestCasesAreDistinct(t *testing.T) {
 	}
 }
 
-// The baseline program peers/limit runs every case in which three nodes write to an empty log, and every case of reads
-// without writers. It comes first, so that the tables show the other results as fractions of its result.
+// The baseline program peers/limit takes part in every case in which three nodes write to an empty log, and in every
+// read-only case. The baseline is the first entrant, so that the tables show the other results as fractions of the
+// baseline's result.
 func TestLimitIsTheReference(t *testing.T) {
 	for _, c := range allCases() {
 		w := c.load

@@ -18,7 +18,7 @@ type comparison struct {
 	time    time.Duration // Each run measures for this long.
 	dir     string        // The clusters keep their files below this directory.
 	results *results
-	of      string    // This names the program or entrant that the table of ratios compares with the others.
+	of      string    // The table of ratios compares the program or entrant of this name with all others.
 	log     io.Writer // The log gets a line after each run.
 }
 

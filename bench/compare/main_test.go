@@ -18,7 +18,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// If the environment variable fakeEnv is set, the test binary acts as a fake peer instead of running tests.
+// If the environment variable named by fakeEnv is set, the test binary acts as a fake benchmark program and runs no
+// tests.
 const fakeEnv = "COMPARE_FAKE_PEER"
 
 func TestMain(m *testing.M) {
@@ -135,7 +136,8 @@ func newComparison(t *testing.T, peers map[string]peer, res *results) *compariso
 		dir: t.TempDir(), results: res, of: "ours", log: io.Discard}
 }
 
-// A comparison runs each measurement once a round in rotating order, prints the tables, and leaves no files behind.
+// A comparison runs each measurement once per round, and rotates the order from round to round. It prints the tables,
+// and leaves no files behind.
 func TestComparison(t *testing.T) {
 	peers, noted := fakes(t, "ours", "upstream")
 	res := newResults(fakeSetting)
@@ -348,8 +350,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// The flag -list prints the selected cases. The flag -tables prints saved results, including those of another checkout
-// of this library, even if -checkout is not given.
+// The flag -list prints the selected cases. The flag -tables prints saved results. Those include the results of other
+// checkouts of this library, even if the command line has no -checkout flag.
 func TestListAndTables(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results.jsonl")
 	const saved = `{}

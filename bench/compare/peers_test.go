@@ -22,8 +22,9 @@ type peerTest struct {
 	flushes float64 // An operation must cost at least this many flushes.
 }
 
-// commonTests run with this library and with hashicorp/raft. With one client, a majority of the nodes must flush for
-// each write. If fewer flushes are counted, the library writes through a method that the counting store does not wrap.
+// commonTests lists the tests that run against both this library and hashicorp/raft. With one client, a majority of the
+// nodes must flush for each write. A lower count means that the library writes through a method that hashi.Counting does
+// not wrap.
 var commonTests = []peerTest{
 	{"-store mem -clients 64", "rate p50 p99 p999 max cpu allocs bytes rss", 0},
 	{"-store bolt -processes 3 -entries 5000", "rate p50 p99 p999 max cpu allocs bytes rss flushes perflush", 4},
@@ -109,7 +110,8 @@ func TestCheckoutIsBuilt(t *testing.T) {
 	}
 }
 
-// The peer ours imports no internal package of the library, because another checkout may not have that package.
+// The benchmark program peers/ours imports no internal package of the library. The flag -checkout builds the program
+// against other versions of the library, which may lack that package.
 func TestOursUsesOnlyPublicPackages(t *testing.T) {
 	out, err := exec.Command("go", "list", "-tags", "lmdb", "-f", `{{join .Imports "\n"}}`, "./peers/ours", "./hashi", "./hosts", "./load").Output()
 	if err != nil || strings.Contains(string(out), "/internal/") {

@@ -10,8 +10,8 @@ import (
 
 // A selection holds the flags that choose cases and entrants.
 type selection struct {
-	run, skip string // This is a comma-separated list of programs or entrants. An empty list selects all entrants.
-	peers     string // This is a comma-separated list, which selects all entrants if it is empty.
+	run, skip string // These are the regular expressions given by -run and -skip.
+	peers     string // This is a comma-separated list of programs or entrants. An empty list selects all entrants.
 	short     bool
 	checkouts []string // These are the names of the peers that are built from other checkouts.
 }

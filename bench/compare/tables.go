@@ -42,8 +42,8 @@ func writeList(w io.Writer, cases []testCase) error {
 	return err
 }
 
-// writeTables prints the results, details and ratios of the cases. The parameter "of" names the peer or entrant that
-// the table of ratios compares with every other entrant.
+// writeTables prints three kinds of tables for the cases: results, details and ratios. The table of ratios compares one
+// benchmark program or entrant, named by the parameter "of", with every other entrant.
 func writeTables(w io.Writer, cases []testCase, res *results, of string) error {
 	var b strings.Builder
 	s := res.setting
@@ -93,8 +93,8 @@ func mainMetric(cases []testCase, res *results) (metric, bool) {
 	return metric{}, false
 }
 
-// reference returns the per-round values to which a case's results are compared: those of the first entrant that has
-// results. That entrant is the baseline, peers/limit, if it has run.
+// reference returns the results, by round, that serve as the basis for comparison in a case. They are the results of the
+// first entrant that has any. If the baseline program peers/limit has run, it is that entrant.
 func reference(c testCase, res *results, m metric) series {
 	for _, e := range c.entrants {
 		if s := res.series(c.measurement(e), m.key); len(s) > 0 {
@@ -107,8 +107,9 @@ func reference(c testCase, res *results, m metric) series {
 // resultTable returns a table with a row for each entrant and a column for each case.
 //
 // In each round, the entrant's result is divided by the result of the reference entrant (see reference). A cell shows
-// two numbers: the median of these ratios multiplied by the reference's median result, and the median ratio itself. The
-// entrant's own median result is not shown, because it could rank the entrants differently from the ratios.
+// the median of these ratios, preceded by a scaled result. The scaled result is that median ratio multiplied by the
+// reference entrant's median result. The entrant's own median result is not shown, because medians and ratios could rank
+// the entrants differently.
 func resultTable(cases []testCase, res *results, m metric) table {
 	head := []string{"Entrant"}
 	for _, c := range cases {
@@ -132,7 +133,7 @@ func resultTable(cases []testCase, res *results, m metric) table {
 	return t.withoutEmptyColumns()
 }
 
-// heading spells out the column of a case, for example "1,024 clients" for c1024.
+// heading returns the column heading for a case, for example "1,024 clients" if c.column is "c1024".
 func (c testCase) heading() string {
 	if c.column == "" {
 		return c.table
@@ -175,7 +176,8 @@ func detailTable(cases []testCase, res *results) table {
 	return t.withoutEmptyColumns()
 }
 
-// ratioTable returns a table of the median per-round ratios for the pairs of entrants in each case.
+// ratioTable returns a table with a row for each pair of entrants in each case. In every round, the first entrant's
+// result is divided by the second entrant's. The row shows the median of these ratios.
 func ratioTable(cases []testCase, res *results, main metric, of string) table {
 	metrics := []metric{{"p99", "p99"}, {"cpu", "CPU"}, {"rss", "Peak memory"}, {"data", "Data"}, {"flushes", "Flushes"}}
 	head := []string{"Case", "Entrant", "Divided by", "Result", "Lowest", "Highest"}

@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 	main()
 }
 
-// start starts the command with args. It is killed at the end of the test, if it still runs.
+// start runs the example program with args in a child process. The process is killed when the test ends.
 func start(t *testing.T, stdout io.Writer, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], args...)

@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// DELETE /keys is refused until all nodes are upgraded, while other requests work. The cluster's required version rises
-// only when a DELETE /keys first succeeds. The test also changes one node's state outside Raft, and checks that
-// comparing the nodes' states detects that node.
+// DELETE /keys is refused until all nodes are upgraded, although other requests work. The version that the cluster
+// requires of its nodes is raised only by the first successful DELETE /keys. The test also modifies one node's state
+// without going through Raft, and checks that CompareStates reports that node as diverged.
 func TestDeletePrefixPassesTheGate(t *testing.T) {
 	nodes := startCluster(t, func(c *config) {
 		if c.id == "n3" {

@@ -17,9 +17,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// unpack extracts the data directory of a released version from an archive in testdata. Each archive is named after the
-// commit of its version. In each archive, a node n1 has written 20 keys three times, taken a snapshot, and then deleted
-// two keys and written two more. In the first version's archive, the cluster had a second node for a while.
+// unpack extracts a data directory from an archive in testdata. A released version of this example wrote the directory,
+// and the archive is named after that version's commit. In each archive, a node n1 has written 20 keys three times,
+// taken a snapshot, and then deleted two keys and written two more. In the first version's archive, the cluster had a
+// second node for a while.
 func unpack(t *testing.T, version string) (dir string) {
 	t.Helper()
 	file, err := os.Open(filepath.Join("testdata", version+".tar.gz"))
@@ -51,7 +52,8 @@ func unpack(t *testing.T, version string) (dir string) {
 	}
 }
 
-// The data that released versions have stored is read completely, and survives a new snapshot and a restart.
+// A node reads all the data that released versions of this example have stored. The data also survives a new snapshot
+// and a restart.
 func TestReleasedData(t *testing.T) {
 	for _, version := range []string{"3b0332f", "55ead08"} {
 		conf := testConfig(t, "n1")
@@ -110,8 +112,8 @@ func TestOlderJoin(t *testing.T) {
 	startTestNode(t, second).must(404, "GET", "/kv/b?consistency=stale", "")
 }
 
-// A leader that runs this example's first release accepts no forwarded calls on its Raft port, so a follower forwards
-// requests to that leader by HTTP. The follower finds the leader's HTTP address in the log.
+// A leader that runs this example's first release does not accept forwarded calls on its Raft port. A follower therefore
+// forwards requests to such a leader by HTTP. The follower finds the leader's HTTP address in the Raft log.
 func TestOlderLeader(t *testing.T) {
 	leads := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

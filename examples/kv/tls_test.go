@@ -36,7 +36,8 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// certify writes the authority's file and the certificate file of the node id.
+// certify writes the certificate authority a to authorityFile. It also issues a certificate for the node with the given
+// ID, and writes that certificate and its key to certFile.
 func certify(t *testing.T, a *certs.Authority, authorityFile, certFile, id string) {
 	t.Helper()
 	issued, err := a.Issue(id)

@@ -78,8 +78,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// An archive's gzip members form one valid gzip file for any reader. The Reader detects missing or swapped members,
-// although each member is intact.
+// An archive consists of several gzip members, which together form one file that any gzip reader accepts. This package's
+// Reader detects missing or reordered members, even if each member is intact.
 func TestMembers(t *testing.T) {
 	state := noise(3*blockSize + 5)
 	good := written(t, state)
@@ -204,8 +204,8 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// tempDisk creates a directory and makes it the process's temporary directory. The function free simulates the free
-// space in that directory. The test fails if it leaves a file in the directory.
+// tempDisk creates a directory and makes it the process's temporary directory. The callback "free" returns the simulated
+// amount of free space in that directory. The test fails if a file is left in the directory at the end.
 func tempDisk(t *testing.T, free func() int64) (dir string) {
 	dir = t.TempDir()
 	for _, name := range []string{"TMPDIR", "TMP"} {

@@ -51,7 +51,8 @@ func newAuthority(t *testing.T) *certs.Authority {
 	return a
 }
 
-// issue returns a configuration that trusts the server's authority, with a certificate from issuer.
+// issue returns a TLS configuration with a new certificate, which issuer signs and which expires after the given time.
+// The configuration trusts only s.authority.
 func (s *server) issue(issuer *certs.Authority, name string, left time.Duration) *tls.Config {
 	cert, err := issuer.IssueUntil(time.Now().Add(left), name)
 	if err != nil {

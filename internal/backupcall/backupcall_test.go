@@ -75,7 +75,7 @@ func TestTransfers(t *testing.T) {
 	}
 }
 
-// A transfer that its client has abandoned ends after maxSilence or when the node stops, and then no longer counts
+// If a client abandons a transfer, the transfer ends after maxSilence or when the node stops. It then no longer counts
 // toward maxTransfers.
 func TestAbandonedTransfers(t *testing.T) {
 	serve(t, 3*pieceSize, func(t *testing.T, n *node, call Caller, stop func()) {

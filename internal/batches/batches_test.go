@@ -9,7 +9,7 @@ type stable interface {
 	GetUint64()
 }
 
-// store is a stable store with SetAll, which the wrapper types below embed.
+// store is a stable store that has the method SetAll. The wrapper types below embed store.
 type store struct{ calls int }
 
 func (s *store) Set()       { s.calls++ }

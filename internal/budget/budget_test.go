@@ -62,7 +62,7 @@ func TestLaneAdmitsInOrder(t *testing.T) {
 		}{
 			{func() { first.Add(-90) }, nil},
 			{first.Close, []int{0}},
-			{func() { first.Add(-10) }, []int{0}}, // a late answer releases bytes after Close; no waiting account is admitted
+			{func() { first.Add(-10) }, []int{0}}, // releasing bytes after Close, as a late answer would, admits no waiting account
 			{accounts[0].Close, []int{0, 2}},
 		} {
 			synctest.Wait()

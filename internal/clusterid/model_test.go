@@ -23,7 +23,7 @@ type server struct {
 	term, lastTerm uint8 // lastTerm is 0 for the bootstrap entry
 	tag            Tag
 	isOld          bool // the server runs a version without cluster IDs
-	missedTerm     bool // since storing its tag, the server has begun a term on a version without cluster IDs
+	missedTerm     bool // the server has entered a new term on a version without cluster IDs since it stored its tag
 }
 
 type leader struct {
@@ -31,7 +31,7 @@ type leader struct {
 	server  int
 	isAlive bool
 	isOld   bool
-	sent    [3]Tag // the cluster tags in the leader's requests in flight: no ID, offered, binding
+	sent    [3]Tag // the tags of the leader's requests in flight: [0] has no ID, [1] offers an ID, [2] makes the ID binding
 	acked   [voters]bool
 	members [voters]Member
 	isSaved bool // the leader's own cluster tag is durable
@@ -205,7 +205,7 @@ func (c cluster) eachMove(visit func(next cluster, move string, args ...any)) {
 	}
 }
 
-// key encodes a state of the model for comparison. It omits the leaders of terms that all servers have passed.
+// key encodes a state of the model for comparison. It omits the leader of a term if every server is in a later term.
 func (c *cluster) key() string {
 	bit := func(b bool) byte {
 		if b {

@@ -2,9 +2,9 @@
 // v1.8.0 and against this repository, and [Library] holds the differences. Nodes use the default configuration, except
 // that they take no snapshots.
 //
-// Nodes talk TCP over the loopback interface. They run in one process, or with -processes in one process each
-// (remote.go). A workload that needs a long log or a large snapshot writes it directly into the stores before the nodes
-// start (seed.go).
+// Nodes communicate by TCP over the loopback interface. By default they all run in one process. With -processes, each
+// node has its own process (remote.go). A workload that needs a long log or a large snapshot writes that data directly
+// into the stores before the nodes start (seed.go).
 package hashi
 
 import (

@@ -106,7 +106,7 @@ func serveRemote(lib Library) {
 	}
 }
 
-// A served holds the node of a child process. The node is nil until the parent starts it.
+// The type served holds the node that a child process runs. The node is nil until the parent asks the child to start it.
 type served struct {
 	lib  Library
 	node *node

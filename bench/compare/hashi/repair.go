@@ -97,9 +97,9 @@ func (c *cluster) bringBack(f load.Flags, last *node) (load.Metrics, error) {
 	return m, errors.Join(err, c.stop())
 }
 
-// timeCatchUp starts the cluster, and measures how long the missing node takes to catch up. By then the first leader is
-// backing off from its failed attempts to reach that node, which would add a random delay. So timeCatchUp transfers the
-// leadership just before it starts the missing node.
+// timeCatchUp starts the cluster without the node missing, then starts that node and measures how long it takes to catch
+// up. The first leader has repeatedly failed to reach the node, and its retry backoff would add a random delay to the
+// result. To avoid that delay, timeCatchUp transfers the leadership to another node just before the measurement.
 func (c *cluster) timeCatchUp(f load.Flags, missing *node) (load.Metrics, error) {
 	if err := c.begin(); err != nil {
 		return nil, err

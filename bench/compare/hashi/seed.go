@@ -33,7 +33,7 @@ const (
 	snapshotPiece = 64 << 10
 )
 
-// write prefills empty stores with the term and the log or snapshot that p describes.
+// write prefills empty stores. It stores the current term, and then the log or the snapshot that p describes.
 func (p seed) write(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) error {
 	if err := stable.SetUint64([]byte("CurrentTerm"), seedTerm); err != nil {
 		return fmt.Errorf("setting the term: %w", err)

@@ -99,7 +99,7 @@ func (c *Counting) SetUint64(key []byte, val uint64) error {
 // does not wrap, such as SetAll, which hashicorp/raft lacks.
 func (c *Counting) CountSet() { c.flushes.add(c.costs.Set) }
 
-// OpenStore opens a store in an existing directory. The store adds its flushes to flushes.
+// OpenStore opens a store in an existing directory. The store counts each of its disk flushes in the given counter.
 type OpenStore func(dir string, flushes *Flushes) (Store, error)
 
 // common holds the stores that work with both libraries.

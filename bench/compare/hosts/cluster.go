@@ -15,7 +15,7 @@ import (
 // A cluster consists of all hosts. It implements [load.Distributed].
 type cluster struct {
 	groups  int
-	first   *local // This is members[0], which gets all commands.
+	first   *local // This is members[0]. All commands are proposed on this host.
 	members []member
 	turn    atomic.Uint64 // This counter selects the group for the next command.
 }
@@ -92,7 +92,7 @@ func (c *cluster) Remotes() (all []load.Remote) {
 	return all
 }
 
-// each calls do for 0 to n-1, up to 64 at a time, and returns the first error.
+// each calls do(i) for every i from 0 to n-1, with up to 64 calls running concurrently. It returns the first error.
 func each(n int, do func(int) error) error {
 	errs, slots := make([]error, n), make(chan struct{}, 64)
 	var calls sync.WaitGroup

@@ -17,7 +17,7 @@ import (
 // A Host is a server that runs one replica of every group. Hosts and groups are numbered from 0. All methods except
 // Close are called concurrently.
 type Host interface {
-	// Start starts this host's replica of a group, which applies its commands to machine.
+	// Start starts this host's replica of a group. The replica applies the group's commands to machine.
 	Start(group int, machine *load.Machine) error
 
 	// Leader returns the host that leads a group as far as this host knows, or -1.

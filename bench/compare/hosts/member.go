@@ -16,8 +16,9 @@ type member interface {
 	load.Remote
 	startGroups() error
 
-	// arrange transfers the leadership of each group that this host leads to the host leaders[group], unless that is
-	// this host. It reports whether this host saw the intended leader for every group.
+	// arrange moves leaderships to their intended hosts, which leaders lists by group. It transfers the leadership of
+	// each group that this host leads but should not. It reports whether, as far as this host knows, every group already
+	// has its intended leader.
 	arrange(leaders []int) (done bool, err error)
 
 	Close() error

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// A histogram counts durations in a fixed amount of memory. The width of a bucket is proportional to its durations, so
-// a quantile is off by less than 1 %. All clients share one histogram, because 1,024 histograms would distort the
-// measured memory. The zero value is an empty histogram.
+// A histogram counts durations in a fixed amount of memory. Buckets for longer durations are proportionally wider, so
+// the error of a quantile is always below 1 %. All clients share one histogram, because a histogram for each of 1,024
+// clients would distort the measured memory usage. The zero value is an empty histogram.
 type histogram struct {
 	count   atomic.Uint64
 	largest atomic.Int64 // This is the exact maximum, in nanoseconds.

@@ -73,7 +73,7 @@ func TestRecordAllocatesNothing(t *testing.T) {
 	}
 }
 
-// BenchmarkLoop measures the overhead that the loop adds to an operation.
+// BenchmarkLoop measures the overhead that the load generator (the type loop) adds to each operation.
 func BenchmarkLoop(b *testing.B) {
 	l := loop{}
 	l.phase.Store(measuring)

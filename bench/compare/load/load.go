@@ -25,7 +25,7 @@ type System interface {
 	Flushes() uint64
 }
 
-// A Distributed system has nodes in other processes as well.
+// A Distributed is a [System] in which some nodes run in other processes.
 type Distributed interface {
 	System
 
@@ -79,8 +79,8 @@ type Options struct {
 // [Task] reports seconds and rss. [Idle] reports cpu in µs per second, goroutines, rss and data.
 type Metrics map[string]float64
 
-// Write measures the writing of commands, each different from all others, and then
-// checks that every node has applied each of them exactly once, in the same order.
+// Write measures how fast the system replicates commands. All commands are distinct. Afterwards Write checks that every
+// node has applied each command exactly once, and in the same order as the other nodes.
 func Write(sys System, o Options) (Metrics, error) {
 	p, err := newProposals(sys, o.Size)
 	if err != nil {
@@ -100,8 +100,8 @@ func Write(sys System, o Options) (Metrics, error) {
 	return m, nil
 }
 
-// Read measures the function read. Each client calls it with the client's own number, counted from 0. Meanwhile
-// o.Writers goroutines write commands, which are checked as in [Write].
+// Read measures the rate and latency of calls to the function read. Each client passes its own number to that function,
+// and clients are numbered from 0. Meanwhile o.Writers goroutines write commands, which are checked as in [Write].
 func Read(sys System, o Options, read func(client int) error) (Metrics, error) {
 	p, err := newProposals(sys, o.Size)
 	if err != nil {
@@ -143,7 +143,7 @@ func Fill(sys System, entries, size int) error {
 	return p.check()
 }
 
-// Task runs task once and measures its duration. The peak memory includes the time before the task.
+// Task runs task once and measures its duration. The reported peak memory may have been reached before the task began.
 func Task(o Options, task func() error) (Metrics, error) {
 	stop, err := startProfiles(o)
 	if err != nil {
@@ -217,8 +217,8 @@ func (p *proposals) check() error {
 	if err != nil {
 		return err
 	}
-	// Find the number of commands that were written before this run. A follower may have lagged then, so take the
-	// highest count in p.before, which is the leader's.
+	// Find how many commands were written before this run. A follower may have been lagging when p.before was recorded,
+	// so use the highest count in p.before, which is the leader's.
 	old := uint64(0)
 	for _, s := range p.before {
 		old = max(old, s.Count)

@@ -87,8 +87,9 @@ func TestWrite(t *testing.T) {
 		if !slices.IsSorted([]float64{m["p50"], m["p99"], m["p999"], m["max"]}) {
 			t.Errorf("quantiles are not in order: %v", m)
 		}
-		// An operation at the start or end of the measured time is only partly counted, which can distort a run on a
-		// busy machine. A real counting error shows in every run, so one correct run is enough.
+		// An operation that overlaps the start or end of the measurement is only partly counted. On a busy machine, that
+		// can distort the metrics of a run. A real counting bug would show in every run, so the test passes as soon as
+		// one run is correct.
 		if deviation = deviates(m); deviation == "" {
 			return
 		}

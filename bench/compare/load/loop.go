@@ -78,8 +78,8 @@ func (l *loop) client(i int, op func(int) error, latencies *histogram) {
 	}
 }
 
-// measure waits for the warm-up and then measures the clients. If no operation has finished within the measured time,
-// measure continues until one has.
+// measure waits until the warm-up is over, and then measures the clients' operations. If no operation finishes within
+// Options.Time, the measurement is extended until one does.
 func (l *loop) measure() (Metrics, error) {
 	if err := l.wait(l.options.Time / 5); err != nil {
 		return nil, err
@@ -141,7 +141,7 @@ type span struct {
 	before, after Usage
 }
 
-// measure runs f, and returns its duration and the usage before and after it.
+// measure runs f. It returns how long f took, and the resource usage before and after the call.
 func measure(o Options, usage func() (Usage, error), f func() error) (s span, err error) {
 	stop, err := startProfiles(o)
 	if err != nil {

@@ -139,8 +139,8 @@ func removeLeader(t *testing.T, out string) {
 	}
 }
 
-// checkCleanedUp checks that the demo has started the given number of nodes, that none of them still answers, and that
-// only the given number of log files is left.
+// checkCleanedUp checks that the demo has cleaned up. The demo must have started the given number of nodes, and none of
+// them may still accept connections. Only log files may remain, and logs is their expected number.
 func checkCleanedUp(t *testing.T, out string, started, logs int) {
 	t.Helper()
 	nodes := servesAt.FindAllStringSubmatch(out, -1)

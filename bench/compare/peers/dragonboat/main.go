@@ -35,7 +35,7 @@ type host struct {
 	sessions []*client.Session // Each group has one session.
 }
 
-// id converts the number of a group or host to a shard or replica ID, which start at 1.
+// id converts the number of a group or host, counted from 0, to a dragonboat shard ID or replica ID, counted from 1.
 func id(n int) uint64 { return uint64(n) + 1 }
 
 func open(spec hosts.Spec) (hosts.Host, error) {
@@ -73,7 +73,8 @@ func (h *host) Leader(group int) int {
 
 func (h *host) Transfer(group, to int) { _ = h.nodes.RequestLeaderTransfer(id(group), id(to)) }
 
-// Propose avoids SyncPropose, which would cost a context with a timer for each command.
+// Propose does not use dragonboat's SyncPropose, because that method would need a new context and timer for each
+// command.
 func (h *host) Propose(group int, command []byte) error {
 	request, err := h.nodes.Propose(h.sessions[group], command, time.Minute)
 	if err != nil {

@@ -11,8 +11,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// A disk is the goroutine that etcd's raft calls the append thread. It saves entries and the hard state, and then
-// delivers the responses. All appends that arrive during one save are written together by the next save.
+// A disk runs the goroutine that etcd's raft library refers to as the "append thread". The goroutine saves entries and
+// the hard state, and then delivers the responses. All append requests that arrive during one save are written together
+// by the next save.
 type disk struct {
 	appends *mailbox[raftpb.Message]
 	deliver func(...raftpb.Message)
@@ -25,8 +26,7 @@ type disk struct {
 	entries []raftpb.Entry   // This buffer collects the entries of one save.
 }
 
-// createDisk creates a WAL in dir and a log in memory. Both begin right after the snapshot that the parameter start
-// holds.
+// createDisk creates a WAL in dir and an in-memory log. Both begin immediately after the given snapshot.
 func createDisk(dir string, start raftpb.Snapshot, deliver func(...raftpb.Message)) (*disk, error) {
 	log, err := wal.Create(zap.NewNop(), dir, nil)
 	if err != nil {

@@ -15,8 +15,7 @@ import (
 // Each message on a connection is preceded by its length, which has lengthSize bytes.
 const lengthSize = 4
 
-// batchSize limits how many encoded bytes a link collects. Once it has this many, the link writes them to the
-// connection.
+// batchSize is the number of encoded bytes at which a link stops collecting messages and writes them to the connection.
 const batchSize = 256 << 10
 
 // A link sends messages to one other node, on a connection of its own.

@@ -28,8 +28,8 @@ func (m *mailbox[T]) put(value T) {
 	}
 }
 
-// take returns all waiting values in order. The caller passes the result of the previous call as last, and take reuses
-// that slice's memory.
+// take returns all waiting values in order. The parameter last is the slice that the previous call returned, and take
+// reuses its memory.
 func (m *mailbox[T]) take(last []T) []T {
 	clear(last)
 	m.mu.Lock()

@@ -139,7 +139,8 @@ func (n *node) start() error {
 	return nil
 }
 
-// spawn runs the function part in a goroutine. If part fails, all proposals on this node fail with its error.
+// spawn runs the given function in a new goroutine. If the function returns an error, all proposals on this node fail
+// with that error.
 func (n *node) spawn(part func() error) {
 	n.running.Go(func() {
 		err := part()

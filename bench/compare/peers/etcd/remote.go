@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A remote is a node in a child process. The child sends its address, receives the addresses of all nodes, and then
-// answers every message with a report.
+// A remote is a node in a child process. The child first sends its address to the parent, and receives the addresses of
+// all nodes. After that, the child answers every message from the parent with a load.Report.
 type remote struct {
 	id      uint64
 	address string

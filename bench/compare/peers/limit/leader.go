@@ -13,9 +13,9 @@ type batch struct {
 	calls    int
 	previous *batch
 
-	stored  sync.WaitGroup // This is done when the leader has sent and flushed the frame, or has failed.
-	applied sync.WaitGroup // This is done when the leader has applied the commands, or has failed.
-	err     error          // The error is final when applied is done.
+	stored  sync.WaitGroup // The wait ends when the leader has sent and flushed the frame, or has failed.
+	applied sync.WaitGroup // The wait ends when the leader has applied the commands, or has failed.
+	err     error          // Read this error only after applied.Wait has returned.
 }
 
 // A leader collects client calls into batches and commits the batches. The client whose call fills a batch commits that
@@ -33,7 +33,7 @@ type leader struct {
 	nextGroup int
 	buffers   [][]byte // These buffers are free for new frames.
 
-	// These fields need no lock: the batches use them one at a time, in order.
+	// These fields need no lock, because batches are committed in order and only one batch uses the fields at a time.
 	acked [2]int // Each follower has acknowledged this many frames.
 	acks  [256]byte
 }

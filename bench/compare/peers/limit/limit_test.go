@@ -56,7 +56,7 @@ func TestUnsupported(t *testing.T) {
 func startCluster(t *testing.T, processes int) *cluster {
 	t.Helper()
 	c := new(cluster)
-	t.Cleanup(func() { _ = c.stop() }) // A test that breaks a disk makes stop fail.
+	t.Cleanup(func() { _ = c.stop() }) // The error is ignored, because stop fails if the test has broken a disk.
 	if err := c.start(newSpec(load.Flags{Clients: 1, Size: 16, Dir: t.TempDir()}), processes); err != nil {
 		t.Fatal(err)
 	}

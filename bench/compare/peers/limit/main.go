@@ -1,13 +1,13 @@
-// Command limit is the peer that shows how fast the machine can replicate a log at all. It does only the work that
-// no replicated log can avoid.
+// Command limit is the baseline benchmark program. It shows the highest speed at which this hardware can replicate a
+// log, by doing only the work that every replicated log must do.
 //
 // For each batch of commands the leader computes a checksum, sends one frame to each of two followers over TCP, and
 // flushes the frame to its own disk. When a follower has flushed the frame too, the leader applies the commands and
 // wakes their clients. A batch of reads takes one round trip to one follower.
 //
 // The program is not Raft: it has no terms, no timeouts and no log in memory, and a follower applies commands without
-// waiting for a commit index. It also has two advantages over a library. It knows the number of clients, so every
-// batch has the best size, and it overwrites a file of fixed size, so no flush has to allocate space.
+// waiting for a commit index. It also has two advantages over a library. First, it knows the number of clients, and so
+// can choose the best batch size. Second, it overwrites a file of fixed size, so no flush has to allocate space.
 package main
 
 import (

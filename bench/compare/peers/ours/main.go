@@ -1,4 +1,4 @@
-// Command ours is the peer that measures the library of this repository with its stores.
+// Command ours is the benchmark program for this repository's Raft library and its stores.
 package main
 
 import (
