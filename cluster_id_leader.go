@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft/internal/clusterid"
 )
 
-// This file is the leader's part in agreeing on the cluster ID (R38). It gathers the facts for package clusterid,
-// which decides.
+// This file implements the leader's part in agreeing on the cluster ID (R38). The code here collects the peers'
+// responses, and package clusterid makes the decisions.
 
 // beginAgreement chooses the cluster ID tag that a new leader puts on its messages.
 func (l *leadership) beginAgreement() {
@@ -76,9 +76,9 @@ func (l *leadership) expectedTag(p *peer) clusterid.Tag {
 	return p.cluster.Last
 }
 
-// recall tracks a leader's attempt to bring back a server that was a member before RecoverCluster. The attempt starts when
-// an operator adds the server with AddVoter or AddNonvoter (rule 7). If the server refuses the new cluster ID, the next
-// heartbeat offers the former ID. A server that has the former ID then stops treating it as final, and accepts the new ID.
+// recall tracks a leader's attempt to bring back a server that was a member before RecoverCluster. The attempt starts when an operator
+// adds the server with AddVoter or AddNonvoter (rule 7). If the server refuses the new cluster ID, the next heartbeat carries the
+// former ID, marked as not final. That makes the server's own ID non-final too, so the server then accepts the new ID.
 type recall uint8
 
 const (
@@ -87,8 +87,8 @@ const (
 	withFormerID
 )
 
-// beginRecall starts to take back the server that a membership change has added, if that server may still have the
-// cluster ID from before a recovery.
+// beginRecall starts the attempt described at type recall for the server that a membership change has added. It does so
+// only if that server may still have the cluster ID from before a recovery.
 func (l *leadership) beginRecall(c membershipChange) {
 	p := l.peer(c.server)
 	if p != nil && !p.answered && (c.command == AddVoter || c.command == AddNonvoter) && l.cluster.record.Recovery.Former != 0 {
@@ -96,8 +96,8 @@ func (l *leadership) beginRecall(c membershipChange) {
 	}
 }
 
-// failed switches between the new and the former cluster ID in the heartbeats to a returning server, after a heartbeat
-// to that server has failed.
+// failed is called after a heartbeat to a pre-recovery member has failed. It chooses whether the next heartbeat carries
+// the new or the former cluster ID.
 func (r *recall) failed(err error) {
 	switch {
 	case *r == withOwnID && isOtherCluster(err):

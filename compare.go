@@ -16,9 +16,9 @@ import (
 // This file compares the state machines of a cluster. compare_mark.go schedules the comparisons and acts on their
 // results.
 //
-// The leader appends a no-op with a random tag in its Extensions. Each server captures its state just before its FSM reaches
-// that no-op. All digests thus describe the same log index, even if a server lags. The leader then collects the digests, and
-// sends the verdict to every member. All of this runs beside the main loop.
+// The leader appends a no-op with a random tag in its Extensions. Each server captures its state just before its FSM
+// reaches that no-op. All digests thus describe the same log index, even if a server lags. The leader then collects the
+// digests, and sends the verdict to every member. All of this runs outside the main loop.
 
 // ComparableFSM is an optional extension of [FSM] by which the servers of a cluster check that their states are equal.
 // They do so every Config.CompareInterval, after a restart or a restored snapshot, and on [Raft.CompareStates].
@@ -28,8 +28,8 @@ type ComparableFSM interface {
 	// Digest captures the current state, and must return quickly. The node calls sum exactly once, concurrently with
 	// later calls of Apply. Before the node calls Restore, it cancels the context of sum and waits for sum to return.
 	//
-	// Equal states must give equal sums under one scheme, however they were reached. Change scheme whenever the calculation
-	// changes: servers with different schemes are not compared.
+	// For a given scheme, equal states must have equal sums, no matter how the states were reached. Change the scheme
+	// string whenever the calculation changes: servers with different schemes are not compared.
 	Digest() (scheme string, sum func(context.Context) ([]byte, error))
 }
 
@@ -209,8 +209,8 @@ func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *
 	return resp, err
 }
 
-// untilComparison returns the number of entries before the next comparison entry; the FSM may get those in one batch.
-// If the first entry is a comparison entry, untilComparison captures the FSM's state.
+// untilComparison returns how many entries precede the next comparison entry (the no-op that starts a comparison). Those
+// entries may be applied in one batch. If the first entry is a comparison entry, untilComparison captures the FSM's state.
 //
 // The state is not captured if the entry is from an earlier term, or was already in the log at startup. In the second
 // case, an FSM with NoSnapshotRestoreOnStart may already have applied later entries.

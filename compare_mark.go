@@ -16,10 +16,10 @@ import (
 
 // This file schedules the comparisons of states, and marks a server whose state has diverged.
 //
-// R41: A server is marked as diverged if its digest differs from that of a majority of all voters. The mark stays until
-// a later digest agrees with such a majority. A server accepts a verdict only on its latest digest. A marked server
-// does not spread its state: it leads only if no better server can (R25), makes no backup, and sends no snapshot while
-// a voter that agreed responds. Nothing is stopped or repaired, because the majority may be the side that is wrong.
+// R41: A server is marked as diverged if its digest differs from that of a majority of all voters. The mark stays until a
+// later digest agrees with such a majority. A server accepts only a verdict about its latest digest. A marked server does
+// not spread its state. It leads only if no better server can (R25), and makes no backup. It sends no snapshot as long as a
+// voter from that majority responds. Nothing is stopped or repaired, because the majority may be the side that is wrong.
 //
 // After a server restores its state or computes a digest, its heartbeat responses ask for a comparison until it gets a verdict.
 // So a comparison follows each restart and restored snapshot, and is repeated if the leader dies before sending the verdict.
@@ -135,8 +135,8 @@ func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 func (c *comparisons) handleVerdict(n *node, e verdictEvent) {
 	c.noteEnd(n.now)
 	isOwn := n.fsm.digests.Judged(e.Tag)
-	// Without a ComparableFSM no comparison runs automatically, so an old result could stay in Status forever. A server
-	// without one therefore discards results until one of them shows that the states differ.
+	// If the FSM is not a ComparableFSM, no comparison runs automatically, and an old result could stay in Status forever.
+	// Such a server therefore discards results until one of them shows that the states differ.
 	if last := c.last.Load(); isOwn || (last == nil || e.Index > last.Index) && (n.fsm.digests != nil || last != nil || len(e.Equal) > 1) {
 		c.last.Store(&e.Comparison)
 	}
@@ -202,8 +202,8 @@ func (c *comparisons) isDue(l *leadership) bool {
 		l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
 }
 
-// advance starts a comparison if one is due. The only server of a cluster cannot differ from others, so it stops
-// counting as diverged.
+// advance starts a comparison if one is due. It also clears the diverged mark of a server that is its cluster's only
+// member, because there is no other state to differ from.
 func (c *comparisons) advance(l *leadership) {
 	if len(l.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
 		c.setMark(l.node, nil)

@@ -211,9 +211,9 @@ func (c membershipChange) takesVoteOf(id ServerID) bool {
 	return c.server == id && (c.command == RemoveServer || c.command == DemoteVoter || c.command == stageServer)
 }
 
-// addsRemoved reports whether this change re-adds a server that was just removed, meaning that before and latest differ
-// only by that server. Some services remove and re-add a server with the same prevIndex, because hashicorp/raft allows
-// that.
+// addsRemoved reports whether this change re-adds a server that was just removed, meaning that the configurations
+// before and latest differ only by that server. Some services pass the same prevIndex to the removal and to the
+// re-adding, because hashicorp/raft allows that.
 func (c membershipChange) addsRemoved(before, latest Configuration) bool {
 	_, isMember := latest.find(c.server)
 	others := slices.DeleteFunc(slices.Clone(before.Servers), func(s Server) bool { return s.ID == c.server })
@@ -339,8 +339,8 @@ func (c *configurations) compact(index uint64) {
 	}
 }
 
-// reset replaces the configurations whose index is at most at with base, which is the configuration of a new snapshot.
-// It keeps the later configurations.
+// reset discards the configurations up to and including the log index in the argument at, and keeps the later ones. It
+// puts base, the configuration of a new snapshot, in place of the discarded ones.
 func (c *configurations) reset(at uint64, base configEntry) {
 	above := slices.DeleteFunc(slices.Clone(c.list), func(e configEntry) bool { return e.index <= at })
 	c.list = append([]configEntry{base}, above...)

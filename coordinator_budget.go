@@ -17,8 +17,8 @@ import (
 
 func init() { budget.Of = func(c any) *budget.Host { return c.(*Coordinator).budget } }
 
-// SetMemoryBudget sets how many bytes of entries the nodes hold together; the default is 64 MiB. A group may exceed its
-// share by one entry, so none starves. Call it before the first node starts.
+// SetMemoryBudget limits the total size in bytes of the entries that all nodes keep in memory; the default is 64 MiB. A
+// group may exceed its share by one entry, so that no group starves. Call SetMemoryBudget before the first node starts.
 func (c *Coordinator) SetMemoryBudget(bytes int) { c.budget.Resize(bytes) }
 
 // proposalShare returns a new share of the memory for proposals, which has no limit without a Coordinator.
@@ -29,10 +29,10 @@ func (c *Coordinator) proposalShare() budget.Share {
 	return budget.Share{Pool: &c.budget.Proposals}
 }
 
-// maxGroupApplyBytes keeps a few groups that replay their logs from using up the memory for entries that are being applied.
+// maxGroupApplyBytes limits the bytes that one group applies at a time, so that a few replaying groups cannot use up the budget.
 const maxGroupApplyBytes = 256 << 10
 
-// applyBytes returns how many bytes of entries the FSM may get at a time. It gets one entry in any case.
+// applyBytes returns how many bytes of entries may be passed to the FSM at a time. At least one entry is always passed.
 func (m *groupMember) applyBytes() int {
 	if m == nil {
 		return maxBatchBytes
@@ -84,8 +84,8 @@ func (m *groupMember) evictEntries() {
 	m.cache.Hold(max(n.log.tailBytes+int(n.log.gone)-counted, 0))
 }
 
-// awaitTurn waits for one of the limited slots for sending snapshots to a peer, and reports whether it got one. The slot
-// is freed by release, or as soon as the transfer is cancelled, since a send may block for long after that.
+// awaitTurn waits for one of the limited slots for sending snapshots to a peer, and reports whether it got one. Calling release
+// frees the slot. Cancelling the transfer frees the slot too, because a cancelled send may still block for a long time.
 func (in *outgoingSnapshot) awaitTurn() (release func(), ok bool) {
 	if in.lanes == nil {
 		return func() {}, true

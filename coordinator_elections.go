@@ -106,9 +106,9 @@ func (m *groupMember) mayProbe(from ServerID) bool {
 	return false
 }
 
-// probeNow starts the postponed probe of a disconnected leader, if there is one. When another voter asks for a
-// pre-vote, the node calls probeNow even without permission to campaign. The node cannot grant the pre-vote before it
-// has probed the leader, so the other voter would otherwise wait in vain.
+// probeNow starts the postponed probe of a disconnected leader, if there is one. The node calls probeNow when another
+// voter asks for a pre-vote, even if the Coordinator has not yet permitted the probe. Otherwise that voter would wait
+// in vain, because the node cannot grant the pre-vote until it has probed the leader.
 func (m *groupMember) probeNow() {
 	if m == nil || m.lost == "" {
 		return
@@ -129,8 +129,8 @@ func (m *groupMember) handleTurn() {
 	}
 }
 
-// releaseTurn gives back the permission to campaign once the node is neither probing its leader nor in an
-// election that it can win.
+// releaseTurn gives back the permission to campaign, unless the node is still probing its leader or is in an election
+// that it can still win.
 func (m *groupMember) releaseTurn() {
 	if m.turn != hasTurn {
 		return
@@ -151,8 +151,8 @@ func (c *Coordinator) foundingPause(round int) time.Duration {
 	return min(foundingPause<<min(round/3, 10), max(foundingPause, 2*c.timeout))
 }
 
-// foundingTimeout returns how long a server without a log waits for the answers of the others. Groups wait longer,
-// because thousands may ask at once.
+// foundingTimeout returns how long a server without a log waits for the other servers' responses. The timeout is longer
+// with a Coordinator, because thousands of groups may ask at once.
 func (c *Coordinator) foundingTimeout() time.Duration {
 	if c == nil {
 		return foundingTimeout
@@ -160,8 +160,8 @@ func (c *Coordinator) foundingTimeout() time.Duration {
 	return max(foundingTimeout, 2*c.timeout)
 }
 
-// campaignSoon schedules an early first election on the server that has bootstrapped a group. It leaves the
-// others time to join, but does not wait for the long HeartbeatTimeout that groups have.
+// campaignSoon schedules an early first election on the server that has bootstrapped a group. The delay is long enough
+// for the other servers to join, but shorter than the long HeartbeatTimeout that groups use.
 func (m *groupMember) campaignSoon() {
 	if m != nil {
 		m.node.election.at = sooner(m.node.election.at, m.node.now.Add(2*foundingPause))

@@ -3,9 +3,9 @@ package raft
 import "time"
 
 // This file keeps pauses of a process with a Coordinator from counting toward timeouts. A process pauses when it is
-// stopped or starved of CPU. Responses and finished writes may be waiting unprocessed during a pause, so the delay is
-// not blamed on another server or the disk (R37). Otherwise thousands of groups would hold elections at once. Leases
-// still use real time (R20).
+// stopped or starved of CPU. Responses and finished disk writes may sit unprocessed during a pause, so the pause must
+// not be blamed on another server or on the disk (R37). Otherwise thousands of groups would hold elections at once.
+// Leases still use real time (R20).
 
 // paused returns how long the process has been paused, in total, since the given time. Without a Coordinator it returns
 // 0.

@@ -43,8 +43,8 @@ type failureDetector struct {
 	// leader advertises another address than the configured one, because it has moved or one is a host name.
 	addresses []ServerAddress
 
-	// poll tallies the responses to the pre-vote request that is sent first to the leader, as a probe, and then
-	// to the other voters. The request is repeated with exponential backoff.
+	// poll tallies the responses to this node's pre-vote request. The request goes first to the leader, as a probe, and
+	// then to the other voters. It is repeated with exponential backoff.
 	poll  *campaign
 	askAt time.Time
 	wait  time.Duration
@@ -57,8 +57,8 @@ type failureDetector struct {
 	hasDrawbacks bool      // this node would make a poor leader, and lets others campaign first
 	yieldsUntil  time.Time // until this time, this node supports any candidate with an equal log
 
-	// loyal is the set of hashicorp/raft voters that still follow the old leader. They are not asked again:
-	// they reject every request, with a warning in their log, until their own timers fire.
+	// loyal is the set of hashicorp/raft voters that still follow the old leader. They are not asked again, because until
+	// their own election timers fire they reject every request and log a warning for each.
 	loyal map[ServerID]bool
 
 	// backed is the last pre-vote request that this node granted. Until backedUntil, this node grants another candidate's
@@ -151,7 +151,7 @@ func (s *failureDetector) ask() {
 		s.out.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)
 		return
 	}
-	if !s.mayCampaign() || s.campaignIfBacked() { // an ineligible node keeps the detector, so that it can vote
+	if !s.mayCampaign() || s.campaignIfBacked() { // a node that may not campaign keeps its detector running, so that it can vote
 		return
 	}
 	s.unanswered = 0
@@ -256,9 +256,9 @@ func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 	return ""
 }
 
-// campaignIfFormerLeader handles a pre-vote request from a follower that has lost its leader. If this node was that leader
-// (before a restart or stepping down) and has a newer log, it campaigns early: it will not vote for the follower, and the other
-// voters are ready to vote. Any other node waits for its timer, since the candidate that it voted for may be about to win.
+// campaignIfFormerLeader handles a pre-vote request from a follower that has lost its leader. This node campaigns early if it was
+// that leader, before a restart or a step-down, and has the newer log. In that case it will not vote for the follower, and the
+// other voters are ready to vote. Any other node waits for its timer, since the candidate that it voted for may be about to win.
 func (n *node) campaignIfFormerLeader(q voteQuestion) {
 	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hard.vote.is(serverRef{n.localID, n.localAddr})
 	soon := n.now.Add(firstQuestionWait)

@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// This file decides which state a server may show to readers, and which state it may give up when a leader contradicts
-// it. The history forks on purpose in Restore and RecoverCluster, and by accident when a majority loses data.
+// This file decides which state a server may show to readers, and which state it may give up when a leader's log conflicts with
+// its own. Such a fork of the history is deliberate in Restore and RecoverCluster, and accidental when a majority loses data.
 //
 // The base is the snapshot that the server's log continues. Snapshots sort by term, and then by index.
 //
@@ -25,8 +25,8 @@ import (
 //     no reads, also after a restart. It still votes, since a vote overwrites nothing. The dispute ends when a leader
 //     proves that its log has the disputed entry.
 //
-// A server votes with its base's index and term, so Raft's argument for elections applies: once an entry after the
-// base is committed, every later leader has the base, so a leader without the base proves that the base was never committed.
+// A server votes with its base's index and term. As in ordinary Raft, every leader elected after an entry above the base is
+// committed therefore has the base. Conversely, a leader without the base proves that the base was never committed.
 
 // forks tracks, in the main loop, whether a server's state is tentative or disputed (R39).
 type forks struct {
@@ -35,8 +35,8 @@ type forks struct {
 
 	isTentative bool   // no leader has confirmed the log's base snapshot; the commit index is then the base's index
 	hasRestored bool   // the FSM has restored a snapshot since the start
-	lastCommit  uint64 // the LogStore's commit index at startup; entries up to it are never overwritten, but not applied yet
-	yieldsIn    uint64 // the term of a leader whose snapshot may replace this server's state; 0 once a leader's log matches
+	lastCommit  uint64 // the LogStore's commit index at startup; entries up to it must not be overwritten, though they may be unapplied
+	yieldsIn    uint64 // the term in which this server agreed to give up its state for the leader's snapshot; 0 once a leader's log matches
 	askedIn     uint64 // the last term in which this server has asked its leader for a newer snapshot
 	dispute     *disputeError
 	switchover  *switchover
@@ -45,11 +45,11 @@ type forks struct {
 // forkMarks are the facts about a forked history that must survive a restart (R39). The StableStore holds them in the same
 // record as the list of snapshots that the FSM has not restored yet.
 type forkMarks struct {
-	confirmed entryID // an entry known to be committed, even if the LogStore lags: the base's last entry, or the commit at shutdown
+	confirmed entryID // an entry known to be committed even if the LogStore's commit index is lower: the base's last entry, or the last one committed at shutdown
 	disputed  entryID // the last committed entry, if a leader contradicts it
 
-	// During a switchover, from is the base that is being replaced, and to is the leader's snapshot, which sorts below
-	// that base. While voidIn is not 0, the stored log is an unfinished copy from the leader of that term.
+	// During a switchover, the field from is the last entry of the old base snapshot, and the field to is that of the leader's
+	// older snapshot. While voidIn is not 0, the stored log is an unfinished copy of the log of the leader of term voidIn.
 	from, to entryID
 	voidIn   uint64
 }
@@ -71,7 +71,7 @@ func (f *forks) mark(m forkMarks) {
 }
 
 // load determines at startup whether the log's base snapshot is unconfirmed (tentative) or contradicted by a leader
-// (disputed). isJoined says that the LogStore has the base's last entry, and stored is the commit index in the LogStore.
+// (disputed). isJoined is true if the LogStore has the snapshot's last entry. stored is the LogStore's commit index.
 func (f *forks) load(isJoined bool, stored uint64) {
 	base := f.log.snap
 	if f.log.contains(f.marks.confirmed) {
@@ -113,7 +113,7 @@ func (f *forks) hidesState() bool {
 	return f.isTentative || f.yieldsIn != 0 || f.dispute != nil || f.userRestoring || f.work.restore != nil || f.work.broken
 }
 
-// yields reports whether this server waits for the current leader's snapshot to replace its state.
+// yields reports whether this server is waiting to replace its state with a snapshot from the current leader.
 func (f *forks) yields() bool { return f.yieldsIn != 0 && f.yieldsIn == f.hard.term }
 
 // needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable state.
@@ -121,8 +121,8 @@ func (f *forks) needsSnapshot() bool { return f.yields() || f.work.broken }
 
 var errTentative = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
 
-// checkSnapshot returns why no snapshot of the FSM may be taken now, or nil. isBrief says that the obstacle will
-// end soon, because a leader is about to confirm the state.
+// checkSnapshot returns an error if no snapshot of the FSM may be taken now. isBrief is true if a snapshot will soon be
+// possible, because a leader is about to confirm that the state is committed.
 func (f *forks) checkSnapshot() (isBrief bool, err error) {
 	applied, _ := f.log.term(f.applied())
 	switch {
@@ -141,7 +141,7 @@ func (f *forks) confirm() {
 	f.markConfirmed()
 }
 
-// markConfirmed records for the next start that the base snapshot is committed, unless that snapshot is tentative.
+// markConfirmed stores the fact that the base snapshot is committed, for the next start. It does nothing for a tentative snapshot.
 func (f *forks) markConfirmed() {
 	if m := f.marks; !f.isTentative {
 		m.confirmed = f.log.snap
@@ -202,7 +202,7 @@ func (f *forks) followCommit(index uint64) {
 		s.leaderCommit = max(s.leaderCommit, index)
 		return
 	}
-	// Confirm only if no entry follows the snapshot. Older leaders announce a Restore's commit too early, but with a later entry.
+	// Confirm only if no entry follows the snapshot: older releases report a Restore as committed too early, but add an entry.
 	if f.isTentative && index == f.commit && f.log.last == f.log.snap {
 		f.confirm()
 	}
@@ -298,8 +298,8 @@ func (f *forks) rebase(id entryID) {
 	f.agree()
 }
 
-// flush advances a switch to the leader's older snapshot. It clears the stored record of the switch once a restart can
-// no longer choose the replaced snapshot by mistake.
+// flush advances a running switchover (the replacement of the base by a leader's older snapshot). Afterwards it clears
+// the stored record of the switchover, once a restart can no longer choose the replaced snapshot by mistake.
 func (f *forks) flush() {
 	switch m := f.marks; {
 	case f.switchover != nil:
@@ -320,7 +320,7 @@ func (d *disputeError) Error() string {
 		"To give them up, remove this server and add it again empty", d.entry)
 }
 
-// beginDispute refuses a leader that contradicts a committed entry, and returns the answer to its request.
+// beginDispute records that a leader's log conflicts with a committed entry. It returns the error with which to refuse the leader.
 func (f *forks) beginDispute(entry entryID) error {
 	if m := f.marks; f.dispute == nil {
 		f.dispute, m.disputed = &disputeError{entry}, entry

@@ -8,9 +8,9 @@ import (
 
 // switchover replaces the log's unconfirmed base snapshot by a leader's snapshot that is older by term and index (R39, rule 5).
 //
-// A leader that can commit takes a snapshot in its own term, and then no switchover is needed. A leader that needs this
-// server for its majority cannot do that, and its older snapshot lacks entries that this server has acknowledged. The
-// server must keep voting with its base until its log has an entry of a later term. So the log is replaced first:
+// A leader that can commit without this server takes a new snapshot in its own term, and then no switchover is needed.
+// Otherwise the leader has only its older snapshot, which lacks entries that this server has acknowledged. This server must
+// then keep voting with its base until its log has an entry of a later term. The log is therefore replaced before the base:
 //
 //	copying ──► an entry of a later term is durable ──► restoring ──► done
 //	   └──► returning ◄───────────────────────────────────┘
@@ -124,7 +124,7 @@ func (s *switchover) restore() {
 				s.fail(err)
 				return
 			}
-			s.switchover, s.taking.wanted = nil, true // take a new snapshot: it will outrank the old base, so the forkMarks can be cleared
+			s.switchover, s.taking.wanted = nil, true // take a new snapshot: it will sort as newer than the old base, and the forkMarks can then be cleared
 			s.node.rebase(m.to, snapshot, s.config)
 			s.commitTo(s.leaderCommit)
 			for _, acknowledge := range s.waiting {
@@ -164,7 +164,7 @@ func (s *switchover) fail(err error) {
 // isReturning reports whether a failed switchover has yet to discard the entries that it copied. Until then nothing may be appended.
 func (s *switchover) isReturning() bool { return s != nil && s.stage >= returning }
 
-// whenKept calls acknowledge once the accepted entries would survive a restart. In a switchover, that may require the FSM's restore.
+// whenKept calls acknowledge once the accepted entries would survive a restart. A switchover may first have to restore the FSM.
 func (f *forks) whenKept(acknowledge func(error)) {
 	if s := f.switchover; s != nil && (s.stage == restoring || s.stage == copying && s.isComplete()) {
 		s.waiting = append(s.waiting, acknowledge)
@@ -190,5 +190,5 @@ func (m forkMarks) atStart(listed []*SnapshotMeta, term uint64) (usable []*Snaps
 	if hasNew && m.voidIn == 0 {
 		return usable, false
 	}
-	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term) // in a later term, hashicorp/raft may have appended to the old base
+	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term) // if the term has risen since, the log is kept: hashicorp/raft may have run and appended entries after the old base
 }

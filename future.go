@@ -87,10 +87,10 @@ func (f *future) Error() error {
 // logFuture is the future of a call that appends a log entry.
 type logFuture struct {
 	future
-	log      *Log // the entry to append; a pointer, so that the log does not retain the future
+	log      *Log // the entry to append; allocated separately, so that keeping the entry does not keep the future in memory
 	response interface{}
 
-	claim       atomic.Uint32  // the ownership state of a Propose command (propose.go); 0 for other calls
+	claim       atomic.Uint32  // who owns a command from Propose, see propose.go; 0 for other calls
 	forwardedIn *receivedBatch // the forwarded batch that contains the command; nil for a local call
 }
 

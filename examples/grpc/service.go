@@ -57,7 +57,7 @@ func (s *service) Last(ctx context.Context, _ *pb.LastRequest) (*pb.Ticket, erro
 }
 
 // failure converts an error of Raft into the error for the client. If the write certainly had no effect, the client is
-// redirected to the leader. After any other error, this leader or the next may still apply the write.
+// redirected to the leader. After any other error, the current leader or its successor may still apply the write.
 func (s *service) failure(err error) error {
 	switch err {
 	case raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout:

@@ -53,8 +53,8 @@ func isLocal(host string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// authorize returns an error unless the request has the admin token. If no token is configured, it accepts requests from
-// this machine, except those that a web page makes a local browser send.
+// authorize returns an error unless the request has the admin token. If no token is configured, it accepts any request
+// from this machine, unless a browser has sent the request on behalf of a web page.
 func authorize(r *http.Request, token string) error {
 	if token != "" {
 		given, want := []byte(r.Header.Get("Authorization")), []byte(bearer+token)

@@ -88,7 +88,7 @@ func (s *service) getHash(w http.ResponseWriter, r *http.Request) error {
 
 const maxJSON = 64 << 10
 
-// join serves POST /cluster/join: it adds a node, or tells the others where a member has moved to.
+// join serves POST /cluster/join. It adds a node to the cluster, or updates the address of a node that is already a voter.
 func (s *service) join(w http.ResponseWriter, r *http.Request) error {
 	var m member
 	body := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxJSON))

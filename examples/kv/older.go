@@ -18,8 +18,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file keeps scripts for the first version of this program working, and lets a cluster of that version be upgraded
-// one node at a time. A new program needs none of it.
+// This file provides compatibility with the first version of this program. Scripts written for that version keep
+// working, and its clusters can be upgraded one node at a time. A new program needs none of it.
 //
 // The first version knew each node's HTTP address: followers forwarded requests to the leader by HTTP, and a new node
 // was given the HTTP addresses of members. Package raft now does both over the Raft addresses. These features remain:
@@ -56,7 +56,7 @@ func (c *config) otherNodes() *http.Transport {
 	return &http.Transport{
 		DialContext:           c.dialer(peerTimeout).DialContext,
 		IdleConnTimeout:       idleTimeout / 2,                // close idle connections before the other node does
-		ResponseHeaderTimeout: c.requestTimeout + time.Second, // wait for the other node's own timeout, whose error states the outcome
+		ResponseHeaderTimeout: c.requestTimeout + time.Second, // outlast the other node's request timeout, so that its error response with the outcome arrives
 		DisableCompression:    true,
 	}
 }
@@ -144,8 +144,8 @@ func (s *service) announced(id raft.ServerID) string {
 }
 
 // announce writes this node's HTTP address to the replicated state at startup, and again whenever the stored address
-// differs, until ctx ends. A node without peers writes nothing: it may still have to join a cluster, which it can do only
-// while its log is almost empty.
+// differs, until ctx ends. A node without peers writes nothing, because it may still have to join a cluster, and can
+// join only while its log is almost empty.
 func (s *service) announce(ctx context.Context) {
 	tick := time.NewTicker(announcePause)
 	defer tick.Stop()

@@ -63,9 +63,9 @@ func problemOf(err error) *problem {
 	return &problem{status: http.StatusServiceUnavailable, outcome: outcomeUnknown, err: err}
 }
 
-// writeProblem writes the error response for a failed request. It responds even to a cancelled request, because net/http
-// would otherwise send 200, and a client that has only half-closed its connection is still reading. The response has an
-// outcome ("none" or "unknown") only if the request may change the state.
+// writeProblem writes the error response for a failed request. It responds even if the request was cancelled: the
+// client may have only half-closed its connection and still be reading, and net/http would otherwise send it a 200. The
+// response has an outcome ("none" or "unknown") only if the request may change the state.
 func writeProblem(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Context().Err() != nil {
 		w.Header().Set("Connection", "close") // net/http would treat later requests on this connection as cancelled too

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// shardCount limits the cost of a write after a snapshot. The first write to a shard copies that shard's map, which has
-// about a thousandth of the keys; the values are not copied.
+// shardCount is the number of shards in a table. The first write to a shard after a snapshot copies that shard's map,
+// but not the values. Many shards keep that copy small: each shard has about a thousandth of the keys.
 const shardCount = 1024
 
 // A table maps keys to values and owns both. Values are immutable: a write replaces the slice and never changes its

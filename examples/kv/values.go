@@ -76,7 +76,7 @@ func (s *service) put(w http.ResponseWriter, r *http.Request, key string) error 
 	if !s.values.fits(r.ContentLength) {
 		return errBusy // refuse the value before the client sends it
 	}
-	r.Header.Del("Expect") // reading makes the client send the whole body, so remove the header to make discardBody drain it
+	r.Header.Del("Expect") // once reading starts, the client sends the whole body; discardBody drains it only without this header
 	body := &countedReader{from: http.MaxBytesReader(w, r.Body, s.conf.maxValue), budget: &s.values}
 	defer body.giveBack()
 	cmd, err := readPut(body, key)

@@ -181,7 +181,7 @@ func (s *service) leave(r *http.Request) ([]byte, error) {
 	return nil, errors.Join(node.Shutdown(r.Context()), s.host.Remove(shard))
 }
 
-// handler answers with the result of a function, or with its error.
+// handler is an HTTP handler that responds with the bytes or the error that the function returns.
 type handler func(*http.Request) ([]byte, error)
 
 func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -21,7 +21,7 @@ func setCommand(key string, value []byte) []byte {
 	return append([]byte(url.QueryEscape(key)+"="), value...)
 }
 
-// get returns the value of a key, which is empty if it was never set.
+// get returns the value of a key, or an empty value if the key was never set.
 func (t *table) get(key string) []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()

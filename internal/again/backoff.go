@@ -4,9 +4,9 @@ package again
 
 import "time"
 
-// Backoff is an exponential backoff for a corrective action, such as a leadership transfer: each attempt that
-// does not help doubles the time that must pass before the next. The wait is capped, so the action is never
-// disabled. The zero value has the lowest wait.
+// Backoff is an exponential backoff for a corrective action, such as a leadership transfer: each attempt that does not
+// help doubles the time that must pass before the next. The wait is capped, so the action is never disabled. The zero
+// value starts at the shortest wait.
 type Backoff struct {
 	failures int // the number of consecutive attempts that did not help
 }

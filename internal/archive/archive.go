@@ -19,8 +19,8 @@ const (
 	sumsName  = "SHA256SUMS"
 )
 
-// maxMeta limits the size in bytes of a backup's metadata and of its checksums, which are read into memory. It allows 256
-// bytes for each server of the largest configuration.
+// maxMeta limits the size in bytes of a backup's metadata file and of its checksum file, both of which are read into
+// memory. The limit leaves 256 bytes of metadata for each server in a configuration of the maximum size.
 const maxMeta = 16 << 20
 
 // Origin says where and when a backup was made. Its fields are stored in meta.json after the snapshot's own fields, and
@@ -31,7 +31,7 @@ type Origin struct {
 	Group   string    `json:",omitempty"`
 	Time    time.Time `json:",omitzero"`
 
-	RequiredVersion uint64 `json:",omitempty"` // the minimum version of the service that may be needed to read the state
+	RequiredVersion uint64 `json:",omitempty"` // the oldest version of the service that is sure to be able to read the state
 }
 
 // Write writes a backup archive to w: a snapshot's metadata, its state, and the checksums of both. state must

@@ -21,14 +21,14 @@ const (
 	maxStored = 1<<16 - 1 // the maximum size of one uncompressed deflate block
 	blockSize = 4 * maxStored
 
-	memberHeader  = len(memberMark) + 8 + 2 // memberMark, the extra field's content, and a checksum of both
+	memberHeader  = len(memberMark) + 8 + 2 // memberMark, 8 bytes of the gzip extra field, and the header's checksum
 	memberTrailer = 8
 	storedHeader  = 5
 	maxMember     = 2 * blockSize
 
-	// memberMark is the start of every gzip member that this package writes. It announces deflate, a header checksum,
-	// no time, and the extra field "RL". The extra field holds the member's length and a checksum of everything after
-	// the header, because gzip's own checksum misses a change that expands to the same bytes.
+	// memberMark is the start of every gzip member that this package writes. Its bytes declare deflate compression, a header checksum, no
+	// timestamp, and an extra field named "RL". That field holds the member's length and a checksum of the compressed bytes after the
+	// header. gzip's own checksum covers only the decompressed bytes, so it misses damage that leaves them unchanged.
 	memberMark = "\x1f\x8b\x08\x06\x00\x00\x00\x00\x00\xff" + "\x0c\x00" + "RL\x08\x00"
 )
 

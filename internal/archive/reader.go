@@ -25,7 +25,7 @@ import (
 // Reader also accepts an archive that was unpacked and packed again. The files may be in any order, and the checksums may be
 // in the output format of any common checksum tool.
 type Reader struct {
-	Meta []byte // the content of meta.json; its number of servers is checked against the limit for a configuration
+	Meta []byte // the content of meta.json; the Reader refuses it if it lists more servers than a configuration may have
 	Size int64  // the length of the state, according to Meta
 
 	// Packed is the modification time of state.bin in the archive. It serves as the date of a backup that has no Origin.
@@ -39,7 +39,7 @@ type Reader struct {
 	sums     []byte // the content of SHA256SUMS, once it has been read
 
 	early *spool    // buffers the state if it precedes the metadata in the archive
-	state io.Reader // the source of Read
+	state io.Reader // the reader from which Read takes the state
 	err   error     // the result of verifying the archive, once its end is reached
 }
 
@@ -149,7 +149,7 @@ func (r *Reader) nextState() {
 	}
 }
 
-// readSmall appends the current file to b.
+// readSmall reads the current file of the tar archive into memory, and appends its content to b.
 func (r *Reader) readSmall(name string, b []byte, size int64) ([]byte, error) {
 	if size > int64(maxMeta-len(b)) {
 		return nil, tooLarge(name)

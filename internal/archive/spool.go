@@ -18,8 +18,8 @@ const (
 var spaceOf = vfs.SpaceOf
 
 // spool buffers data for later reading: the beginning in memory, and the rest in a temporary file that only its owner
-// can read. The file may share a disk with the Raft log, so the spool always leaves free spareSpace bytes, plus room for
-// the two snapshots that restoring a backup writes.
+// can read. The file may share a disk with the Raft log. The spool therefore always leaves spareSpace bytes free, plus
+// room for the two snapshots that are written when a backup is restored.
 type spool struct {
 	stateSize int64
 	size      int64 // the number of bytes written
@@ -28,8 +28,8 @@ type spool struct {
 	hasName   bool // the file must be removed after closing: this system cannot remove an open file
 }
 
-// reserve returns an error unless the spool has room for another more bytes. It creates the temporary file if those bytes do
-// not fit in memory.
+// reserve returns an error unless the spool has room for the given number of additional bytes. It creates the temporary
+// file if those bytes do not fit in memory.
 func (s *spool) reserve(more int64) (err error) {
 	if s.file == nil && more <= spoolMemory-s.size {
 		return nil
@@ -63,7 +63,7 @@ func (s *spool) content() io.Reader {
 	return io.MultiReader(inMemory, io.NewSectionReader(s.file, 0, s.size-inMemory.Size()))
 }
 
-// close frees the file. A reader of the content may still be in use, and then fails.
+// close deletes the temporary file. A reader returned by content may still be in use; its reads of the file then fail.
 func (s *spool) close() {
 	if s.file == nil {
 		return

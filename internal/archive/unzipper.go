@@ -7,8 +7,8 @@ import (
 	"io"
 )
 
-// unzipper reads a gzip file. The caller's goroutine does the reading; members that state their length are decompressed
-// on other goroutines.
+// unzipper reads a gzip file. The caller's goroutine reads the compressed input. Each gzip member whose header states
+// its length is decompressed on another goroutine.
 type unzipper struct {
 	in      *bufio.Reader
 	current io.Reader // the rest of the member that is being read; nil between two members
@@ -55,7 +55,7 @@ func (u *unzipper) nextMember() error {
 	return u.err
 }
 
-// readAhead begins to unpack the next members, as long as they state their length.
+// readAhead starts decompressing the next gzip members in the background. It stops at one whose header states no length.
 func (u *unzipper) readAhead() {
 	for u.err == nil && len(u.ahead) < blocksAtOnce() {
 		header, err := u.in.Peek(memberHeader)

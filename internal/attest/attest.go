@@ -34,8 +34,8 @@ func (p *Peer[ID]) Includes(id []byte) bool {
 	return false
 }
 
-// Check fails if a message's sender ID is not in the certificate. It accepts an empty ID, which servers
-// before v1.3.7 and most error responses have.
+// Check fails if a message's sender ID is not in the certificate. It accepts an empty ID, because servers before v1.3.7
+// send no ID, and most error responses carry none.
 func (p *Peer[ID]) Check(sender []byte) error {
 	if len(sender) > 0 && !p.Includes(sender) {
 		return fmt.Errorf("a message in the name of %q came with a certificate for %q", sender, p.Servers)
@@ -60,9 +60,9 @@ func (p *Peer[ID]) Attest(sender []byte) ([]byte, error) {
 	return sender, p.Check(sender)
 }
 
-// Verified is a marker value for the Reader of a raft.RPC that asks for a backup. It means that the request came with a
-// verified certificate, to a transport that requires one on every connection. Transports outside this module cannot import
-// the marker, so they never serve backups by mistake.
+// Verified is a marker value for the Reader of a raft.RPC that asks for a backup. It means that the sender's
+// certificate was verified, and that the receiving transport requires a certificate on every connection. Transports
+// outside this module cannot import the marker, so they never serve backups by mistake.
 var Verified io.Reader = verified{}
 
 type verified struct{}

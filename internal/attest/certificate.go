@@ -16,14 +16,14 @@ import (
 // notice is how long before a certificate expires the server starts to warn about it.
 const notice = 14 * 24 * time.Hour
 
-// Files names the files of a TLS configuration, for messages. Either may be empty.
+// Files holds the file names of a TLS configuration, for use in error and log messages. Either name may be empty.
 type Files struct{ Certificate, Authority string }
 
 // Certificate is the certificate that a TLS configuration presents, together with its chain of issuers.
 type Certificate struct {
 	config    *tls.Config
 	files     Files
-	presented []*x509.Certificate // the server's own comes first
+	presented []*x509.Certificate // the certificates that the server sends in a handshake, its own certificate first
 	chain     []*x509.Certificate // the chain from the server's certificate to the authority's, as far as it is known
 	issuerErr error               // why the certificate does not verify against the configured CA, ignoring dates
 }
@@ -101,7 +101,7 @@ func firstToExpire(chain []*x509.Certificate) *x509.Certificate {
 	return slices.MinFunc(chain, byExpiry)
 }
 
-// CheckDates returns an error, with file and date, if a certificate of the chain has expired or is not valid yet.
+// CheckDates returns an error if a certificate of the chain has expired or is not valid yet. The error names the file and the date.
 func (c *Certificate) CheckDates() error {
 	now := c.now()
 	for _, cert := range c.chain {

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/metrics"
 )
 
-// This file keeps a server informed about its own certificate. Open connections keep working after a certificate expires,
-// so without these checks the expiry would show only when a restarted server can't connect.
+// This file keeps a server informed about its own certificate. Open connections keep working after a certificate
+// expires, so without these checks nobody would notice the expiry until a restarted server fails to connect.
 
 const (
 	// Patience is how long a response to an operator's request may be delayed while the certificate is reloaded.
@@ -23,7 +23,7 @@ const (
 	maxAge = time.Second
 )
 
-// State has the fields of raft.Certificate, which explains them.
+// State describes a server's certificate. It has the same fields as raft.Certificate, where they are documented.
 type State struct {
 	Expires time.Time
 	Warning string
@@ -59,9 +59,9 @@ type reading struct {
 	servers     []string
 	logged      hclog.Level // the level of the last log line about the certificate; NoLevel while all is well
 
-	// distrust is why a peer with the same TLS configuration would reject the certificate (see checkBothEnds), or nil. It
-	// is reported only if an earlier certificate of this server has passed that check. Some valid setups never pass it: a
-	// server need not trust its own issuer, and a server without peers needs no client certificate.
+	// distrust is why a peer with the same TLS configuration would reject the certificate (see checkBothEnds), or nil. The
+	// error is reported only if an earlier certificate of this server has passed that check, because some valid setups
+	// never pass: a server need not trust its own issuer, and a server without peers needs no client certificate.
 	distrust   error
 	wasTrusted bool
 }
@@ -184,7 +184,7 @@ func (w *Watch) awaitReading(patience time.Duration) {
 	}
 }
 
-// refresh starts a read unless one is in progress. done is closed when that read has ended.
+// refresh starts reloading the certificate, unless a reload is in progress. done is closed when that reload has ended.
 func (w *Watch) refresh() (done <-chan struct{}, isNew bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

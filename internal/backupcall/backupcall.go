@@ -32,7 +32,7 @@ const (
 type Request struct {
 	Transfer uint64
 	Step     Step
-	Data     [][]byte // the piece of a Push
+	Data     [][]byte // for the step Push, the next piece of the archive
 }
 
 const (
@@ -42,7 +42,7 @@ const (
 	cancelTimeout = time.Second
 )
 
-// Caller sends a request to a server, and returns the piece in its answer.
+// Caller sends a request to a server, and returns the piece of the archive that the response carries, if any.
 type Caller func(context.Context, Request) ([]byte, error)
 
 // Download asks a server to make a backup, and writes the archive to w.

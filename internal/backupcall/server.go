@@ -128,7 +128,7 @@ func (t *transfer) wait() error {
 	return t.err
 }
 
-// end forgets a transfer, and interrupts its call if that still runs.
+// end forgets a transfer, and cancels its call of Backup or RestoreBackup if that call is still running.
 func (s *Server) end(number uint64, t *transfer, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,9 +1,8 @@
 // Package batches finds out whether the SetAll of a StableStore may be called.
 //
-// A wrapper that embeds a store inherits its SetAll, but may override Set and Get: to prefix keys, encrypt,
-// cache, sync, or mirror to a second disk. The inherited SetAll bypasses the wrapper, so its writes would be
-// lost or unsafe. No test write detects all such wrappers, so this package checks which type declares each
-// method.
+// A wrapper that embeds a store inherits its SetAll, but may override Set and Get: to prefix keys, encrypt, cache,
+// sync, or mirror to a second disk. The inherited SetAll bypasses the wrapper, so its writes would be lost or unsafe. A
+// trial write cannot detect every such wrapper, so this package checks which type declares each method.
 package batches
 
 import (
@@ -12,9 +11,9 @@ import (
 	"strings"
 )
 
-// Usable reports whether a stable store's batch write, SetAll, may replace calls of Set without bypassing a wrapper. A store
-// can answer this itself: its SetsAllOf method returns the store for yes, or nil for no. If that method is missing or
-// inherited, Usable inspects the store's type. S is the StableStore interface.
+// Usable reports whether a stable store's batch write, SetAll, may replace calls of Set without bypassing a wrapper. A
+// store can state this through its SetsAllOf method, which returns the store itself to allow SetAll, or nil to forbid
+// it. If that method is missing or inherited, Usable inspects the store's type. S is the StableStore interface.
 func Usable[S any](store S) bool {
 	if says, ok := any(store).(interface{ SetsAllOf() S }); ok {
 		of := any(says.SetsAllOf())
@@ -28,8 +27,8 @@ func Usable[S any](store S) bool {
 	return agrees(reflect.TypeOf(store))
 }
 
-// Lookups of the methods of a StableStore. MethodByName is called with constants only, because a variable name
-// would keep the linker from removing unused methods.
+// These functions look up the methods of a StableStore by reflection. MethodByName is called with constant strings
+// only, because a non-constant argument would keep the linker from removing unused methods.
 var (
 	setAll = func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("SetAll") }
 	others = []func(reflect.Type) (reflect.Method, bool){

@@ -61,7 +61,7 @@ func (h *Host) To(id string) *Destination {
 // Of is a hook by which tests of other packages get the budget of a *raft.Coordinator. Package raft sets the hook.
 var Of func(coordinator any) *Host
 
-// Use is how much of each part of a budget is taken, for all destinations together.
+// Use reports how much of each part of a budget is in use. The last three fields are totals over all destinations.
 type Use struct{ Proposals, Cache, Applying, Current, CatchUp, Snapshots int }
 
 // InUse returns how much of each part of the budget the Raft groups are using now.

@@ -1,7 +1,7 @@
 package clusterid
 
-// Agreement tracks a leader's progress towards a binding cluster ID. The leader first asks the members for their IDs,
-// then offers one ID, and finally makes it binding.
+// Agreement tracks a leader's progress towards a final (binding) cluster ID. The leader first asks the members for
+// their IDs, then proposes one ID provisionally (an offer), and finally makes that ID binding.
 type Agreement struct {
 	// Tag is the cluster tag in the leader's messages. It is None while the leader is still asking the members for their
 	// IDs.
@@ -31,8 +31,8 @@ type Member struct {
 	Last Tag // the cluster tag in the member's last response
 
 	kept       Tag  // the member's tag when it last acknowledged an entry of this term
-	isUntagged bool // its last response had no tag
-	isDeaf     bool // the member acknowledged a request without adopting its cluster ID: the transport drops the field
+	isUntagged bool // the member's last response carried no cluster tag
+	isDeaf     bool // the member acknowledged a request without adopting the cluster ID in it, which shows that the transport drops the Cluster field
 }
 
 // HasReported reports whether the member has told the leader which cluster ID it holds, if any.
@@ -70,9 +70,9 @@ func (a *Agreement) Owes(m Member) bool {
 // Census sums up what a leader knows about the cluster IDs of all members.
 type Census struct {
 	IsCommitted bool // an entry of the leader's term is committed
-	IsWaiting   bool // a member that may hold a cluster ID has not reported yet, and is expected to
+	IsWaiting   bool // a member that may hold a cluster ID has not reported yet, and the leader still expects its report
 
-	voters, reported, holding, unable int // numbers of voters: in total, that have reported, that hold the leader's ID, that cannot store an ID
+	voters, reported, holding, unable int // counts of all voters, of those that have reported, of those that hold the leader's ID, and of those that cannot store an ID
 	isIncomplete                      bool
 }
 

@@ -19,12 +19,12 @@
 //
 // Rules 6 to 9, about founding, recovery, new servers and merging, are in the root package's cluster_id.go.
 //
-// A refused message is like a lost message, which Raft tolerates. The one new danger is that members of one cluster become
-// bound to different IDs. An ID becomes binding only after a majority has stored it with a committed entry. So every later
-// leader has more than the bootstrap entry, and either is bound or asks a majority, which includes a server with that ID. If
-// the leader sees one ID, that ID is the right one. If the leader sees several, it waits for all members, and each member
-// stops being bound when it answers (rule 2). A server with only an offer refuses nobody, so a crash leaves nothing harmful.
-// Elections and commits never wait for the ID.
+// A refused message is like a lost message, which Raft tolerates. The one new danger is that members of one cluster become bound
+// to different IDs. That cannot happen. An ID becomes binding only after a majority has stored it with a committed entry. Every
+// later leader therefore has more than the bootstrap entry, and does not count as the first leader. It is either bound already,
+// or asks a majority, which includes a server with that ID. If the leader sees one ID, that ID is the right one. If the leader
+// sees several, it waits for all members, and each member stops being bound when it answers (rule 2). A server with only an offer
+// refuses nobody, so a crash leaves nothing harmful. Elections and commits never wait for the ID.
 package clusterid
 
 // ID identifies a cluster. It is even, and 0 if it is not known.

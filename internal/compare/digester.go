@@ -24,8 +24,8 @@ func IsTag(extensions []byte) bool { return bytes.HasPrefix(extensions, []byte(t
 // Sum computes the digest of a captured state.
 type Sum = func(context.Context) ([]byte, error)
 
-// Digester computes digests of one state machine, one at a time, and keeps the latest digest. Begin, Discard and Interrupt
-// must be called on the goroutine that calls the state machine. Any goroutine may call the other methods.
+// Digester computes the digests of a state machine. It runs one computation at a time, and keeps the latest digest. Begin,
+// Discard and Interrupt must be called on the goroutine that calls the state machine. Any goroutine may call the other methods.
 type Digester struct {
 	Capture func() (scheme string, sum Sum)
 	Go      func(func())  // starts a goroutine
@@ -34,11 +34,11 @@ type Digester struct {
 	HasChanged atomic.Bool // a command has been applied since the last capture
 
 	isUnjudged atomic.Bool
-	running    atomic.Int32 // the jobs that have not ended
+	running    atomic.Int32 // the number of digest computations that have not ended
 	last       *job         // the most recently started job; it ends last, because each job waits for the previous one
 
 	mu     sync.Mutex
-	latest *job // the job for the last comparison in the log; nil if it was skipped, or the state was replaced since
+	latest *job // the job for the last comparison entry applied; nil if no digest was started for that entry, or the state has since been replaced
 	closed bool
 }
 
@@ -123,7 +123,7 @@ func (d *Digester) Interrupt() {
 	}
 }
 
-// Close cancels the present digest and all later ones. It does nothing on a nil Digester.
+// Close cancels the running digest computation and any that is started later. It does nothing on a nil Digester.
 func (d *Digester) Close() {
 	if d == nil {
 		return

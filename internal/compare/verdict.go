@@ -30,8 +30,8 @@ const (
 // Such a server requests a new comparison once it has caught up.
 const maxAsksForEntry = 10
 
-// Collect asks all members for their digests concurrently, and asks a member again as long as its answer is a Wait. ask
-// must block for a while before it returns a Wait. When ctx is done, each member's last answer is returned.
+// Collect asks all members for their digests concurrently, and asks a member again while its answer has a Wait reason. The function
+// ask must block for a while before it returns such an answer. When ctx is done, Collect returns each member's last answer.
 func Collect[ID comparable](ctx context.Context, members []ID, ask func(context.Context, ID) (Answer, error)) map[ID]Answer {
 	answers := make([]Answer, len(members))
 	var wg sync.WaitGroup
@@ -81,8 +81,8 @@ type Verdict[ID cmp.Ordered] struct {
 	HasMajority bool
 }
 
-// Judge sorts members by their answers. Only digests of the same scheme can be compared, so Judge uses the scheme that
-// most voters have.
+// Judge groups the members by their digests, and determines which members have diverged. Only digests of the same
+// scheme can be compared, so Judge uses the scheme that most voters have.
 func Judge[ID cmp.Ordered](answers map[ID]Answer, voters []ID) (v Verdict[ID]) {
 	votes := func(set []ID) (n int) {
 		for _, id := range set {

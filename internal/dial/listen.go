@@ -6,8 +6,8 @@ import (
 	"net"
 )
 
-// ExplainListen adds advice to the error of listening at an address that does not belong to this machine, and returns any
-// other error unchanged. It is for packages whose Config has the fields Advertise and Listen.
+// ExplainListen adds advice to the error from listening on an address that does not belong to this machine, and returns any
+// other error unchanged. The advice names the fields Advertise and Listen, so the calling package's Config must have them.
 func ExplainListen(err error, address string) error {
 	if !errors.Is(err, notLocal) && !errors.As(err, new(*net.DNSError)) {
 		return err

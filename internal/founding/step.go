@@ -24,14 +24,14 @@ type Introduction struct {
 // Step is the next action of a server that is not in a cluster yet: found one, join one, or wait. Exactly one field is set.
 type Step struct {
 	Found bool     // bootstrap a cluster in which all listed servers are voters
-	Enter []uint64 // join as a founder of the cluster founded with these disk numbers
+	Enter []uint64 // take part as a founder of the existing cluster; the values are the disk numbers of its founders
 	Ask   string   // request admission through the member at this address
-	Wait  string   // keep waiting; the text names the awaited event, and follows "waits for" in a log line
+	Wait  string   // keep waiting; the text says for what, and is logged after the words "waits for"
 }
 
-// NextStep decides whether a server without a log founds a cluster, joins one or waits, from the listed servers' responses
-// to the previous and the current poll. before and now are in the order of the address list, and include this server's own
-// response. round counts the polls, so that each request for admission goes to another member.
+// NextStep decides whether a server without a log founds a cluster, joins one or waits. The arguments before and now hold
+// the listed servers' responses to the previous and the current poll. Both are in the order of the address list, and include
+// this server's own response. round counts the polls, so that each request for admission goes to another member.
 func (a *Admission) NextStep(self string, before, now []Introduction, round int) Step {
 	var own clusterid.Tag
 	if i := slices.Index(a.Servers, self); i >= 0 {
@@ -67,8 +67,8 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 }
 
 // followersOfOneLeader looks for a leader that is followed by a majority of the servers that have a log. It returns the
-// positions of that leader's followers in now. Requiring a majority guards against a listed address that has come to belong
-// to another cluster. A server is not counted if another server's recovery has replaced its cluster ID.
+// positions, in the slice now, of that leader's followers. Requiring a majority guards against a listed address that has
+// come to belong to another cluster. A server is not counted if another server's recovery has replaced its cluster ID.
 func followersOfOneLeader(now []Introduction) (members []int) {
 	var counted []int
 	for i, s := range now {
@@ -90,9 +90,9 @@ func followersOfOneLeader(now []Introduction) (members []int) {
 	return members
 }
 
-// ClusterID returns the ID of the cluster that was founded with the given disk numbers, or 0 if no server is bound to such
-// an ID. The answer of a server with a log is preferred: a founder that crashed before writing its first entry may have
-// founded the cluster a second time.
+// ClusterID returns the ID of the cluster that was founded with the given disk numbers, or 0 if no server reports a
+// final ID for that cluster. The answer of a server with a log is preferred: a founder that crashed before writing its
+// first entry may have founded the cluster a second time.
 func ClusterID(now []Introduction, founders []uint64) (id clusterid.ID) {
 	for _, s := range now {
 		if slices.Equal(s.Founders, founders) && s.Tag.Bound() != 0 && (s.HasLog || id == 0) {

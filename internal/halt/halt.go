@@ -5,7 +5,7 @@ package halt
 // Response is the result of raft.Halt.
 type Response struct{ Cause error }
 
-// Find returns the first Response among the results of a batch and its position, or nil.
+// Find returns the first halt Response among a batch's results, together with its position. It returns nil if there is none.
 func Find(responses []any) (*Response, int) {
 	for i, response := range responses {
 		if h, ok := response.(*Response); ok {

@@ -10,7 +10,7 @@ import (
 	"unicode/utf16"
 )
 
-// maxSize limits the size of a file in bytes. It allows 256 bytes for each server of the largest configuration.
+// maxSize limits the size of a file in bytes. The limit leaves 256 bytes for each server in a configuration of the maximum size.
 const maxSize = 16 << 20
 
 // ReadFile returns a text file as UTF-8 without a byte-order mark. Windows editors and shells often write

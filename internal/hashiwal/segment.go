@@ -33,11 +33,11 @@ const (
 
 var table = crc32.MakeTable(crc32.Castagnoli)
 
-// segment is an item of the list of segments. The names of its fields are those in the JSON.
+// segment describes one segment file, as stored in raft-wal's JSON list of segments. The field names match the JSON keys.
 type segment struct {
 	ID, Codec          uint64
 	BaseIndex          uint64    // the first entry in the file
-	MinIndex, MaxIndex uint64    // the entries that are not deleted
+	MinIndex, MaxIndex uint64    // the range of the file's entries that have not been deleted
 	SealTime           time.Time // zero for the last segment, to which entries are appended
 }
 
@@ -79,7 +79,7 @@ func (g *segment) header() (b []byte) {
 	return b
 }
 
-// readBatches returns the entries of the intact batches at the start of a segment, and where the last of them ends.
+// readBatches returns the entries of the intact batches at the start of a segment, and the offset where those batches end.
 func readBatches(b []byte) (entries [][]byte, end int) {
 	committed := 0
 	for at := headerSize; at+frameHead <= len(b); {

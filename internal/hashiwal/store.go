@@ -41,8 +41,8 @@ var (
 	bucketStable        = []byte("stable")
 )
 
-// Open opens the log in dir, whose Bolt file must have intact pages. If a server holds the log for longer than timeout,
-// the error is bbolt's ErrTimeout.
+// Open opens the log in dir. The pages of the log's Bolt file must be intact. If a running server keeps the log locked
+// for longer than timeout, Open returns bbolt's ErrTimeout.
 func Open(dir string, timeout time.Duration) (*Store, error) {
 	db, err := bbolt.Open(filepath.Join(dir, layout.HashiWALName), 0, &bbolt.Options{ReadOnly: true, Timeout: timeout})
 	if err != nil {

@@ -43,7 +43,7 @@ type Page struct {
 	HasMore    bool               `json:"more,omitempty"` // further groups follow on the next page
 }
 
-// Replica is a group that a host stores.
+// Replica describes a host's local copy of one Raft group.
 type Replica struct {
 	Group  []byte       `json:"group"`
 	Status *raft.Status `json:"status,omitempty"` // nil if the group does not run
@@ -52,7 +52,7 @@ type Replica struct {
 // Caller sends a request to the host at an address.
 type Caller func(context.Context, raft.ServerAddress, Request) (Page, error)
 
-// CallerOf returns the Caller of a *raftgroups.Host. Package raftgroups sets it, for package raftadmin.
+// CallerOf is a hook by which package raftadmin gets the Caller of a *raftgroups.Host. Package raftgroups sets the hook.
 var CallerOf func(host any) Caller
 
 // ErrTooOld is returned for a server that does not support requests to a whole host.

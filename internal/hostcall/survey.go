@@ -10,10 +10,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Answer is the description that the host at one address gave of itself, or the error of asking it.
+// Answer holds a host's description of itself, or the error with which the request to that host has failed.
 type Answer struct {
 	Asked raft.ServerAddress
-	Page  // the first page, with the replicas of all pages
+	Page  // the first page of the host's response, extended by the replicas from all later pages
 	Err   error
 }
 

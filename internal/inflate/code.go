@@ -2,9 +2,9 @@ package inflate
 
 import "math/bits"
 
-// symbol packs the meaning of a Huffman code word into 32 bits. The lowest 4 bits hold the word's length, and the next 4
-// the number of extra bits that follow the word in the input. Then come flags for the symbol's kind, and the upper 16 bits
-// hold a value. A symbol without a kind is invalid.
+// symbol packs the meaning of a Huffman code word into 32 bits. Bits 0 to 3 hold the word's length. Bits 4 to 7 hold
+// the number of extra bits that follow the word in the input. The flags for the symbol's kind start at bit 8, and the
+// upper 16 bits hold a value. A symbol without any of the flags is invalid.
 type symbol uint32
 
 const (
@@ -47,14 +47,14 @@ const (
 
 // code is a canonical Huffman code (section 3.2.2).
 type code struct {
-	short  [shortCodes]symbol // indexed by the next bits of the input; 0 if those begin a longer word
+	short  [shortCodes]symbol // a lookup table indexed by the next maxShort input bits; 0 if the code word is longer than that
 	counts [maxLength + 1]int // the number of words of each length
 	sorted [288]symbol        // the symbols in the order of their code words
 }
 
 // set builds the Huffman code from the length of each symbol's code word; a length of 0 means that the symbol is
-// unused. Like package flate, it refuses a code that leaves words unused, unless it is empty or has a single word of
-// one bit.
+// unused. Like package flate, set refuses an incomplete code, unless the code is empty or consists of a single one-bit
+// word.
 func (c *code) set(lengths []uint8, symbols []symbol) bool {
 	*c = code{}
 	for _, length := range lengths {

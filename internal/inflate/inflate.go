@@ -1,5 +1,5 @@
-// Package inflate decompresses data in the deflate format (RFC 1951) from one byte slice into another. It is about twice as
-// fast as package flate, which is slowed down by having to avoid reading past the end of the compressed data.
+// Package inflate decompresses data in the deflate format (RFC 1951) from one byte slice into another. It is about
+// twice as fast as package flate, because flate must take care never to read past the end of the compressed data.
 package inflate
 
 import (
@@ -57,8 +57,8 @@ type input struct {
 	count uint   // how many bits are loaded
 }
 
-// load refills the bit buffer of an input to at least 56 bits, which is enough to decode a match. It takes and returns the
-// input's fields as separate values, so that they can stay in registers.
+// load refills the bit buffer of an input to at least 56 bits, which is enough to decode a match. It takes and returns
+// the fields of type input as separate values, so that they can stay in registers.
 func load(src []byte, next int, bits uint64, count uint) (int, uint64, uint) {
 	var word uint64
 	if next+8 <= len(src) {
@@ -152,7 +152,7 @@ func (d *Decoder) expandBlock(dst []byte, n int) (int, bool) {
 			next, bits, count = load(src, next, bits, count)
 		}
 		s := d.literals.short[bits%shortCodes]
-		for s&isLiteral != 0 && count >= maxLength { // writes at most 50 bytes, which fit in Slack
+		for s&isLiteral != 0 && count >= maxLength { // this loop writes at most 50 bytes, so it stays within Slack
 			bits, count = bits>>s.length(), count-s.length()
 			dst[n] = byte(s.value())
 			n++

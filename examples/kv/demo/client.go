@@ -38,8 +38,8 @@ func newClient(addrs []string, connections int) *client {
 // errWrong marks a response that a retry would not change.
 var errWrong = errors.New("unexpected answer")
 
-// put writes a value, and returns nil if the write was acknowledged. The argument first selects the node that is tried
-// first.
+// put writes a value, and returns nil if the write was acknowledged. The attempts begin at the node with the index
+// given by the argument first.
 func (c *client) put(ctx context.Context, first int, key string, value []byte) error {
 	_, err := c.retry(ctx, first, func(ctx context.Context, addr string) ([]byte, error) {
 		return c.do(ctx, http.MethodPut, keyURL(addr, key, ""), value)

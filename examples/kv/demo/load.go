@@ -22,7 +22,7 @@ type load struct {
 	half     int64
 	halfway  chan struct{} // closed when half of the keys are acknowledged
 	killed   atomic.Int64  // the Unix time in nanoseconds at which the leader was killed; 0 until then
-	recovery atomic.Int64  // nanoseconds from the kill until a write begun after the kill first succeeded
+	recovery atomic.Int64  // the time in nanoseconds from the kill to the first success of a write that began after the kill
 }
 
 func newLoad(items int) *load {

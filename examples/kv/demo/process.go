@@ -132,8 +132,8 @@ func (d *demo) newProcesses() ([]*process, error) {
 	return all, nil
 }
 
-// nodeFlags returns the flags that all nodes share. The flags make snapshots frequent, so that the leader compacts the
-// entries that the killed node lacks before that node restarts. The node must then catch up from a snapshot.
+// nodeFlags returns the flags that all nodes share. The flags make snapshots frequent. By the time the killed node restarts,
+// the leader has therefore compacted the entries that the node lacks, and the node must catch up from a snapshot.
 func (d *demo) nodeFlags() []string {
 	return []string{
 		"-stop-on-eof",

@@ -140,8 +140,8 @@ func (d *demo) living() []*process {
 
 func (d *demo) stop(ctx context.Context) error {
 	begin := time.Now()
-	// Close idle connections first, because a node's HTTP server waits at shutdown for a connection that has not sent
-	// its first request.
+	// Close idle connections first. If a connection has never carried a request, a node's HTTP server waits for that
+	// connection at shutdown.
 	d.client.http.CloseIdleConnections()
 	var errs []error
 	for _, p := range d.nodes {
