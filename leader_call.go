@@ -48,7 +48,7 @@ func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, number uint64) 
 	}
 }
 
-// repeatableError is a failure caused by one leader or one connection, so that a retry may succeed.
+// repeatableError is a failure that is specific to one leader or one connection. A retry may succeed.
 type repeatableError struct{ error }
 
 func (e *repeatableError) Unwrap() error { return e.error }
@@ -95,8 +95,8 @@ func timeLeft(ctx context.Context) uint64 {
 	return 0
 }
 
-// serveAsLeader executes a RequireVersion or CompareStates request on the leader. On a follower, it forwards the request
-// to the leader if the request came from AskToCompare, and rejects the request otherwise.
+// serveAsLeader executes a RequireVersion or CompareStates request on the leader. A follower rejects such requests, with
+// one exception: it forwards a request from AskToCompare to the leader.
 func (r *Raft) serveAsLeader(ctx context.Context, req *ForwardRequest) *ForwardResponse {
 	timeout := maxLeaderCall
 	if req.Session > 0 {

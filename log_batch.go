@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file moves runs of entries between the node and user code: it reads them from a LogStore, stores them, and copies
-// them. Reads use ReadLogs if the store is a RangeLogStore, and otherwise get one entry at a time.
+// This file passes batches of entries between the node and user code: it reads, stores and copies them. Reads use ReadLogs
+// if the store is a RangeLogStore, and otherwise get one entry at a time.
 //
 // User code may modify the memory that it is given, so it never shares entries with the node:
 //   - A command is copied when Apply is called, and again for the FSM, which may modify and keep its copy.
@@ -109,8 +109,8 @@ func (b *entryBatch) add(e *Log) bool {
 // addCopy appends a deep copy of a store's log entry to the batch, and reports whether reading should continue.
 func (b *entryBatch) addCopy(e *Log) bool { return b.add(b.copier.copy(e, b.left)) }
 
-// fewEntries is a number of log entries that every store accepts in one write: stores are written for hashicorp/raft, whose
-// batches have up to this many entries by default.
+// fewEntries is a batch size that every store accepts in one write. Stores are written for hashicorp/raft, whose batches
+// have up to this many entries by default.
 const fewEntries = 64
 
 // storeLogs stores entries in one call and, if that fails, retries in small batches. Some databases limit the
@@ -118,7 +118,7 @@ const fewEntries = 64
 // retry, to undo the store's modifications of the entries.
 func storeLogs(logs LogStore, entries []*Log, restore func()) error {
 	err := logs.StoreLogs(entries)
-	_, tracks := logs.(CommitTrackingLogStore) // a staged commit index is valid only for the whole batch
+	_, tracks := logs.(CommitTrackingLogStore) // such a store gets no retry: its staged commit index is valid only for the whole batch
 	if err == nil || len(entries) <= fewEntries || vfs.IsBroken(err) || tracks {
 		return err
 	}
@@ -151,8 +151,8 @@ const (
 	dataPiece = 16 << 10
 )
 
-// copy returns a deep copy of e. left is the number of entries still to copy, including e, and sizes the next
-// chunk.
+// copy returns a deep copy of e. left is the number of entries still to copy, including e. It determines the size of the
+// next chunk that is allocated.
 func (c *entryCopier) copy(e *Log, left int) *Log {
 	if len(c.logs) == cap(c.logs) {
 		c.logs = make([]Log, 0, min(left, logsPiece))
@@ -186,9 +186,9 @@ func copyEntries(entries []*Log) []*Log {
 	return own
 }
 
-// sharesEntries reports whether the entries in a transport's requests may be shared with other code. An
-// InmemTransport passes on the leader's own entries. An unknown transport, even a wrapper around one of this
-// library's, may reuse a request's memory after the response.
+// sharesEntries reports whether other code may still use the entries of a request that trans delivers. An InmemTransport
+// delivers the leader's own entries. A third-party transport may reuse a request's memory after the response, even if it
+// wraps one of this library's transports.
 func sharesEntries(trans Transport) bool {
 	switch trans.(type) {
 	case *NetworkTransport, *GroupTransport:

@@ -18,8 +18,8 @@ var table = crc64.MakeTable(crc64.ECMA)
 func Of(index, term uint64, data []byte) Mark { return Mark{index, term, crc64.Checksum(data, table)} }
 
 const (
-	// Dense is the number of newest log entries that a sample includes without gaps. Among older entries, the distance from
-	// the end of the log doubles with each sampled entry.
+	// Dense is how many of the newest log entries a sample includes without gaps. Before those entries the sample thins out:
+	// each sampled entry is twice as far from the end of the log as the previous one.
 	Dense = 32
 
 	// MaxBytes limits how many bytes of entries are read for one sample.
@@ -64,9 +64,9 @@ var ErrForeignLog = errors.New("the server's log belongs to another cluster")
 // theirs is the sample, entry reads the local log, last is the local log's last index, and configurations are the marks
 // of the locally known configurations.
 //
-// Within a cluster, index and term identify an entry, and logs that share an entry are equal up to it. The
-// first entry proves nothing, since any server can be bootstrapped the same way. If all entries that could be
-// compared have been compacted locally, an equal configuration suffices.
+// Within a cluster, index and term identify an entry, and logs that share an entry are equal up to it. So one shared entry
+// is proof enough. The first entry of a log is an exception, since any server can be bootstrapped the same way. If the
+// local log has compacted all the sampled entries, it is enough that the sampled configuration is in configurations.
 func Recognize(theirs []Mark, entry func(index uint64) (m Mark, size int, ok bool), configurations []Mark, last uint64) error {
 	shared, compared, configured := false, false, false
 	newest := uint64(0)

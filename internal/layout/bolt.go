@@ -8,14 +8,14 @@ import (
 	"slices"
 )
 
-// This file tells a log in BoltDB from a service's other Bolt files, by the names of the buckets. It reads only the
-// meta pages and the root page, and trusts nothing in them.
+// This file distinguishes a Raft log in BoltDB from a service's other Bolt files, by the names of their buckets. It reads
+// only the meta pages and the root page, and does not assume that those pages are valid.
 
 const (
 	boltMagic   = 0xED0CDAED
 	maxPageSize = 64 << 10
-	pageHead    = 16 // number, kind, count of elements, overflow
-	elementSize = 16 // flags, distance to the key, sizes of key and value
+	pageHead    = 16 // size of a page header: page number, kind, element count, overflow count
+	elementSize = 16 // size of an element header: flags, offset of the key, key size, value size
 	leafPage    = 2
 
 	// Offsets in a meta page.
@@ -36,8 +36,9 @@ func isBoltLog(path string) bool {
 	return slices.Contains(names, "logs") && slices.Contains(names, "conf") || HasReserve(path)
 }
 
-// MayBeBoltLog reports whether the file at path, which the caller was told is a Raft log, may be a BoltDB log, intact or
-// damaged. It is false for a file of another format, and for a Bolt file with other buckets.
+// MayBeBoltLog reports whether the file at path may be a BoltDB log, intact or damaged. Use it for a file that the user
+// has named as a Raft log. It returns false for a file of another format, and for a Bolt file whose buckets are not those
+// of a log.
 func MayBeBoltLog(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
@@ -56,8 +57,8 @@ func MayBeBoltLog(path string) bool {
 	return isFirstPage || bytes.Contains(start, order.AppendUint32(nil, boltMagic))
 }
 
-// buckets returns the names of a Bolt file's buckets, as far as the root page has them. ok is false if the file is
-// damaged or of another format.
+// buckets returns the bucket names that are stored in the root page of a Bolt file. ok is false if the file is damaged or
+// has another format.
 func buckets(f io.ReaderAt) (names []string, ok bool) {
 	read := func(at, size uint64) []byte {
 		b := make([]byte, size)

@@ -20,7 +20,7 @@ const (
 	LMDB          // a directory of raftmdb or raft-mdb
 )
 
-// Log is the place and the format of a log.
+// Log holds the path and the format of a Raft log.
 type Log struct {
 	Path string
 	Kind Kind
@@ -62,7 +62,7 @@ func LogsIn(dir string) (logs []Log) {
 		switch info, err := os.Stat(path); { // follows a link
 		case err != nil:
 		case info.IsDir():
-			if kind := kindOfDir(path); kind != None && (kind != LMDB || e.Name() == lmdbDirName) { // an LMDB with another name may be service data
+			if kind := kindOfDir(path); kind != None && (kind != LMDB || e.Name() == lmdbDirName) { // an LMDB directory with another name may hold the service's own data
 				logs = append(logs, Log{path, kind})
 			}
 		case !info.Mode().IsRegular():

@@ -28,8 +28,9 @@ func (e *Entry[Type]) Append(b []byte, newTime bool) []byte {
 // maxOverhead is an upper bound for the bytes of an encoded entry, not counting its Data and Extensions.
 const maxOverhead = 128
 
-// Write writes to w the same bytes that Append produces, or a msgpack nil for a nil entry. Data is copied only once, and
-// not at all if it bypasses w's buffer. A write error is reported by w.Flush.
+// Write writes to w the same bytes that Append produces, or a msgpack nil for a nil entry. Write needs no temporary
+// buffer: e.Data is copied straight into w's buffer, or bypasses that buffer if it is large. A write error is reported by
+// w.Flush.
 func (e *Entry[Type]) Write(w *bufio.Writer, newTime bool) {
 	if w.Available() < maxOverhead {
 		_ = w.Flush()
@@ -46,7 +47,7 @@ func (e *Entry[Type]) Write(w *bufio.Writer, newTime bool) {
 	}
 }
 
-// The keys of an entry's map, encoded: a byte with the length, and the name.
+// The msgpack map keys of an entry, already encoded. Each consists of a length byte and the field's name.
 const (
 	keyAppendedAt = "\xaaAppendedAt"
 	keyData       = "\xa4Data"

@@ -42,9 +42,9 @@ func checkSum(entry, sum []byte) error {
 	return ErrWrongSum
 }
 
-// DecodeStored decodes an entry, which may alias b, and verifies its checksum. It accepts every form that
-// go-msgpack does: fields in any order, missing (left zero) or unknown (skipped), integers of any width, and an
-// array instead of the map. After an error e is undefined.
+// DecodeStored decodes b into e and verifies the checksum. Afterwards e may alias b. Like go-msgpack, DecodeStored accepts
+// fields in any order, integers of any width, and an array instead of the map. It leaves missing fields zero and skips
+// unknown ones. After an error e is undefined.
 func (e *Entry[Type]) DecodeStored(b []byte) error {
 	*e = Entry[Type]{}
 	d := msgpack.NewBytes(b)

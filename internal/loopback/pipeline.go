@@ -115,7 +115,7 @@ func (p *Pipeline[Req, Resp, F]) readLoop() {
 		case a := <-p.sent:
 			p.receive(a)
 		default:
-			return // no request is queued after the pipeline has ended
+			return // the queue is drained, and an ended pipeline accepts no new requests
 		}
 	}
 }

@@ -48,7 +48,7 @@ func (b *Box) put(l letter) Outcome {
 	if b.isClosed {
 		return Refused
 	}
-	if b.next > 0 && len(b.letters) == cap(b.letters) { // reuse the slots of taken events, or a busy box would grow forever
+	if b.next > 0 && len(b.letters) == cap(b.letters) { // reuse the slots of taken events; otherwise a busy queue would grow forever
 		b.letters, b.next = slices.Delete(b.letters, 0, b.next), 0
 	}
 	b.letters = append(b.letters, l)

@@ -56,8 +56,9 @@ func newLibrary[L ~struct {
 	return l
 }
 
-// installed returns the global metrics instance if the service has configured one, or else nil. Skipping the
-// default instance matters: some metrics are emitted per entry, and even discarding one takes a global lock.
+// installed returns the global metrics instance if the service has configured one, and nil otherwise. It never returns the
+// default instance, which takes a global lock even to discard a metric. That would be costly for the metrics that are
+// emitted per entry.
 func (l *library[L, S]) installed() (none S) {
 	if m := l.global(); m != l.unset {
 		return m

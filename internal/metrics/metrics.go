@@ -1,6 +1,6 @@
-// Package metrics emits metrics to github.com/armon/go-metrics and to its successor,
-// github.com/hashicorp/go-metrics. Services install a sink in the global instance of either library, and each
-// library with a sink gets every metric. The rest of the library emits metrics only through this package.
+// Package metrics emits metrics to github.com/armon/go-metrics and to its successor, github.com/hashicorp/go-metrics. A
+// service installs a sink in the global instance of either metrics library. Every metric goes to each of the two that has
+// a sink. The other packages of this module emit metrics only through this package.
 package metrics
 
 import "time"

@@ -24,8 +24,8 @@ func (s *Saturation) Wait() {
 	s.waiting = time.Now()
 }
 
-// Waited marks the end of the goroutine's idle period, and emits the fraction of time that it was busy if a
-// second has passed since the last sample.
+// Waited marks the end of the goroutine's idle period. If a second has passed since the last sample, Waited emits the
+// fraction of that time in which the goroutine was busy.
 func (s *Saturation) Waited(end time.Time) {
 	if s.waiting.IsZero() {
 		return

@@ -11,7 +11,7 @@ import (
 // Bytes decodes consecutive values from a byte slice. It never allocates more than the size of its input,
 // whatever lengths the input claims. After an error its position is undefined.
 //
-// Where an integer, a boolean, a time or bytes are asked for, nil is read as zero.
+// The methods that read an integer, a boolean, a time or bytes return the zero value for a msgpack nil.
 type Bytes struct{ rest []byte }
 
 // NewBytes returns a decoder of b. Slices read from it may alias b.

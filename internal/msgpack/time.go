@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// AppendTime appends t in the older of the two formats in use: a raw string with
-// the bytes of [time.Time.MarshalBinary], which keep the zone's offset. A zone
-// which that format cannot express is replaced by UTC.
+// AppendTime appends t in the older of the two time formats: a msgpack string that holds the result of
+// [time.Time.MarshalBinary]. That encoding includes the offset of the time zone. If MarshalBinary cannot encode the
+// offset, t is converted to UTC.
 func AppendTime(b []byte, t time.Time) []byte {
 	at := len(b)
 	b = append(b, fixRaw)
@@ -21,9 +21,8 @@ func AppendTime(b []byte, t time.Time) []byte {
 	return out
 }
 
-// AppendTimestamp appends t in the newer format: a raw string with the payload of
-// msgpack's timestamp extension, but without that extension's header. The zone is
-// lost; the zero time is nil.
+// AppendTimestamp appends t in the newer time format: a msgpack string that holds the payload of msgpack's timestamp
+// extension, without the extension's header. The time zone is not encoded. The zero time is encoded as nil.
 func AppendTimestamp(b []byte, t time.Time) []byte {
 	if t.IsZero() {
 		return AppendNil(b)
@@ -40,8 +39,9 @@ func AppendTimestamp(b []byte, t time.Time) []byte {
 	}
 }
 
-// parseTime decodes a time from the bytes of a msgpack string, in either Go's binary time format (older) or as a msgpack
-// timestamp (newer). The older format is tried only if short is true, which means that the string had a one-byte header.
+// parseTime decodes a time from p, the content of a msgpack string. p holds either Go's binary time format (the older
+// format) or a msgpack timestamp (the newer one). short means that the string had a one-byte header. Only then is the
+// older format tried.
 func parseTime(p []byte, short bool) (time.Time, error) {
 	var t time.Time
 	if short && t.UnmarshalBinary(p) == nil {

@@ -127,8 +127,8 @@ func (h *Hub[T]) Deregister(key any) {
 	}
 }
 
-// Stop shuts the hub down. Queued values are still delivered if the listener's channel has space, and
-// nothing is sent after Stop returns. It waits only for running filters, up to StopTimeout.
+// Stop shuts the hub down. Queued values are still delivered if the listener's channel has space. Nothing is sent after
+// Stop returns. Stop never waits for a full channel, but it waits up to StopTimeout for filters that are running.
 func (h *Hub[T]) Stop() {
 	h.mu.Lock()
 	var boxes []interface {

@@ -124,8 +124,8 @@ func (o *outbox[T]) close() <-chan struct{} {
 	return done
 }
 
-// silence discards the queue, and ensures that nothing is sent after it returns. It must be called after close,
-// so that a send in progress ends promptly.
+// silence discards the queue. Once silence has returned, nothing more is sent to the listener. Call close first, so that a
+// send in progress ends promptly.
 func (o *outbox[T]) silence() {
 	o.mu.Lock()
 	o.queue = nil

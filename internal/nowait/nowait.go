@@ -12,7 +12,7 @@ import (
 // into the socket's send buffer, and keeps the rest in memory for a later call. It is not safe for concurrent use.
 type Writer struct {
 	blocking  io.Writer
-	socket    syscall.RawConn // nil unless the connection is plain TCP; if nil, non-blocking writes only buffer
+	socket    syscall.RawConn // nil unless the connection is plain TCP; if nil, a non-blocking write keeps all its bytes in memory
 	isHurried bool
 	kept      []byte
 

@@ -1,5 +1,5 @@
-// Package ondemand gives a worker a goroutine only while it has work. A parked goroutine keeps its stack, which is
-// most of what an idle Raft group would cost.
+// Package ondemand runs a worker's goroutine only while the worker has work. This saves memory: the stacks of parked
+// goroutines would be most of the cost of an idle Raft group.
 package ondemand
 
 import (
@@ -19,7 +19,7 @@ type Worker struct {
 	// Go runs a function on another goroutine.
 	Go func(func())
 
-	// Running, if not nil, is a WaitGroup to which the worker is added while its goroutine runs.
+	// Running is an optional WaitGroup. It counts the worker's goroutine for as long as that goroutine runs.
 	Running *sync.WaitGroup
 
 	task      func() // caches w.run, because evaluating a method value allocates

@@ -2,9 +2,10 @@ package ondemand
 
 import "sync"
 
-// Pool runs many short tasks on few goroutines, whose stacks stay in the processor's cache. A task may still block for
-// any time without holding up another: while tasks wait, one spare goroutine is always ready to run. The Go scheduler
-// starts the spare when a processor is free, for example because a task blocks. An idle Pool has no goroutine.
+// Pool runs many short tasks on a few goroutines, so that their stacks stay in the CPU cache. A task may block
+// indefinitely without delaying other tasks, because the pool keeps one spare goroutine runnable whenever tasks are
+// queued. The Go scheduler runs that spare as soon as a processor is free, for example because a task has blocked. An idle
+// Pool has no goroutine.
 type Pool struct {
 	mu       sync.Mutex
 	tasks    []func()
@@ -16,7 +17,7 @@ type Pool struct {
 func (p *Pool) Go(task func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.next > len(p.tasks)/2 && len(p.tasks) == cap(p.tasks) { // reuse the slots of taken tasks, or a busy pool would grow forever
+	if p.next > len(p.tasks)/2 && len(p.tasks) == cap(p.tasks) { // reuse the slots of taken tasks; otherwise a busy queue would grow forever
 		n := copy(p.tasks, p.tasks[p.next:])
 		clear(p.tasks[n:])
 		p.tasks, p.next = p.tasks[:n], 0

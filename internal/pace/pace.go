@@ -23,7 +23,7 @@ import (
 // When fsync is a small part of the latency, batches are pipelined: the leader starts one when its disk is idle
 // and there are at least as many queued proposals as uncommitted entries.
 //
-// A single proposal waits only for the proposals before it.
+// A lone proposal is never delayed in order to fill a batch. It waits only for the proposals before it.
 type Pace struct {
 	flush time.Duration // how long the last batch took on this node's disk
 	span  time.Duration // how long the last batch took to be committed
@@ -37,8 +37,8 @@ type Pace struct {
 }
 
 const (
-	// A write counts as disk-bound if its commit latency is at most slowFlushes times the duration of a local fsync. For
-	// comparison, seven servers that share one disk need about five fsync times to reach a majority.
+	// A write counts as disk-bound if its commit latency is at most slowFlushes times the duration of a local fsync. The
+	// factor is this high because a commit takes about five fsync times when seven servers share one disk.
 	slowFlushes = 6
 
 	minHold = time.Millisecond // the resolution of timers
@@ -111,7 +111,8 @@ func (p *Pace) Committed(now time.Time, took time.Duration, n, uncommitted, wait
 }
 
 // Took tells p that the leader has started a batch of n proposals, which ends any wait for clients. If the leader was
-// waiting for more than n, the wait was futile. The number of batches that skip the wait then doubles.
+// waiting for more than n proposals, the wait has not paid off. Took then doubles the number of batches that start without
+// such a wait.
 func (p *Pace) Took(n int) {
 	if p.gather.IsZero() {
 		return

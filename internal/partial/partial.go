@@ -1,7 +1,8 @@
 // Package partial keeps a partly received snapshot, so that the leader can resume the transfer after a broken
 // connection (R32).
 //
-// Only the original sender can resume a transfer: it knows the random delivery number, and sends the same bytes.
+// Each transfer is identified by a random number, called its delivery. Only the original sender knows that number. So no
+// other server, whose snapshot might have different bytes, can resume the transfer.
 package partial
 
 import (
@@ -48,7 +49,8 @@ func (s *Snapshot) Begin(stream *Stream, delivery uint64) {
 	discard(old)
 }
 
-// Resume returns the retained sink, if the stream continues exactly where the transfer was interrupted.
+// Resume returns the sink that Keep has retained, so that the transfer can continue. It fails with ErrCannotResume unless
+// delivery identifies the interrupted transfer and offset is the number of bytes that have arrived.
 func (s *Snapshot) Resume(stream *Stream, delivery uint64, offset int64) (Sink, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,11 +86,11 @@ func (s *Snapshot) GiveUp(stream *Stream) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stream == stream {
-		s.forget() // returns no sink: the receiving goroutine has it
+		s.forget() // there is no sink to discard, because the receiving goroutine still owns it
 	}
 }
 
-// Complete marks a transfer as fully received, in case the leader asks how many bytes have arrived.
+// Complete records that all size bytes of a transfer have been received, so that Arrived can report this to the leader.
 func (s *Snapshot) Complete(stream *Stream, size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,8 +99,8 @@ func (s *Snapshot) Complete(stream *Stream, size int64) {
 	}
 }
 
-// Refuse remembers the error with which a fully received snapshot has failed to install. The leader asks for the reason
-// if the connection breaks before the response reaches it.
+// Refuse records why a fully received snapshot could not be installed. If the connection breaks before the leader gets the
+// response, the leader asks for this error later.
 func (s *Snapshot) Refuse(delivery uint64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,14 +12,13 @@ const (
 	// starved of CPU time has many brief pauses, and only pauses longer than the interval are detected.
 	maxInterval = 100 * time.Millisecond
 
-	// maxPauses is how many pauses of the process are remembered. A follower does not count the time of a remembered
-	// pause toward its election timeout. Without this limit, a process that hardly ever runs might never start an
-	// election.
+	// maxPauses is how many pauses of the process are remembered. A follower extends its election timeout by the length of
+	// the remembered pauses. If their number were unlimited, a process that hardly ever runs might never start an election.
 	maxPauses = 128
 )
 
-// Log records the periods in which the process did not run, as shown by timer ticks that came more than an
-// interval late.
+// Log records the periods in which the process did not run. It detects such a pause when a timer tick arrives more than
+// Interval late.
 type Log struct {
 	Interval time.Duration // the time between ticks in a process that runs
 
@@ -62,7 +61,7 @@ func (l *Log) Close() {
 	l.lastTick = time.Time{}
 }
 
-// Between returns for how long the process did not run between two times.
+// Between returns the total time for which the process was paused between since and now.
 func (l *Log) Between(since, now time.Time) (sum time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

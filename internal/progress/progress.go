@@ -32,8 +32,8 @@ type Progress struct {
 	// not known yet.
 	Fetching bool
 
-	// Epoch is incremented whenever probing restarts. Responses to requests of an earlier epoch do not steer
-	// the current search.
+	// Epoch is incremented whenever probing restarts. The search for the last common entry ignores responses to requests of
+	// an earlier epoch.
 	Epoch int
 
 	// These fields track the search for the last common entry. ceiling is the highest index that may still match. step
@@ -42,7 +42,7 @@ type Progress struct {
 	ceiling   uint64
 	step      uint64
 	Searching bool
-	climbed   bool // a rejection at Match has already redirected the search upward
+	climbed   bool // the search has already moved above Match once, after the follower rejected a probe at Match
 
 	SentCommit uint64 // the highest commit index sent to the follower
 }
@@ -73,14 +73,14 @@ const (
 	searchSlack = 64
 )
 
-// New returns the leader's initial replication state for a follower, which first probes whether the follower has
-// the entry at index last. window limits the number of unanswered requests.
+// New returns the leader's initial replication state for a follower. The leader's first request will probe whether the
+// follower has the entry at index last. window limits the number of unanswered requests.
 func New(last uint64, window int) Progress {
 	return Progress{Next: last + 1, ceiling: last, Window: window}
 }
 
-// Wants reports whether the leader should send a request now: a probe, entries up to last, or a new commit
-// index if tellCommit is set.
+// Wants reports whether the leader should send a request now. That request may be a probe, or may carry entries up to the
+// index last. If tellCommit is set, a new commit index is also a reason to send one.
 func (p *Progress) Wants(last uint64, tellCommit bool) bool {
 	switch p.State {
 	case Probing:
@@ -141,10 +141,10 @@ func (p *Progress) Acked(match uint64, bytes, epoch int) {
 	p.State, p.Searching, p.step, p.Next = Streaming, false, 0, p.Match+1
 }
 
-// Rejected handles a rejected AppendEntries: it chooses the next index to probe, or returns true if the follower
-// needs a snapshot. The follower lacks the entry at prev, and its log ends at hint. bytes is the size of the
-// request's entries, and epoch the value of p.Epoch when it was sent. floor and last delimit the entries whose
-// terms the leader knows.
+// Rejected handles a rejected AppendEntries request. It chooses the next index to probe, or returns true if the follower
+// needs a snapshot. prev is the request's PrevLogEntry, and hint is the last index that the follower has reported. bytes
+// is the size of the request's entries. epoch is the value that p.Epoch had when the request was sent. The leader knows
+// the terms of the entries from floor to last.
 func (p *Progress) Rejected(prev, hint uint64, bytes, epoch int, floor, last uint64) (needsSnapshot bool) {
 	p.Replied(bytes)
 	if epoch != p.Epoch {
@@ -199,10 +199,10 @@ func (p *Progress) Failed() {
 	}
 }
 
-// Distrust resets the follower's match index to 0. The follower may still have most entries, so probing restarts at
-// index prev, unless a snapshot is being sent. These probes carry entries, which can repair the follower's log. A
-// hashicorp/raft follower needs that: even after installing a snapshot, it keeps a deposed leader's entries until they
-// are overwritten.
+// Distrust resets the follower's match index to 0. The follower may still have most entries, so probing restarts at index
+// prev, unless a snapshot is being sent. The probes carry entries, so they can overwrite conflicting entries in the
+// follower's log. This matters for a hashicorp/raft follower, which keeps a deposed leader's entries even after installing
+// a snapshot.
 func (p *Progress) Distrust(prev uint64) {
 	p.Match = 0
 	if p.State != Installing {

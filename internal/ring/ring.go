@@ -49,8 +49,8 @@ func (r *Ring[T]) Add(index uint64, e *T) {
 	}
 }
 
-// Drop evicts the entries from index min to max. If older entries remain, Drop also evicts all entries after max, so
-// that the remaining indexes are consecutive.
+// Drop evicts the entries from index min to max, inclusive. If the ring has entries before min, Drop also evicts all
+// entries after max, so that the remaining indexes stay consecutive.
 func (r *Ring[T]) Drop(min, max uint64) {
 	if min > max || r.n == 0 || max < r.first || min > r.last() {
 		return

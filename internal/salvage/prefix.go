@@ -12,8 +12,8 @@ type Store interface {
 	raft.StableStore
 }
 
-// Prefix is a read-only view of a damaged store. Its log holds only the entries from a snapshot up to the first missing
-// or damaged entry.
+// Prefix is a read-only view of a damaged store. Its log begins right after a given snapshot, and ends before the first
+// entry that is missing or damaged.
 type Prefix struct {
 	ReadOnly
 	source      Store
@@ -26,7 +26,7 @@ type Prefix struct {
 func IntactPrefix(source Store, snapshot raft.SnapshotMeta) *Prefix {
 	p := &Prefix{source: source, term: snapshot.Term}
 	var e raft.Log
-	if source.GetLog(snapshot.Index, &e) == nil && e.Term != snapshot.Term { // the snapshot has replaced the log
+	if source.GetLog(snapshot.Index, &e) == nil && e.Term != snapshot.Term { // the log conflicts with the snapshot, so its entries are obsolete
 		return p
 	}
 	for i := snapshot.Index + 1; source.GetLog(i, &e) == nil && e.Term >= p.term; i++ {
@@ -38,7 +38,7 @@ func IntactPrefix(source Store, snapshot raft.SnapshotMeta) *Prefix {
 // FirstIndex returns the index after the snapshot, or 0 if that entry is not intact.
 func (p *Prefix) FirstIndex() (uint64, error) { return p.first, nil }
 
-// LastIndex returns the index before the first damage, or 0 if no entry follows the snapshot.
+// LastIndex returns the index of the last intact entry of the prefix, or 0 if no entry follows the snapshot.
 func (p *Prefix) LastIndex() (uint64, error) { return p.last, nil }
 
 // GetLog reads an entry of the prefix.
@@ -52,8 +52,8 @@ func (p *Prefix) GetLog(index uint64, e *raft.Log) error {
 // Get returns a stable value of the source.
 func (p *Prefix) Get(key []byte) ([]byte, error) { return p.source.Get(key) }
 
-// GetUint64 returns a stable value of the source. It raises the current term to at least the term of the last entry,
-// because the latest record of the current term may be lost.
+// GetUint64 returns a stable value of the source. For the current term it returns at least the term of the last entry,
+// because the damage may have destroyed the latest stored term.
 func (p *Prefix) GetUint64(key []byte) (uint64, error) {
 	n, err := p.source.GetUint64(key)
 	if string(key) == "CurrentTerm" && n < p.term {
@@ -62,7 +62,7 @@ func (p *Prefix) GetUint64(key []byte) (uint64, error) {
 	return n, err
 }
 
-// ReadOnly refuses all writes of a Store.
+// ReadOnly provides the write methods of a Store, all of which fail. Read-only stores embed it.
 type ReadOnly struct{}
 
 var errReadOnly = errors.New("the log is open for reading only")

@@ -25,7 +25,7 @@ const walMagic = "raftwal1"
 // safe for concurrent use.
 type WAL struct {
 	ReadOnly
-	first, next uint64  // the log was [first, next) at the last intact record
+	first, next uint64  // the log's index range [first, next), according to the last intact record
 	entries     []place // the intact entries, by index
 	values      map[string][]byte
 
@@ -67,7 +67,7 @@ func ReadWAL(dir string) (*WAL, error) {
 			return nil, err
 		}
 		h, ok := wal.ParseHeader(w.content, walMagic)
-		if !ok && len(w.content) >= wal.HeaderSize+wal.HeadSize { // the header is damaged, but each record's head also ends with the salt
+		if !ok && len(w.content) >= wal.HeaderSize+wal.HeadSize { // the segment header is damaged, so take the salt from the first record's head
 			h.Salt = binary.LittleEndian.Uint64(w.content[wal.HeaderSize+wal.HeadSize-8:])
 		}
 		g.salt = h.Salt
@@ -109,8 +109,9 @@ func (w *WAL) scan(g *segment) (end int, goesOn bool) {
 	return end, true
 }
 
-// apply updates the store with the record at an offset. It returns false for a record that goes back to an earlier log
-// index. That means that the record of a truncation was lost, or that the file belongs to another log.
+// apply updates the store with the record at the offset at. It returns false if the record's log index is lower than the
+// index that the earlier records have reached. In that case either a truncation record was lost, or the file belongs to
+// another log.
 func (w *WAL) apply(g *segment, h wal.Head, at int) bool {
 	record := w.content[at:min(len(w.content), at+wal.HeadSize+int(h.Length))]
 	switch h.Kind {
@@ -157,7 +158,8 @@ func (w *WAL) addValues(h wal.Head, record []byte) bool {
 // addEntries adds the intact entries of a record whose body is at an offset.
 //
 // If records were lost between two consecutive entries, the lost records may have replaced the earlier entry. So the later
-// entry is added only if both have the same term. Leaving it out ends the usable part of the log there.
+// entry is added only if both entries have the same term. Otherwise the usable part of the log ends with the earlier
+// entry.
 func (w *WAL) addEntries(g *segment, h wal.Head, body []byte, at int) {
 	for index := h.Index; index < h.Index+uint64(h.Sum) && len(body) >= wal.FrameHead; index++ {
 		var e raft.Log

@@ -15,15 +15,15 @@ import (
 // This file reads the files that operators write by hand for raft.RecoverCluster. Operators write them during an outage,
 // with whatever editor is at hand. So several text encodings are accepted, and errors include the line number.
 
-// maxElement limits the size in bytes of one server's JSON object, because diagnosing a mistake in the object takes many
-// times its size in memory.
+// maxElement limits the size in bytes of one server's JSON object. The limit is needed because finding a mistake in an
+// object takes many times as much memory as the object's text.
 const maxElement = 256 << 10
 
 // ReadFile parses the first JSON value in a file as an array of servers. form describes the expected format of one
 // element, for use in error messages.
 //
-// check validates the servers. If check fails, it also returns the position of the first wrong server, or the number of
-// servers if no single server is to blame.
+// check validates the servers. Along with an error, check must return the position of the first invalid server in the
+// array. If no single server is to blame, check must return the length of the array instead.
 func ReadFile[T any](path, form string, check func([]T) (wrong int, err error)) error {
 	text, err := handwritten.ReadFile(path)
 	if err != nil {
@@ -100,9 +100,9 @@ func repeatedKey(element json.RawMessage) string {
 // serverKeys are the keys that raft.ReadConfigJSON reads from a server's JSON object.
 var serverKeys = []string{"id", "address", "non_voter"}
 
-// mistypedSuffrage looks in a server's JSON object for a key other than non_voter that was meant to make the server a
-// non-voter. It returns that key, or "". Such a key is a misspelling, or was copied from a printed raft.Server or
-// raft.Member.
+// mistypedSuffrage returns a key of a server's JSON object that was apparently meant to make the server a non-voter, but
+// has no effect. It returns "" if there is no such key. The key may be a misspelling of non_voter, or may have been copied
+// from a printed raft.Server or raft.Member.
 func mistypedSuffrage(element json.RawMessage) string {
 	var fields map[string]any
 	if json.Unmarshal(element, &fields) != nil {

@@ -28,7 +28,7 @@ func (*Counted) UnmarshalJSON(text []byte) error {
 	return CheckCount(len(servers))
 }
 
-// skipped takes the place of any JSON value.
+// skipped is a type into which any JSON value can be decoded. The value is discarded.
 type skipped struct{}
 
 func (*skipped) UnmarshalJSON([]byte) error { return nil }

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft/internal/wal"
 )
 
-// This file applies durable records to the index, after a flush and when the log is opened.
+// This file applies durable records to the in-memory index. That happens after each flush, and when the log is opened.
 
 // replay updates the in-memory index with one record that was read from disk while the log is opened.
 func (l *Log) replay(file *wal.Segment, h wal.Head, body []byte) error {

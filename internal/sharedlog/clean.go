@@ -16,12 +16,12 @@ import (
 // updates itself. So no truncation or vote can happen between reading live data and writing the copy.
 
 const (
-	minSegments   = 4  // nothing is copied while the log is smaller than this many segments
-	graceSegments = 2  // how many segments the log may grow while groups take the snapshots that they were asked for
-	largeShare    = 64 // a group that holds more than 1/largeShare of a segment is asked for a snapshot
+	minSegments   = 4  // no live data is copied while the log is smaller than this many segments
+	graceSegments = 2  // how many segments the log may grow by while cleaning waits for requested snapshots
+	largeShare    = 64 // a group whose entries fill more than 1/largeShare of a segment is asked to take a snapshot
 
-	// readCost is the cost of one disk read, in bytes. Each step of copying live data out of an old segment has a budget
-	// of bytes, and each read is charged against it. Otherwise, scattered entries could hold up all groups for tens of
+	// readCost is how many bytes each disk read counts as. Live data is copied out of an old segment in steps, and each step
+	// has a budget of bytes. If reads were free, a step that copies scattered entries could block all groups for tens of
 	// thousands of reads.
 	readCost = 1 << 10
 
@@ -52,7 +52,7 @@ func (l *Log) oldestNeeded() uint64 {
 	return l.active().Number
 }
 
-// removeOld removes the oldest segment files that the last durable record declares obsolete.
+// removeOld removes the segment files that are no longer needed according to the last durable record.
 func (l *Log) removeOld() {
 	for l.segments[0].Number < l.needed {
 		l.mu.Lock()
@@ -221,8 +221,9 @@ func (m *mover) move(f io.ReaderAt, g *group) error {
 // copyFrames copies encoded entries (frames) from the old segment into the new record, as the payload of the record's
 // last operation. It copies as many as the budget allows, and at least one.
 //
-// Frames keep their checksums, so an entry that was damaged on the disk remains an error for its own group and does not
-// stop the cleaning. Their lengths come from the index, because a damaged length would make the whole record malformed.
+// The frames' checksums are copied without being verified. So a damaged entry does not stop the cleaning, and its group
+// still gets an error when reading that entry. The frames' lengths are taken from the in-memory index, because a damaged
+// length from the disk would make the whole record malformed.
 func (m *mover) copyFrames(f io.ReaderAt, group string, frames []wal.Place) error {
 	n := 0
 	for ; n < len(frames) && m.budget > 0; n++ {

@@ -15,11 +15,13 @@ import (
 // cases: the damage lies entirely within the content of entries, or it is a single flipped bit anywhere. In both cases
 // the heads of all operations in the record are known, so no truncation or removal is lost.
 //
-// A damaged entry or set of values is never used. If it is still live after the whole log has been replayed, its
-// group is marked as damaged by making the group's stable values malformed. Cleaning copies that mark like any other
-// values, Remove deletes it, and earlier releases refuse such a group too.
+// A damaged entry or set of values is never used. If the damaged data is still live after the whole log has been replayed,
+// Open marks the group as damaged. It does so by making the group's stable values undecodable. This mark needs no special
+// handling: cleaning copies it with the values, and Remove deletes it with the values. Earlier releases also refuse to
+// open a group with such values.
 
-// ErrDamaged is wrapped by the error of opening a group that may have lost entries or values. It matches ErrCorrupt.
+// ErrDamaged reports that a group cannot be opened because it may have lost entries or stable values. It is returned
+// wrapped, and it matches ErrCorrupt.
 var ErrDamaged = fmt.Errorf("%w in the data of this group", ErrCorrupt)
 
 // malformed is the byte that marks a group as damaged. It is appended to the group's encoded stable values, or replaces
@@ -37,7 +39,7 @@ func (g *group) isDamaged() bool {
 	return !isKey
 }
 
-// IsDamaged reports whether Store refuses a group with ErrDamaged.
+// IsDamaged reports whether the named group is marked as damaged. For such a group, [Log.Store] returns ErrDamaged.
 func (l *Log) IsDamaged(name string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,7 +57,8 @@ type part struct {
 
 func (p part) isBad() bool { return p.syndrome != 0 }
 
-// partsOf lists the parts of a body, in order. It fails if the body is malformed.
+// partsOf returns the positions of the entries and stable values in a record's body, in order. It fails if the body is
+// malformed.
 func partsOf(body []byte) (parts []part, err error) {
 	for b := body; len(b) > 0; {
 		op, name, rest, err := cutOperation(b)
@@ -97,9 +100,9 @@ func hitEntries(body []byte, sum uint32) (hit []part, ok bool) {
 	return hit, err == nil && crc32.Update(crc, castagnoli, body[from:]) == sum
 }
 
-// hitByBit repairs a record's body whose wrong checksum is explained by one flipped bit. It returns the entry or the stable
-// values that contain the bit, if any. Larger damage can look like one flipped bit by chance, so the repaired body must
-// also be well-formed, with all its entries intact.
+// hitByBit tries to repair a record's body on the assumption that one flipped bit has caused the wrong checksum. It
+// returns the entry or the stable values that contain the bit, if any. Larger damage can look like one flipped bit by
+// chance. So ok is true only if the repaired body is well-formed and all its entries are intact.
 func hitByBit(body []byte, sum uint32) (hit []part, ok bool) {
 	bit := flippedBit(crc32.Checksum(body, castagnoli)^sum, len(body))
 	if bit < 0 {
@@ -153,9 +156,10 @@ func (l *Log) mend(file *wal.Segment, body []byte, sum uint32) bool {
 	return true
 }
 
-// markDamaged marks every group that still needs a damaged entry as damaged. It runs after all records have been
-// applied. At first the mark exists only in memory. It is counted as live data of the damaged entry's segment or of an
-// earlier one, which forces cleaning to write the mark to disk before removing the damaged record.
+// markDamaged marks a group as damaged if one of its live entries is damaged. It runs after all records have been applied.
+// At first the mark exists only in memory, so it must be written before the damaged record is removed. To ensure that, the
+// mark counts as live data of the damaged entry's segment, or of an earlier segment. Cleaning then copies the mark before
+// removing that segment.
 func (l *Log) markDamaged() {
 	for _, e := range l.hit {
 		g := l.groups[e.group]

@@ -26,7 +26,7 @@ type segment struct {
 // stable values.
 type group struct {
 	name string
-	salt uint64 // seeds the checksums of the group's entries
+	salt uint64 // the index range that readers see; while the group is in Log.trimmed, the first index is not durable yet
 
 	bounds       // the index range that readers see; first is not durable while the group is in Log.trimmed
 	runs   []run // where the entries are, sorted by index; changed only by durable operations
@@ -72,8 +72,8 @@ func (g *group) find(index uint64) int {
 	return sort.Search(len(g.runs), func(i int) bool { return g.runs[i].next() > index })
 }
 
-// split divides the group's runs of consecutive entries at index if necessary, and returns the position of the
-// first run that begins at or after index.
+// split makes sure that no run contains both index-1 and index, by dividing a run in two if necessary. It returns the
+// position in g.runs of the first run that begins at or after index.
 func (g *group) split(index uint64) int {
 	i := g.find(index)
 	if i == len(g.runs) || g.runs[i].index >= index {

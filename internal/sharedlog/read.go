@@ -52,7 +52,7 @@ type piece struct {
 
 const (
 	pieceSize    = 256 << 10 // bounds the bytes of a piece and of one read, unless an entry is larger
-	pieceEntries = 1024      // the most entries in a piece; the segment cannot be closed while they are being read
+	pieceEntries = 1024      // the most entries in a piece; bounds how long a read keeps the segment from being closed
 )
 
 // readPiece reads encoded log entries from disk into p, reusing p's memory. It reads the entry at index and possibly
@@ -115,7 +115,7 @@ func appendFrames(b []byte, f io.ReaderAt, frames []wal.Place) ([]byte, error) {
 			return nil, err
 		}
 		for _, p := range frames[:n] {
-			b = append(b, span[p.At-start:][:p.Size]...) // closes the gaps in place
+			b = append(b, span[p.At-start:][:p.Size]...) // moves the frames together within b, dropping the bytes between them
 		}
 		frames = frames[n:]
 	}

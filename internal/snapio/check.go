@@ -8,9 +8,9 @@ import (
 )
 
 // Exact wraps the reader of an outgoing snapshot, and checks that the snapshot has the size given in its metadata. On a
-// mismatch the reader returns an error instead of the last bytes. Otherwise a hashicorp/raft receiver, which reads
-// exactly size bytes, would accept the snapshot as complete. The transport cannot make this check, because the number of
-// bytes that it sends may differ from size.
+// mismatch the reader returns an error instead of the last bytes. The last bytes must be withheld because a hashicorp/raft
+// receiver accepts a snapshot as soon as it has read size bytes. The transport cannot make this check, because a wrapping
+// transport may compress the data.
 func Exact(source io.Reader, size int64) io.Reader {
 	return &exactReader{source: source, size: size, left: size}
 }

@@ -4,8 +4,8 @@ package sources
 
 import "sync"
 
-// Sources counts the connections over which AppendEntries come in, by the ID of the server that sends them.
-// The zero value is ready for use, by any goroutine.
+// Sources counts, for each server ID, the connections on which that server sends AppendEntries requests. It is safe for
+// concurrent use, and its zero value is ready to use.
 type Sources struct {
 	mu      sync.Mutex
 	numbers map[string]int

@@ -16,8 +16,9 @@ import (
 // admission or cluster ID. So a key counts as refused only if access to it fails both before and after a successful read of
 // the term (askTwice). These tests run only when the node starts, so a later write error never counts as a refusal.
 
-// askTwice runs call, which accesses the store, and retries it once after an error. refusal is the call's error if it
-// failed both times although the store worked in between. failure is not nil if the store does not work.
+// askTwice runs call, which accesses the store, and retries it once after an error. Between the two attempts, askTwice
+// reads the term to test the store. If the store works but both attempts fail, refusal is the error of call. If the store
+// does not work, failure is not nil.
 func (k Keys) askTwice(call func() error) (refusal, failure error) {
 	err := call()
 	if err == nil {
@@ -35,8 +36,8 @@ func (k Keys) askTwice(call func() error) (refusal, failure error) {
 	return err, nil
 }
 
-// ReadAdded reads one of this library's added keys. refusal is not nil if the store refuses the key, and failure if the
-// store does not work.
+// ReadAdded reads one of this library's added keys. If the store refuses the key, refusal is not nil. If the store does
+// not work at all, failure is not nil.
 func (k Keys) ReadAdded(key []byte) (value []byte, refusal, failure error) {
 	refusal, failure = k.askTwice(func() (err error) {
 		value, err = k.Bytes(key)
@@ -63,9 +64,9 @@ func (k Keys) tryAdded(key, value []byte) (refusal, failure error) {
 }
 
 // OpenAdded reads one of this library's added keys, for a caller that may write the key later. If the key has no value
-// yet, OpenAdded tests that the store accepts the key by writing the placeholder value given as empty. The test is
-// needed because a store may accept the keys of earlier releases and still refuse a newer key. k.Store must be the
-// result of Check.
+// yet, OpenAdded tests that the store accepts the key by writing a placeholder, the argument empty. The test is needed
+// because a store may accept the keys of earlier releases and still refuse a newer key. k.Store must be the result of
+// Check.
 func (k Keys) OpenAdded(key, empty []byte) (value []byte, refusal, failure error) {
 	value, refusal, failure = k.ReadAdded(key)
 	if !k.IsNative && len(value) == 0 && refusal == nil && failure == nil {

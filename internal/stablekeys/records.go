@@ -11,7 +11,7 @@ import (
 type Vote struct {
 	Term    uint64
 	Address string // the candidate's address; empty if the server has not voted in this term
-	ID      string // the candidate's server ID; empty also if hashicorp/raft has stored the vote
+	ID      string // the candidate's server ID; empty if there is no vote, or if hashicorp/raft stored the vote
 }
 
 // Vote reads the term and the vote, as written by this library or by hashicorp/raft.

@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft/internal/frames"
 )
 
-// This file lets dialing a connection that groups share take longer than the transport's timeout, because a slow DNS
-// lookup alone may exceed that timeout. Calls still fail after the timeout. A new dial then starts in parallel with the
-// slow one, so that a server that comes back is reached without extra delay.
+// This file dials the connections that groups share. Such a dial may take longer than the transport's timeout, because a
+// slow DNS lookup alone may exceed that timeout. The RPCs that wait for the dial still fail after the timeout. A second
+// dial then starts in parallel with the slow one, so that a server that has come back is reached without extra delay.
 
 var errStillDialing = fmt.Errorf("no connection yet: %w", os.ErrDeadlineExceeded)
 

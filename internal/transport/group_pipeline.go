@@ -49,9 +49,9 @@ func (p *groupPipeline) Reserve() error {
 	return p.err
 }
 
-// Send sends a request over either the ordinary connection or the connection for large requests. Requests arrive in order
-// only within one connection, so the pipeline switches connections only when the previous request has been answered. A
-// large request waits until that switch is possible.
+// Send sends a request over either the ordinary connection or the connection for large requests. Requests on different
+// connections could overtake each other, so the pipeline switches connections only when the previous request has been
+// answered. For a large request, Send waits until it can switch.
 func (p *groupPipeline) Send(c *Call) error {
 	traits := p.group.net.protocol.Describe(c.Request)
 	p.mu.Lock()
@@ -60,7 +60,7 @@ func (p *groupPipeline) Send(c *Call) error {
 		p.changed.Wait()
 	}
 	if p.err == nil && !p.isWaiting() {
-		p.mu.Unlock() // the address comes from the service's ServerAddressProvider, which may block
+		p.mu.Unlock() // unlock, because linkTo calls the service's ServerAddressProvider, which may block
 		link := p.group.net.linkTo(p.id, p.addr, traits.isBulk())
 		if p.mu.Lock(); !p.isWaiting() {
 			p.link = link

@@ -10,9 +10,9 @@ import (
 )
 
 // This file passes the requests of an incoming connection to the node, and writes the responses in request order. Only one
-// goroutine at a time may write to the connection. That is either a write loop, which runs only while requests are
-// unanswered; or the read loop, for a heartbeat; or the node's own goroutine, when it responds to a request that it got
-// through a Taker.
+// goroutine at a time may write to the connection. Usually that is the write loop, which runs only while requests are
+// unanswered. The read loop may write the response to a heartbeat itself. And if the node got a request through a Taker,
+// the node's own goroutine may write the response.
 
 // exchange tracks an incoming request until its response is written.
 type exchange struct {
@@ -82,7 +82,7 @@ func (c *serverConn) pass(x *exchange, req any, take Taker) {
 		c.exchanges.Next()
 		x.state.Store(hasTurn)
 	}
-	metrics.MeasureSinceWithLabels(metricRPCEnqueue, x.dispatched, x.Labels) // before take, which may process the request inline
+	metrics.MeasureSinceWithLabels(metricRPCEnqueue, x.dispatched, x.Labels) // measure before calling take, which may process the request on this goroutine
 	take(req, x.Cost, x)
 }
 

@@ -41,7 +41,7 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string)
 	}
 	var peer *identity
 	c := users.Clone()
-	c.InsecureSkipVerify = true // VerifyConnection verifies instead, with a ServerID in place of the host name
+	c.InsecureSkipVerify = true // the VerifyConnection callback below verifies the certificate, and checks the server ID instead of the host name
 	c.VerifyPeerCertificate = nil
 	c.VerifyConnection = func(state tls.ConnectionState) error {
 		if err := verifyServer(users, state); err != nil {
@@ -123,7 +123,7 @@ func (l *tlsLayer) serverHandshake(raw net.Conn, timeout time.Duration) (net.Con
 	c := users.Clone()
 	c.ClientAuth = tls.RequireAndVerifyClientCert
 	c.ClientCAs = cmp.Or(c.ClientCAs, c.RootCAs)
-	c.GetConfigForClient = nil // its result would override these settings
+	c.GetConfigForClient = nil // a configuration returned by this callback would override the settings made here
 	c.SessionTicketsDisabled = true
 	c.DynamicRecordSizingDisabled = true
 	ctx, cancel := context.WithTimeout(l.open, timeout)

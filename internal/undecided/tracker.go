@@ -1,5 +1,5 @@
-// Package undecided determines the outcome of proposed commands whose index and term are known, but which another leader
-// has to commit. The outcome follows from the entries that the local FSM applies (R22):
+// Package undecided determines the outcome of a proposed command that this node cannot commit itself. The command's index
+// and term are known. The outcome depends on which of the following the local FSM applies or restores (R22):
 //
 //   - The entry with that index and term: the command has taken effect.
 //   - An entry of a later term, at that index or below: the command never takes effect. Terms never decrease
@@ -117,8 +117,8 @@ func (t *Tracker) Await(c Command) {
 	}
 }
 
-// complete ends a command that was appended at this entry's index: with the FSM's result if the terms match, and as
-// overwritten otherwise.
+// complete completes a command that was appended at the index r.Index. If the command's term is r.Term, the command gets
+// the FSM's result. Otherwise it fails with ErrOverwritten.
 func (r *Result) complete(c Command) {
 	if _, term := c.Position(); term != r.Term {
 		c.Complete(nil, ErrOverwritten)

@@ -58,12 +58,12 @@ func unwrittenIn(fd uintptr, s span) (unwritten []span) {
 	return unwritten
 }
 
-// Fill implements [Filler]. ext4, xfs and tmpfs neither compress nor share blocks, so fallocate is enough there. btrfs
-// frees an extent only as a whole, so each piece needs its own extent to be freed separately. On btrfs Fill therefore sends
-// each piece to the disk before it writes the next.
+// Fill implements [Filler]. ext4, xfs and tmpfs neither compress nor share blocks, so fallocate is enough there. btrfs can
+// free only whole extents, so each piece must get its own extent if truncation is to free it. On btrfs, Fill achieves this
+// by sending each piece to the disk before writing the next one.
 func (f osFile) Fill(at, size, piece int64) error {
 	var s unix.Statfs_t
-	_ = unix.Fstatfs(int(f.Fd()), &s) // after an error the type is unknown
+	_ = unix.Fstatfs(int(f.Fd()), &s) // if this fails, s.Type stays 0, and Fill uses the method for unknown file systems
 	switch uint32(s.Type) {
 	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.TMPFS_MAGIC:
 		if unix.Fallocate(int(f.Fd()), 0, at, size) == nil { // on failure, fall back to writing, which reports any real error

@@ -19,8 +19,8 @@ func IsFull(err error) bool {
 	return errors.As(err, &number) && slices.Contains(fullErrors, number) && !IsBroken(err)
 }
 
-// NameInodes takes the error of creating a file or a directory, and adds an explanation if the cause is a lack of inodes.
-// The operating system returns the same error for a lack of inodes as for a lack of bytes.
+// NameInodes adds an explanation to err if creating a file or a directory has failed because no inodes are left. The
+// explanation is needed because the operating system returns the same error as for a lack of disk space.
 func NameInodes(err error) error {
 	var file *fs.PathError
 	if !IsFull(err) || !errors.As(err, &file) || !SpaceOf(filepath.Dir(file.Path)).OutOfInodes {

@@ -21,7 +21,7 @@ func ReadAhead(f *os.File) {
 	end := min(info.Size(), int64(machine.Totalram)*int64(machine.Unit)/2)
 	for at := int64(0); at < end; at += readAheadStep {
 		if unix.Fadvise(int(f.Fd()), at, readAheadStep, unix.FADV_WILLNEED) != nil {
-			return // only a hint
+			return // ignore the error, because prefetching is optional
 		}
 	}
 }

@@ -27,7 +27,7 @@ func Reload(f *os.File) error {
 			return err
 		}
 	}
-	cached, err := cachedPages(f) // before any read adds pages to the cache
+	cached, err := cachedPages(f) // do this before reading the file, because reads add pages to the cache
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func storeCached(f *os.File, disk directFile, cached []bool) error {
 		defer unix.Munmap(*buf)
 	}
 	for first := (p.fileSize - 1) / pageSize / pieceSize * pieceSize; first >= 0; first -= pieceSize {
-		if first == 0 && p.written { // the meta pages of a database must reach the disk last
+		if first == 0 && p.written { // sync the rest first: a database's meta pages are at the start of the file, and must reach the disk last
 			if err := disk.sync(); err != nil {
 				return err
 			}
@@ -97,7 +97,7 @@ func storeCached(f *os.File, disk directFile, cached []bool) error {
 	return disk.sync()
 }
 
-// piece holds a part of a file twice: as read through the cache, and as stored on the disk.
+// piece holds two copies of a part of a file: one read through the page cache, and one read directly from the disk.
 type piece struct {
 	f            *os.File
 	disk         directFile
@@ -135,10 +135,11 @@ func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	return nil
 }
 
-// storeRun makes the disk match the pages [from, to) of the buffer, all of which have been read through the page cache.
-// If the disk differs or is unreadable, it writes the whole run at once. Otherwise it writes only the cached pages of
-// zeros whose extent is still marked as unwritten, because ext4 would lose later writes to those pages. storeRun must not
-// write to an intact file, because writing takes time, and needs free space on a copy-on-write file system.
+// storeRun makes the disk match the pages [from, to) of p.read, all of which have been read through the page cache. If the
+// data on the disk differs or is unreadable, storeRun writes all these pages at once. If the data is the same, storeRun
+// writes only cached pages whose extent is still marked as unwritten. Such pages hold zeros, and ext4 would lose later
+// writes to them. storeRun must not write to an intact file, because writing takes time, and needs free space on a
+// copy-on-write file system.
 func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) error {
 	if from >= to {
 		return nil
@@ -157,7 +158,7 @@ func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) err
 		if !anyCached(from, to, isCached) {
 			continue
 		}
-		if err := p.write(p.read[from*pageSize:to*pageSize], at+from*pageSize); err != nil && !IsFull(err) { // if the disk is full, the pages are a hole in the file and hold no data
+		if err := p.write(p.read[from*pageSize:to*pageSize], at+from*pageSize); err != nil && !IsFull(err) { // a full-disk error means that these pages are a hole in the file, so no data is lost
 			return err
 		}
 	}
@@ -192,8 +193,9 @@ func (p *piece) write(b []byte, at int64) error {
 
 func roundUp(size int64) int64 { return (size + pageSize - 1) / pageSize * pageSize }
 
-// cachedPages reports which pages of a file are in the page cache. It returns nil, for unknown, under a seccomp
-// filter: the filters of service managers may kill a process that calls mincore.
+// cachedPages reports which pages of a file are in the page cache. If the process runs under a seccomp filter, cachedPages
+// returns nil, which means unknown. It cannot call mincore then, because the filters of service managers may kill a
+// process for that call.
 func cachedPages(f *os.File) (cached []bool, err error) {
 	const window = 128 << 20
 	status, _ := os.ReadFile("/proc/self/status")

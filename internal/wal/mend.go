@@ -5,16 +5,17 @@ import (
 	"hash/crc32"
 )
 
-// This file lets Open tolerate some damage, for logs that set Config.Mend. No file is changed: each Open finds the
-// damage again, until the segment is removed.
+// This file lets Open tolerate some damage if Config.Mend is set. The damage is never repaired on the disk, so each Open
+// finds it again until the damaged segment is removed.
 
 // Mend is a callback that Open calls for a damaged record, which begins at g.End. The record was once durable, but its
 // body no longer matches the stored checksum sum. The callback may repair the body. It reports whether the record can be
 // applied despite the damage.
 type Mend func(g *Segment, body []byte, sum uint32) bool
 
-// mendBit flips the bit of b that makes isValid true, and reports whether there is one. It tries every bit, so it suits
-// only a few bytes that have their own checksum, such as a header.
+// mendBit looks for one bit of b that makes isValid return true when flipped. If there is such a bit, mendBit leaves it
+// flipped and returns true. It tries every bit, so use it only for a few bytes that have their own checksum, such as a
+// header.
 func mendBit(b []byte, isValid func() bool) bool {
 	for i := range 8 * len(b) {
 		if b[i/8] ^= 1 << (i % 8); isValid() {
@@ -35,9 +36,9 @@ func (d *Dir) parseHeader(b []byte) (h Header, isMended, ok bool) {
 	return h, isMended, ok
 }
 
-// mend reads the invalid record at g.End again, and returns it if its head has one flipped bit or Mend accepts its
-// body. A record that a crash may have torn is not mended, because it was never acknowledged. isSealed is true if the
-// record is known to have been written completely.
+// mend reads the invalid record at g.End again and tries to recover it. It corrects one flipped bit in the head, and
+// passes a damaged body to the Mend callback. It does not recover a record that a crash may have torn, because such a
+// record was never acknowledged. isSealed is true if the record is known to have been written completely.
 func (r *scanner) mend(isSealed bool) (h Head, body []byte, err error) {
 	g, b := r.g, make([]byte, HeadSize)
 	if _, err := r.f.ReadAt(b, g.End); err != nil {
@@ -59,7 +60,7 @@ func (r *scanner) mend(isSealed bool) (h Head, body []byte, err error) {
 	if !isBodyWhole && (r.endsLog(h) || !g.dir.Mend(g, body, h.Sum)) {
 		return h, nil, ErrTorn
 	}
-	g.IsMended = g.IsMended || !isHeadWhole || !isBodyWhole // both may be intact if a running server has just finished writing the record
+	g.IsMended = g.IsMended || !isHeadWhole || !isBodyWhole // head and body may both be intact if a running server has just finished writing the record
 	r.seek(g.End + h.Size())
 	return h, body, nil
 }

@@ -47,8 +47,9 @@ var ErrTorn = errors.New("no valid record")
 
 var table = crc32.MakeTable(crc32.Castagnoli)
 
-// seed returns the initial checksum for a salt and a position, so that bytes from another position or from an earlier
-// use of the file do not verify. It is the finalizer of splitmix64.
+// seed returns the initial value of a checksum, derived from a segment's salt and a position. As a result, bytes from
+// another position or from an earlier use of the file fail verification. The mixing function is the finalizer of
+// splitmix64.
 func seed(salt, place uint64) uint32 {
 	x := salt + (place+1)*0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9

@@ -9,12 +9,12 @@ import (
 	"slices"
 )
 
-// Apply is a callback through which Open lets the caller rebuild its state. Open calls it for each stored record; g.End
-// is that record's offset. body is valid only until the callback returns. The callback returns ErrTorn if a frame has a
-// wrong checksum. Any other error means that the log is damaged.
+// Apply is a callback through which Open lets the caller rebuild its state. Open calls it for each stored record; g.End is
+// that record's offset. body is valid only until the callback returns. The callback must return ErrTorn if an entry in the
+// record has a wrong checksum. Any other error means that the log is damaged.
 type Apply func(g *Segment, h Head, body []byte) error
 
-// ErrMisplaced reports a record that verifies but contradicts itself or the records before it.
+// ErrMisplaced reports a record that has a correct checksum, but contradicts itself or the records before it.
 var ErrMisplaced = errors.New("the record contradicts itself or the records before it")
 
 // replay passes the records of all segments to apply.
@@ -46,8 +46,8 @@ type scanner struct {
 
 const readSize = 1 << 20
 
-// replay passes the records of one segment to apply, up to the offset end or, if end is negative, up to the
-// first torn one.
+// replay passes the records of one segment to apply, up to the offset end. If end is negative, replay continues up to the
+// first torn record.
 func (r *scanner) replay(end int64, apply Apply) error {
 	g, d := r.g, r.g.dir
 	initial := 1       // how many records were written together with the segment's header, and so cannot be torn
@@ -124,8 +124,8 @@ func tornAtEOF(err error) error {
 	return err
 }
 
-// checkTorn verifies that the invalid record at g.End can be a write torn by a crash. If a valid record
-// follows, the invalid one had been acknowledged, and the error reports corruption.
+// checkTorn returns nil if the invalid record at g.End may be a write that a crash has torn. If a valid record follows it,
+// the invalid record must have been acknowledged, so checkTorn returns an error that reports corruption.
 func (r *scanner) checkTorn() error {
 	g := r.g
 	at := g.End + Alignment

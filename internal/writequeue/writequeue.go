@@ -49,8 +49,8 @@ func (q *Queue[T]) Next() *T {
 	return x
 }
 
-// StopIfEmpty marks the connection's write loop as stopped, unless items are still queued. done means that the queue
-// is empty and the loop must return; last means that End has also been called.
+// StopIfEmpty marks the connection's write loop as stopped, unless items are still queued. done is true if the queue is
+// empty, and the loop must then return. last is true if the queue is empty and End has been called.
 func (q *Queue[T]) StopIfEmpty() (done, last bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
