@@ -6,7 +6,7 @@ import (
 )
 
 // This file detects lost data at the start, by comparing a node's snapshots with its other stores. The node refuses to
-// start if its cluster relies on that data.
+// start if its cluster relies on the lost data.
 //
 // A snapshot is stored only after its term is durable in the StableStore, and log entries are compacted only after the snapshot
 // that covers them is stored. So if a snapshot's term exceeds the stored term, the snapshot is damaged or from another cluster,
@@ -16,7 +16,7 @@ import (
 // provenHistory records how far this server's log once reached, as shown by its snapshots, including unusable
 // ones.
 type provenHistory struct {
-	newest *SnapshotMeta // the newest snapshot; nil if there is none
+	newest *SnapshotMeta // the ID of the last snapshot that came from a leader and replaced the log
 	base   string        // the ID of the last snapshot received from a leader that replaced the log
 }
 

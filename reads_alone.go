@@ -18,12 +18,12 @@ const loneReadPatience = 10 * time.Millisecond
 
 // loneReads decides which reads bypass the read queue and send their own heartbeat. Any goroutine may use it.
 type loneReads struct {
-	node  *node // other goroutines must hold node.mu to use it; nil if the transport has no suitable connections
+	node  *node // nil if the transport can't support lone reads; goroutines outside the main loop must hold node.mu to use the node
 	trans *transport.Transport
 
-	// isBarred is true while new reads must use the read queue: while a lone read is in flight, after a lone read has
-	// failed, and while reads share heartbeat rounds, which is cheaper. sendHeartbeats sets isBarred for a round with
-	// several reads, and clears it for any other round.
+	// isBarred is true while new reads must use the read queue. That is the case while a lone read is in flight, after a
+	// lone read has failed, and while there are enough reads to make shared heartbeat rounds cheaper. sendHeartbeats sets
+	// isBarred for a round with several reads, and clears it for any other round.
 	isBarred atomic.Bool
 }
 
@@ -59,7 +59,7 @@ func (a *loneReads) begin() *loneRead {
 	return &loneRead{loneReads: a, index: n.commit, voter: p.server, heartbeat: n.leading.heartbeatFor(p)}
 }
 
-// loneConfirmer returns the fastest voter whose heartbeat response is enough to confirm a read at the commit index, or nil.
+// loneConfirmer returns the fastest voter that can confirm a read at the commit index with one heartbeat response, or nil if none can.
 func (l *leadership) loneConfirmer() (nearest *peer) {
 	if l == nil || quorumSize(len(l.voters)) != 2 || !l.isVoter() || l.commit < l.start || l.applied() < l.commit || l.asksPromises(l.conf()) {
 		return nil
@@ -93,7 +93,7 @@ func (r *loneRead) confirm() bool {
 // as a read whose index is not needed.
 type verifyFuture struct {
 	future
-	alone atomic.Pointer[loneRead] // the read whose heartbeat the first call of Error sends; VerifyLeader itself must not block
+	alone atomic.Pointer[loneRead] // an unconfirmed lone read; Error sends its heartbeat, because VerifyLeader must not block
 }
 
 func (f *verifyFuture) Error() error {

@@ -65,8 +65,8 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 // isDisputing reports whether the leader contradicts entries that this server knows to be committed.
 func (s *Server) isDisputing() bool { return s.Status != nil && s.Status.DisputedIndex > 0 }
 
-// adviseDisputes returns advice on each server that may have the last copy of committed entries. The operator can keep
-// either those entries or the cluster's later writes.
+// adviseDisputes returns advice on each server that may have the last copy of committed entries. The operator must choose
+// between keeping those entries and keeping the cluster's later writes.
 func adviseDisputes(servers []Server) (advice []string) {
 	for _, s := range servers {
 		if s.isDisputing() {
@@ -206,7 +206,7 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 		"Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs.")
 }
 
-// adviseNonmembers returns advice on the servers that were removed and still run.
+// adviseNonmembers returns advice on the servers that were removed from the cluster but are still running.
 func (v *view) adviseNonmembers() (advice []string) {
 	for _, a := range v.nonmembers() {
 		advice = append(advice, fmt.Sprintf("%s at %s is not a member of this cluster: %s, or add it again.", a.status.ID, a.address, stopAt(a.status, "there")))

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// This file protects against cross-site request forgery: a page of another site must not use the credentials of the
-// operator's browser for the protected routes.
+// This file protects against cross-site request forgery. A page on another site must not be able to call the protected
+// routes with the credentials stored in the operator's browser.
 
 var errUnknownSite = errors.New("cross-origin requests are refused, and this browser does not say where its request comes from")
 
@@ -23,8 +23,8 @@ func checkSite(r *http.Request) error {
 	if r.Method != http.MethodGet || r.Header.Get("Sec-Fetch-Site") != "" || r.Header.Get("Origin") != "" || !isBrowser(r) {
 		return nil
 	}
-	// Without TLS, a browser's GET has neither Sec-Fetch-Site nor Origin, so the Referer decides. A page can omit the
-	// Referer, but can't forge it.
+	// Without TLS, a browser's GET has neither Sec-Fetch-Site nor Origin, so the Referer header is checked instead. A page
+	// can omit the Referer, but can't forge it.
 	if referer, err := url.Parse(r.Referer()); err != nil || referer.Host == "" || referer.Host != r.Host {
 		return errUnknownSite
 	}

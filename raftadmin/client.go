@@ -31,8 +31,8 @@ type client interface {
 	// leader. removeFrom is safe for concurrent use.
 	removeFrom(ctx context.Context, g *groupVerdict, id raft.ServerID) error
 
-	// drain tells a host to hand over the leadership of all its groups. With undo, it allows the host to lead again.
-	// drain does not wait for the leadership transfers.
+	// drain tells a host to hand over the leadership of all its groups. If undo is true, drain instead allows the host to
+	// lead again. drain does not wait for the leadership transfers.
 	drain(ctx context.Context, h *hostVerdict, undo bool) error
 
 	// download writes the backup of group g to w, and upload restores g from a backup. g must come from the latest call of

@@ -163,7 +163,7 @@ func backupCaller(trans raft.Transport, target raft.ServerAddress) backupcall.Ca
 			return nil, noEffect{fmt.Errorf("%s runs a release that is too old to transfer backups over the Raft port: name the URL of its raftadmin handler", target)}
 		case step.Step == backupcall.BeginRestore:
 			return nil, noEffect{fmt.Errorf("%s: %w", target, err)}
-		default: // %v keeps the result from matching ErrNoEffect: this chunk may have had no effect, but earlier chunks did
+		default: // use %v, so that the error does not match ErrNoEffect: even if this chunk had no effect, earlier chunks did
 			return nil, fmt.Errorf("%s: %v", target, err)
 		}
 	}

@@ -114,8 +114,8 @@ func (c *httpClient) report(patience time.Duration) (Report, error) {
 	return r, nil
 }
 
-// suggestedChange matches a suggested raftctl remove or raftctl drain, which any server can carry out. The first
-// submatch is the command's name, and the second has the arguments before the Raft address.
+// suggestedChange matches a raftctl remove or raftctl drain command in the text of advice. Any server can carry out these
+// two commands. The first submatch is the command's name, and the second has the arguments before the Raft address.
 var suggestedChange = regexp.MustCompile("(`raftctl (?:remove|drain))([^`]*) (?:[^ `']+|'[^ `']*')`")
 
 // adviseByURL rewrites the suggested commands to use the operator's URLs and credentials. A handler suggests a Raft
@@ -137,8 +137,8 @@ func (c *httpClient) adviseByURL(advice []string) {
 	}
 }
 
-// answersIn extracts the servers' answers from the reports of several handlers. Judging the answers together shows
-// whether the handlers belong to one cluster, which no single handler can know.
+// answersIn extracts the servers' answers from the reports of several handlers. No single handler can tell whether all
+// the handlers belong to the same cluster, but the combined answers show it.
 func answersIn(reports []Report) (all []answer) {
 	add := func(a answer) {
 		a.askedAfter = statusTimeout // each handler has already waited for the servers' answers to agree

@@ -159,7 +159,7 @@ func (c *httpClient) compare(_ *Report, g *groupVerdict, timeout time.Duration) 
 	return result, json.Unmarshal(body, &result)
 }
 
-// compare serves the result of a comparison as JSON, in the form of a [raft.Comparison]. The HTTP status is 200 even if
+// compare compares the members' states and serves the resulting [raft.Comparison] as JSON. The HTTP status is 200 even if
 // the states differ.
 func (h *Handler) compare(w http.ResponseWriter, r *http.Request) {
 	timeout := compareTimeout

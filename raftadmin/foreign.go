@@ -17,9 +17,9 @@ import (
 	"github.com/hashicorp/raft/internal/layout"
 )
 
-// This file distinguishes lost or damaged files from files that a service keeps in its own format. An operator will
-// discard a directory that raftctl calls damaged. raftctl therefore reports damage only if there is evidence that the
-// files are, or were, in a format that raftctl knows.
+// This file distinguishes lost or damaged files from files that a service keeps in its own format. If raftctl reports a
+// directory as damaged, the operator is likely to delete it. raftctl therefore reports damage only if there is evidence
+// that the files are, or were, in a format that raftctl knows.
 
 // errUnknownLog means that raftctl has found no log. The service may keep the log in a store of its own.
 var errUnknownLog = errors.New("no log was found in a format that raftctl knows")
@@ -75,8 +75,9 @@ func (s *stored) mayHaveOtherEncoding() bool {
 	return s.kind == layout.Bolt && !layout.HasReserve(s.log)
 }
 
-// foreignSnapshots returns the path at which a known service keeps snapshots in its own format, or "". Vault and OpenBao
-// use their database, vault.db, as the snapshot; rqlite has one directory for each version of its format.
+// foreignSnapshots returns the path at which a known service keeps snapshots in its own format, or "" if there is no such
+// path. Vault and OpenBao use their database, vault.db, as the snapshot. rqlite has one directory for each version of its
+// snapshot format.
 func (s *stored) foreignSnapshots() string {
 	if s.home == "" {
 		return ""

@@ -37,7 +37,7 @@ func groupIn(escapedPath string) (name string, isFound bool) {
 	case hexGroupsPath:
 		decoded, err := hex.DecodeString(element)
 		if err != nil {
-			return "", true // the hexadecimal is invalid, and no group has the empty name
+			return "", true // invalid hexadecimal: return the empty name, which matches no group
 		}
 		return string(decoded), true
 	}

@@ -33,8 +33,9 @@ func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
 	switch err := h.Raft.Backup(r.Context(), to); {
 	case err == nil:
 	case out.started:
-		// The status 200 is already sent, so only a broken connection can tell the client that the archive is
-		// incomplete. The expired deadline breaks the connection even if the service recovers from the panic.
+		// The status 200 has already been sent, so only a broken connection can tell the client that the archive is incomplete.
+		// The panic below aborts the connection. Setting a deadline in the past breaks the connection even if the service
+		// recovers from that panic.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
 		panic(http.ErrAbortHandler)
 	default:
@@ -42,8 +43,8 @@ func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// download writes a backup to an HTTP response. It sets the headers only at the first write, so that an earlier
-// failure can be sent as an error.
+// download writes a backup to an HTTP response. It sets the headers only at the first write, so that a failure before
+// that write can still be sent as an HTTP error.
 type download struct {
 	w       http.ResponseWriter
 	started bool

@@ -45,8 +45,8 @@ func parseTransferForm(form url.Values) (operation, error) {
 	return operation{kind: opTransfer, id: raft.ServerID(form.Get("id"))}, nil
 }
 
-// readForm parses the body as a form whatever its content type. Request.ParseForm would treat a JSON body as an
-// empty form, which is a valid request for a transfer.
+// readForm parses the body as a form whatever its content type. It avoids Request.ParseForm, which treats a JSON body as
+// an empty form. An empty form is a valid request for a leadership transfer, so the client's mistake would go unnoticed.
 func readForm(w http.ResponseWriter, r *http.Request) (url.Values, error) {
 	if r.URL.Query().Has("id") {
 		return nil, errors.New("id=ID belongs in the body, not in the URL")

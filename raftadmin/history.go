@@ -9,11 +9,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// history is the part of the status page with the charts and the leader changes, which show when a problem began. It
-// covers the time since the server's start, but at most an hour.
+// history is the part of the status page that has the charts and the list of leader changes. These help the operator to
+// see when a problem began. The history goes back to the server's start, but at most one hour.
 type history struct {
 	Curves     []curve
-	Since, Age string         // the start of the curves' time axis, as a time of day and as the duration until now
+	Since, Age string         // when the charts' time axis starts: Since is the time of day, and Age is how long ago that was
 	Changes    []leaderChange // the latest changes of leader, newest first; empty if there were none
 }
 

@@ -108,7 +108,8 @@ func (j *archiveJob) checkGroup(group, path string) (meta backupMeta, err error)
 	return meta, g.checkChangeable()
 }
 
-// archivesIn returns the paths of the archives in a directory that raftctl backup has written, by group.
+// archivesIn returns a map from each group's name to the path of its archive. dir is a directory written by raftctl
+// backup.
 func archivesIn(dir string) (map[string]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 
 // This file has the methods with which httpClient and raftClient query and change whole hosts.
 
-// errHosts is the error of client.report if the servers are hosts, and no group is selected.
+// errHosts is returned by client.report if the servers are hosts of many groups and the operator has not selected a
+// group.
 var errHosts = errors.New("these are hosts of many groups: this command needs -group NAME")
 
 // reachesHosts reports whether the first server that answers is a host of many groups, rather than a single Raft server.
@@ -77,7 +78,7 @@ type hostURL struct {
 	*url.URL
 }
 
-// findHosts requests the status at every URL, and returns the URLs that answer together with the IDs of their hosts.
+// findHosts requests the status from every URL. It returns each URL that answers, with the ID of the host at that URL.
 func (c *httpClient) findHosts() (found []hostURL, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()

@@ -47,8 +47,8 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 }
 
 // connectToHosts returns a client and its first report, for a command that works only on whole hosts. It returns an error
-// if the operator has selected a single cluster or group. The text in the argument named instead is appended to that
-// error, to tell the operator which command to use.
+// if the operator has selected a single cluster or group. That error ends with the text in `instead`, which tells the
+// operator which command to use.
 func connectToHosts(opts *options, servers []string, instead string) (client, *hostsReport, error) {
 	if opts.hasGroup {
 		return nil, nil, lineErrorf("this command is for whole hosts, and does not accept -group: %s", instead)
@@ -105,7 +105,8 @@ func (c *command) awaitDrained(client client, id raft.ServerID) error {
 	}
 }
 
-// ledBy returns the groups that a host leads, and whether any of them has another running voter that could take over.
+// ledBy returns the groups that a host leads. canMove is true if at least one of these groups has another running voter
+// that could take over the leadership.
 func (r *hostsReport) ledBy(id raft.ServerID) (led []string, canMove bool) {
 	for _, g := range r.Groups {
 		if g.Leader == id {

@@ -17,7 +17,7 @@ const maxFailures = 5
 // adviseFailures names each group whose node has failed on a host, with the cause.
 func (r *hostsReport) adviseFailures() (advice []string) {
 	for _, h := range r.Hosts {
-		if len(h.Failed) == 0 || h.Disk.Error != "" { // a failed disk stops every group
+		if len(h.Failed) == 0 || h.Disk.Error != "" { // skip a host whose disk has failed: all its groups have stopped for that one reason
 			continue
 		}
 		for _, f := range h.Failed[:min(maxFailures, len(h.Failed))] {

@@ -16,10 +16,10 @@ import (
 
 // hostsRecovery is the plan for recovering all groups that are found in the surviving hosts' directories.
 type hostsRecovery struct {
-	chosen   map[string]*recovery // by group, the replica that becomes the group's only member
+	chosen   map[string]*recovery // for each group, the replica that will become the group's only member
 	skipped  int                  // the number of groups that need no recovery
-	failures map[string]error     // the reason why a group can't be recovered, by group
-	outdated map[string][]string  // the directories whose replica of a group is obsolete after the recovery, by group
+	failures map[string]error     // for each group that can't be recovered, the reason
+	outdated map[string][]string  // for each group, the directories whose replica will be obsolete after the recovery
 	notes    []string
 }
 
@@ -51,7 +51,8 @@ func (c *command) recoverHosts(opts *options, dirs []string, isConfirmed bool) e
 	return c.reportFailures(p.failures)
 }
 
-// readCopies verifies the hosts' directories, and returns the replicas found in them, by group.
+// readCopies verifies the hosts' directories, and returns a map from each group's name to the replicas found of that
+// group.
 func readCopies(dirs []string) (map[string][]recovery, error) {
 	copies := map[string][]recovery{}
 	for _, dir := range dirs {

@@ -9,7 +9,8 @@ import (
 
 // This file implements raftctl remove for a whole host.
 
-// groupsOf returns the groups of which a host is a member, and the groups whose members are not known.
+// groupsOf returns the groups of which the host with the given ID is a member. The result also includes every group whose
+// members are unknown.
 func (r *hostsReport) groupsOf(id raft.ServerID) (names []string) {
 	for _, g := range r.Groups {
 		if g.member(id) != nil || len(g.Members) == 0 {

@@ -23,7 +23,7 @@ type hostsReport struct {
 	Health  Health         `json:"health"`
 	Summary string         `json:"summary"`
 	Hosts   []hostVerdict  `json:"hosts"`
-	Groups  []groupVerdict `json:"groups"` // sorted by compareNatural; the lookup in hostsReport.group needs that
+	Groups  []groupVerdict `json:"groups"` // sorted by compareNatural, because hostsReport.group uses binary search
 	Advice  []string       `json:"advice"`
 	At      time.Time      `json:"at"`
 }
@@ -48,7 +48,7 @@ type hostVerdict struct {
 	Certificate *raft.Certificate `json:"certificate,omitempty"` // nil without TLS, or if the host has not answered
 
 	troubled    int      // the number of groups in which this host's replica is not rated Good
-	hasBadDates bool     // the handshake with the host fails because of a certificate's dates
+	hasBadDates bool     // the TLS handshake with the host fails because a certificate has expired or is not valid yet
 	damaged     []string // the groups whose data on the host is damaged
 }
 
@@ -94,7 +94,8 @@ const (
 	refreshTimeout = time.Second
 )
 
-// collectHosts asks the named hosts for their status, then all hosts that share a group with them, and returns a report.
+// collectHosts requests the status of the named hosts and of all hosts that share a group with them, and returns a
+// report.
 func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.ServerAddress) *hostsReport {
 	first, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()

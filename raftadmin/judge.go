@@ -20,8 +20,9 @@ type answer struct {
 	err     error              // matches errors.ErrUnsupported if the server runs but can't report its status
 	isNamed bool               // the operator gave this address, as opposed to raftctl finding it in a configuration
 
-	// askedAfter is the time between the first status request for this report and the request to this server. If a
-	// LastContact duration in status is shorter than askedAfter, that peer was still alive after the first request was sent.
+	// askedAfter is the time from the first status request for this report to the request that produced this answer. If the
+	// field status shows a peer with a LastContact shorter than askedAfter, that peer was still alive after the first
+	// request was sent.
 	askedAfter time.Duration
 }
 
@@ -150,8 +151,8 @@ func (v *view) isSettled() bool {
 	})
 }
 
-// isRejecting reports whether a member answers its leader but rejects its entries, so that the leader is still probing
-// for the point where their logs match.
+// isRejecting reports whether a member answers the leader but rejects the leader's entries. In that case the leader is
+// still probing for the index at which the two logs match.
 func isRejecting(r *raft.Replication) bool {
 	return r != nil && r.Phase == phaseProbing && r.Behind > 0
 }
@@ -175,7 +176,7 @@ func (v *view) nonmembers() []answer {
 }
 
 // asked returns the result of the status request to the member with the given ID. If the member has reported no status,
-// the result's error says why, for example that a different server answers at the member's address.
+// the result's error gives the reason. For example, a different server may have answered at the member's address.
 func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 	found := answer{address: address, err: errNotAsked}
 	if v.foreignAt(address) != nil {

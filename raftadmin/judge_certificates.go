@@ -88,7 +88,8 @@ func adviseCertificates(servers []Server) (advice []string) {
 
 const datesAdvice = "Check the clocks, and replace the certificate if it is out of date: the log messages of its server name the file."
 
-// adviseHandshake returns the advice on a server that runs, but whose handshake fails because of a certificate's dates.
+// adviseHandshake returns the advice on a running server whose TLS handshake fails because a certificate has expired or
+// is not valid yet.
 func adviseHandshake(id raft.ServerID, reason string) string {
 	return fmt.Sprintf("%s runs, but %s. %s", id, reason, datesAdvice)
 }

@@ -10,9 +10,9 @@ import (
 // This file evaluates the results of comparing the servers' state machines. A server whose state has diverged still takes
 // part in writes, so it is rated Warning instead of Bad.
 
-// differingSets returns the members grouped by equal state, as found by the comparison c, or nil if all have the same
-// state. Servers that were removed after the comparison are ignored. Otherwise an idle cluster, which runs no new
-// comparison, would keep reporting the difference of a former member.
+// differingSets groups the members into sets that have the same state, according to the comparison c. It returns nil if
+// all members have the same state. Servers that were removed after the comparison are ignored. Otherwise an idle cluster,
+// which runs no new comparison, would keep reporting that a former member's state differs.
 func differingSets(c *raft.Comparison, members []raft.Member) (sets [][]raft.ServerID) {
 	if c == nil {
 		return nil
@@ -44,8 +44,8 @@ func latestComparison(servers []Server) (latest *raft.Comparison) {
 // stateFindings holds the differences between the members' states.
 type stateFindings struct {
 	latest    *raft.Comparison
-	diverged  []raft.ServerID   // the members that differ from a majority
-	undecided [][]raft.ServerID // the members grouped by equal state, if states differ and none has a majority
+	diverged  []raft.ServerID   // the members whose state differs from the majority's
+	undecided [][]raft.ServerID // the sets of members that have the same state; only set if the states differ and no set is a majority
 }
 
 // compareStates summarizes the state comparisons that the servers report. A member counts as diverged if either its own
@@ -89,8 +89,8 @@ func (f stateFindings) rate(servers []Server) {
 	}
 }
 
-// describe returns the sentences on differing states that are appended to the report's summary, each preceded by a
-// space.
+// describe returns sentences about the members whose states differ, to be appended to the report's summary. Each sentence
+// is preceded by a space.
 func (f stateFindings) describe() (text string) {
 	if len(f.diverged) > 0 {
 		text = " " + statesOf(f.diverged) + " from the majority's"

@@ -15,9 +15,9 @@ import (
 func isTooOld(s *raft.Status) bool { return s.Version < s.RequiredVersion }
 
 // describeTooOld describes a member that gets no entries because its version is too low. It returns "" for any other
-// member. r is the leader's view of the member, and own is the member's status; either may be nil. Servers of
-// hashicorp/raft and of earlier releases don't know about required versions, so only the leader's view reveals that they
-// are too old.
+// member. r is the leader's view of the member, and the argument own is the member's own status; either may be nil.
+// Servers of hashicorp/raft and of earlier releases don't know about required versions, so only the leader's view reveals
+// that they are too old.
 func (v *view) describeTooOld(r *raft.Replication, own *raft.Status) string {
 	const format = "gets no entries: it has version %d, and the cluster requires %d"
 	switch {

@@ -11,8 +11,9 @@ import (
 	"sync"
 )
 
-// Main runs raftctl with the arguments that follow the program's name and returns the exit status, which is 2 if
-// the command fails or writes don't work. A service calls Main(os.Args[2:]) to offer raftctl as a subcommand.
+// Main runs raftctl with the arguments that follow the program's name and returns the exit status. The status is 2 if the
+// command fails, or if the cluster can't accept writes. A service calls Main(os.Args[2:]) to offer raftctl as a
+// subcommand.
 func Main(args []string) (exit int) {
 	c := &command{out: os.Stdout, errors: os.Stderr}
 	return c.run(args)
@@ -46,7 +47,7 @@ func subcommands() []subcommand {
 	}
 }
 
-// findSubcommand returns the subcommand with a name, or nil.
+// findSubcommand returns the subcommand with the given name, or nil if there is none.
 func findSubcommand(name string) *subcommand {
 	for _, s := range subcommands() {
 		if s.name == name {
@@ -105,7 +106,7 @@ func (c *command) printUsage() {
 	fmt.Fprintln(c.errors, "On hosts of many groups, a command applies to all groups unless -group NAME selects one. raftctl COMMAND -h lists all flags.")
 }
 
-// helpRequest is the error of parse for the flag -h.
+// helpRequest is the error that the function parse returns if the flag -h was given.
 type helpRequest struct{ flags *flag.FlagSet }
 
 func (*helpRequest) Error() string { return flag.ErrHelp.Error() }
@@ -113,7 +114,7 @@ func (*helpRequest) Error() string { return flag.ErrHelp.Error() }
 // flagsOf returns an empty flag set for a subcommand.
 func (c *command) flagsOf(name string) *flag.FlagSet {
 	f := flag.NewFlagSet("raftctl "+name, flag.ContinueOnError)
-	f.SetOutput(io.Discard) // run prints the errors and the help
+	f.SetOutput(io.Discard) // silence package flag: the method run prints the errors and the help text
 	return f
 }
 

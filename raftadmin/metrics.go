@@ -221,7 +221,8 @@ func faultsOf(host *raftgroups.Host) (f groupFaults) {
 	return f
 }
 
-// hostMetricsText renders the status of a host. No metric has a label for the group, since there may be thousands.
+// hostMetricsText renders the status of a host. No metric is labeled by group, because a host may have thousands of
+// groups.
 func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
 	var g gaugeWriter
 	g.write("raft_groups_running", "The number of groups that run on this host.", "", float64(s.Running))

@@ -18,7 +18,8 @@ func (r *Report) checkConflict() error {
 	return lineErrorf("nothing was changed: %s. Name only members of one cluster; raftctl status says more", r.Conflict)
 }
 
-// checkMember returns an error unless id is the ID of a member. It recognizes an address typed in place of an ID.
+// checkMember returns an error unless id is the ID of a member. If the operator has typed a member's address instead of
+// its ID, the error says so.
 func (r *Report) checkMember(id raft.ServerID) error {
 	if inJSON := raft.ServerID([]rune(id)); r.Find(inJSON) != nil {
 		return nil
@@ -68,8 +69,8 @@ func (g *groupVerdict) checkChangeable() error {
 	return nil
 }
 
-// find returns the host with the given ID, or an error that lists the hosts. It recognizes an address typed in place of
-// an ID.
+// find returns the host with the given ID, or an error that lists the hosts. If the operator has typed a host's address
+// instead of its ID, the error says so.
 func (r *hostsReport) find(id raft.ServerID) (*hostVerdict, error) {
 	if h := r.host(id); h != nil {
 		return h, nil

@@ -91,8 +91,8 @@ func refuseUnchecked(path, parts string) error {
 		"Recover with the service's own means, which call raft.RecoverCluster on its stores", path, parts)
 }
 
-// recovery describes the directory of a surviving server. A cluster that has lost its majority could be restarted from
-// that directory.
+// recovery describes the directory of a surviving server, as a candidate from which to recover a cluster that has lost
+// its majority.
 type recovery struct {
 	*inspection
 	path string
@@ -213,8 +213,8 @@ func countSurvivors(best *recovery, all []recovery) (lost []string, left, voters
 	return sortedNames(lost), left, voters
 }
 
-// describeLoss prints which entries a recovery loses. It returns an error if a majority of the voters still have
-// their data, so that no recovery is needed.
+// describeLoss prints which entries a recovery would lose. If a majority of the voters still have their data, no recovery
+// is needed, and describeLoss returns an error.
 func (c *command) describeLoss(best *recovery, all []recovery) error {
 	lost, left, voters := countSurvivors(best, all)
 	if left > voters/2 {
@@ -243,7 +243,7 @@ func (r *recovery) run() error {
 	return errors.Join(r.recoverIn(store), store.Close())
 }
 
-// recoverIn writes a configuration with r.self as the only member to store, which holds the server's log.
+// recoverIn writes a new configuration, in which r.self is the only member, to the server's log in the given store.
 func (r *recovery) recoverIn(store logStore) error {
 	snaps, err := r.readSnapshots()
 	if err == nil {

@@ -8,8 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file keeps raftctl recover from spreading a diverged state unnoticed. After a recovery, all other servers copy
-// the recovered server's state, and that server is no longer marked as diverged.
+// This file keeps raftctl recover from silently spreading a diverged state. The check is needed because, after a
+// recovery, all other servers copy the recovered server's state, and the recovered server is no longer marked as
+// diverged.
 
 // checkMark decodes the value of the stable store's key Diverged, and records it in l. That key is set when a comparison
 // of states finds that this server's state differs.

@@ -70,9 +70,9 @@ func shareMember(a, b *raft.RecoveryPlan) bool {
 }
 
 // hasForcedMembers reports whether the configuration in directory a was overwritten by a call of RecoverCluster with an
-// FSM. Such a call keeps the cluster ID and the term, and gives the new configuration the index 1. It is detected by
-// comparing the two directories: a's snapshot is at least as new as b's latest configuration, yet the two list different
-// members.
+// FSM. Such a call keeps the cluster ID and the term, and gives the new configuration the index 1. hasForcedMembers
+// detects the call by comparing directory a with directory b: a's snapshot is at least as new as b's latest
+// configuration, yet the two directories list different members.
 func hasForcedMembers(a, b *raft.RecoveryPlan) bool {
 	if a.ConfigurationIndex != 1 || a.SnapshotIndex < max(1, b.ConfigurationIndex) {
 		return false

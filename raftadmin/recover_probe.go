@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/hostcall"
 )
 
-// This file probes the members of a cluster, so that raftctl recover refuses while any of them still runs.
+// This file probes the members of a cluster, so that raftctl recover can refuse to proceed while any member is still
+// running.
 
 func refuseForAlive(alive []string) error {
 	return lineErrorf("nothing was changed: %s. A recovery now would create two clusters from the same data. "+
@@ -52,8 +53,7 @@ func probeMember(ctx context.Context, trans raft.Transport, s raft.Server, plan 
 	}
 }
 
-// describeRunning returns probeMember's result for the case that a server at the member's address has reported its
-// status.
+// describeRunning does the work of probeMember when the server at the member's address has reported its status.
 func describeRunning(status *raft.Status, s raft.Server, plan *raft.RecoveryPlan) string {
 	switch {
 	case status.LastIndex == 0:
@@ -115,7 +115,7 @@ func askMembers(p *hostsRecovery, opts *options) (addressProbes, error) {
 	})
 }
 
-// aliveIn returns a description of each member of a group that still runs and has, or may have, its data.
+// aliveIn returns a description of each member of r's group that is still running and may still have the group's data.
 func (all addressProbes) aliveIn(r *recovery) (alive []string) {
 	for _, s := range r.plan.Configuration.Servers {
 		w, life := all[s.Address], ""

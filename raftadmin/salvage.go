@@ -113,7 +113,7 @@ func (r *recovery) salvage() (originals string, err error) {
 	}
 	dir := filepath.Dir(log)
 	if r.kind == layout.WAL {
-		dir = log // work inside the log's directory, which may be a mount point or also contain the snapshots
+		dir = log // work inside the log's directory instead of replacing it: it may be a mount point, or may also contain the snapshots
 		unlock, err := wal.Format{ErrLocked: r.inUse()}.Lock(dir)
 		if err != nil {
 			return "", err

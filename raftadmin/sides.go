@@ -37,8 +37,8 @@ func splitByCluster(answers []answer) (own []answer, others []*side) {
 	return append(sides[0].answers, own...), sides[1:]
 }
 
-// sidesOf groups answers by cluster ID. A server without a cluster ID is put with a cluster that shares a member with
-// it, preferably a cluster that has the same leader.
+// sidesOf groups answers by cluster ID. A server without a cluster ID is assigned to a cluster with which it has a member
+// in common. If there are several such clusters, a cluster with the same leader is preferred.
 func sidesOf(answers []answer) (sides []*side) {
 	slices.SortStableFunc(answers, func(a, b answer) int { // servers with a cluster ID come first
 		return cmp.Or(cmp.Compare(b.status.Cluster, a.status.Cluster), cmp.Compare(a.address, b.address))

@@ -28,7 +28,7 @@ import (
 
 // stored holds the paths of a server's log and snapshots.
 type stored struct {
-	home      string      // the directory that has, or should have, the log and the snapshots; empty for a group
+	home      string      // the directory in which the log and the snapshots are expected; empty for a group
 	log       string      // a directory or a BoltDB file; empty if no log is found
 	kind      layout.Kind // the format of log; None for a group
 	group     string      // the Raft group to read if log is the shared log of a raftgroups.Host; otherwise empty

@@ -22,8 +22,8 @@ type finding struct {
 	isRival bool // the server is a second leader besides the cluster's leader
 }
 
-// findStrangers returns the findings about other clusters, second leaders, servers with a member's ID, and servers that
-// seem to be from before a recovery.
+// findStrangers looks for four kinds of servers: servers of other clusters, second leaders, servers that duplicate a
+// member's ID, and non-members that seem to date from before a recovery.
 func (v *view) findStrangers() (found []finding) {
 	for _, s := range v.others {
 		found = append(found, finding{answers: s.answers, state: s.state(), advice: v.adviseOtherCluster(s)})

@@ -63,8 +63,8 @@ func writeAdvice(b *strings.Builder, advice []string) {
 	}
 }
 
-// explain describes the cluster's condition for the error of a command that needs a leader. If no server has reported
-// its status, it appends the advice, which has the reasons.
+// explain describes the cluster's condition. The text is used in the error message of a command that needs a leader. If
+// no server has reported its status, explain appends the report's advice, which says why each request failed.
 func (r *Report) explain() string {
 	var b strings.Builder
 	b.WriteString(printable.Line(strings.TrimSpace(r.Summary + " " + r.Leader)))

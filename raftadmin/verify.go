@@ -30,7 +30,7 @@ type inspection struct {
 	written  time.Time            // when the leader appended the last entry
 	whole    []*raft.SnapshotMeta // the intact snapshots, newest first
 	notes    []string             // findings that are unusual but harmless
-	changed  bool                 // a running server changed the log during the read, so the findings mean nothing
+	changed  bool                 // a running server changed the log while it was being read, so the findings are unreliable
 	problems []string             // findings of damage
 
 	// unchecked says which parts of the server's files were not found or not understood, and why. Those parts may well be
@@ -41,7 +41,8 @@ type inspection struct {
 	// the log.
 	hasForeignSnapshots bool
 
-	// skipped is a gap in the log that is not damage, because a snapshot may cover it; see skipGap.
+	// skipped is a gap in the log that does not count as damage, because a snapshot may cover the missing entries; see
+	// skipGap.
 	skipped gaps
 
 	// requiredVersion is the least Config.Version with which a server can start on these files, or 0.
@@ -107,8 +108,8 @@ func (l *inspection) problem(format string, args ...any) {
 	l.problems = append(l.problems, err.Error())
 }
 
-// read checks the files once and records any damage in l.problems, and unknown parts in l.unchecked. It returns an
-// error only if the files are inaccessible or the group does not exist.
+// read checks the files once and records any damage in l.problems, and the parts that it could not check in l.unchecked.
+// It returns an error only if the files are inaccessible or the group does not exist.
 //
 // The log is opened before the snapshots are listed. In the other order, a running server could take a snapshot
 // and compact its log in between, which would look like a gap.
@@ -209,8 +210,8 @@ func (l *inspection) checkValues(store raft.StableStore) {
 	}
 }
 
-// checkVersion decodes the value of the stable store's key RequiredVersion. The value has two big-endian numbers, of
-// which the first is the version that a server needs to start on these files.
+// checkVersion decodes the value of the stable store's key RequiredVersion. The value consists of two big-endian numbers.
+// The first is the version that a server needs in order to start on these files.
 func (l *inspection) checkVersion(value string) {
 	switch len(value) {
 	case 0:

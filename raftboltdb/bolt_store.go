@@ -29,8 +29,8 @@ var (
 
 // Options holds the settings with which [New] opens a store.
 type Options struct {
-	// Path is the database file. If it does not exist it is created with mode 0600, under the suffix ".new"
-	// until it is complete. Its directory must exist.
+	// Path is the database file. Its directory must exist. If the file does not exist, it is created with mode 0600. While
+	// it is being created, its name has the suffix ".new".
 	Path string
 
 	// BoltOptions are passed to bbolt, and are not modified. Nil selects settings that suit a log: the free list is a map
@@ -72,8 +72,8 @@ type BoltStore struct {
 	// staged is the commit index for the next StoreLogs, 0 if there is none.
 	staged atomic.Uint64
 
-	// batch is the buffer for the encoded entries of a transaction. It belongs to the write transaction, of
-	// which bbolt runs one at a time.
+	// batch is the buffer for the encoded entries of a transaction. Only the current write transaction uses the buffer, and
+	// bbolt runs one write transaction at a time.
 	batch []byte
 }
 
@@ -90,10 +90,10 @@ func NewBoltStore(path string) (*BoltStore, error) {
 	return New(Options{Path: path})
 }
 
-// New opens a store. If the file is open elsewhere, in this process or another, New waits for
-// BoltOptions.Timeout and then fails with bbolt's ErrTimeout. With a Timeout of 0 it waits ten seconds, and the
-// error wraps ErrTimeout and names the file. The error for a damaged file says what to do. Other errors of bbolt
-// are returned unchanged.
+// New opens a store. If the file is already open, in this process or another, New waits for BoltOptions.Timeout and then
+// fails with bbolt's ErrTimeout. If Timeout is 0, New waits ten seconds, and returns an error that wraps ErrTimeout and
+// names the file. If the file is damaged, the error tells the operator what to do. Other errors from bbolt are returned
+// unchanged.
 func New(options Options) (*BoltStore, error) {
 	bolt := boltOptions(options.BoltOptions)
 	bolt.NoSync = options.NoSync

@@ -11,8 +11,8 @@ import (
 // attempt removes it.
 const unfinished = ".new"
 
-// create atomically creates an empty database at path, unless the path exists. bbolt initializes its file in
-// place, and a crash during that leaves a file on which bbolt fails or, more often, panics.
+// create atomically creates an empty database at path, unless the path exists. bbolt initializes its file in place, so a
+// crash during the initialization would leave a partial file. Opening such a file makes bbolt fail or, more often, panic.
 //
 // The file gets its name by a hard link, because a link never replaces a file that another process has created in the
 // meantime. On a file system without links, bbolt creates the file in place.
@@ -34,7 +34,7 @@ func create(path string, o *bbolt.Options) error {
 	if err := db.Close(); err != nil {
 		return err
 	}
-	_ = os.Link(tmp, path) // on failure bbolt creates the file, or reports why it can't
+	_ = os.Link(tmp, path) // if linking fails, bbolt later creates the file in place, or reports why it can't
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

@@ -13,8 +13,8 @@ import (
 // fails. The destination must not exist. An error or a crash leaves no destination: the copy has the suffix
 // ".new" until it is complete.
 //
-// The two libraries have the same file format, so a file need not be migrated to
-// be opened. A copy has no free pages, though, and leaves the source as it is.
+// The two libraries have the same file format, so a file need not be migrated to be opened. Migrating still has two
+// benefits: the copy has no free pages, and the source file stays unchanged.
 func MigrateToV2(source, destination string) (*BoltStore, error) {
 	if _, err := os.Stat(destination); err == nil {
 		return nil, fmt.Errorf("file exists in destination %v", destination)

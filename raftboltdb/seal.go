@@ -18,9 +18,9 @@ var (
 )
 
 // seal stores a checksum of the stable values and log indexes, together with the ID of the transaction. The checksum is
-// used to detect damage when the file is next opened. Sealing also protects against a damaged meta page: bbolt's two meta
-// pages describe the last two transactions, and this transaction changes no other data, so all data can be reached from
-// either page.
+// used to detect damage when the file is next opened. Sealing also protects against a damaged meta page. bbolt's two meta
+// pages describe the last two transactions. This transaction writes only the checksum, so afterwards all data can be
+// reached from either page.
 func (s *BoltStore) seal() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()

@@ -106,8 +106,9 @@ func (s *BoltStore) fail(err error) error {
 	return *s.failure.Load()
 }
 
-// judge classifies the error of a failed commit. A write to a full disk leaves the file intact, so the next
-// transaction may succeed; other failures make the store unusable. bbolt reports some causes only as text.
+// judge classifies the error of a failed commit. A write to a full disk leaves the file intact, so the next transaction
+// may succeed; other failures make the store unusable. judge has to match the error's text, because bbolt does not wrap
+// some underlying errors.
 func (s *BoltStore) judge(err error) error {
 	var file *fs.PathError
 	text := err.Error()

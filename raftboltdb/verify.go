@@ -39,9 +39,9 @@ func damaged(path string, err error) error {
 const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy" +
 	", or keep them and see what raftctl recover can save"
 
-// bbolt's format: a page begins with its number, its kind, the number of its elements and the number of its
-// overflow pages. A leaf element locates a key and a value, a branch element a key and a child page. All numbers
-// are in native byte order.
+// These constants describe bbolt's file format. A page begins with its number, its kind, the number of its elements and
+// the number of its overflow pages. An element of a leaf page points to a key and a value. An element of a branch page
+// points to a key and a child page. All numbers are in native byte order.
 const (
 	pageHead    = 16
 	elementSize = 16
@@ -98,8 +98,8 @@ type meta struct{ root, freelist, end, txid, size uint64 }
 
 var errNoMeta = errors.New("both meta pages are damaged")
 
-// readMeta reads the meta page at an offset; ok is false if the page is damaged. It returns an error only for a
-// failed read or another version of the format.
+// readMeta reads the meta page at an offset; ok is false if the page is damaged. It returns an error only if the read
+// fails or the file has an unsupported format version.
 func readMeta(f io.ReaderAt, at int64) (m meta, ok bool, err error) {
 	b := make([]byte, metaSize)
 	if _, err := f.ReadAt(b, at+pageHead); err != nil {
@@ -178,7 +178,8 @@ func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
 	return b, int64(more+1) * p.size, nil
 }
 
-// checkTree checks a page and its descendants, whose keys must be in [low, high). A nil bound is no bound.
+// checkTree checks a page and its descendants, whose keys must be in [low, high). If low or high is nil, the range is
+// unbounded at that end.
 func (p *pages) checkTree(id uint64, depth int, low, high []byte) error {
 	b, length, err := p.read(id, depth)
 	if err != nil {

@@ -82,7 +82,7 @@ func (d *hostCalls) emptyPage() hostcall.Page {
 	return hostcall.Page{ID: raft.ServerID(d.host.config.ID), Address: d.host.network.LocalAddr(), IsDraining: d.isDraining}
 }
 
-// pageGroups is the number of groups in one answer. Each takes about 1 KiB.
+// pageGroups is the maximum number of groups described in one answer. Each group's description takes about 1 KiB.
 const pageGroups = 500
 
 // describe returns one page of the host's list of groups, beginning with the first name that sorts after the given one.

@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// maxRepeats is how often the groups of a host may log the same message in one housekeepingInterval before it is
-// suppressed. When a machine dies, thousands of groups log the same message.
+// maxRepeats is how many times the groups of a host may log the same message in one housekeepingInterval. Further repeats
+// are suppressed, because thousands of groups log the same message when a machine dies.
 const maxRepeats = 5
 
 // repeatLimiter counts identical log messages across all groups, so that frequent ones can be suppressed.
@@ -91,7 +91,7 @@ func isRoutine(r slog.Record) bool {
 		return attr("last-index") == "0"
 	case "appendEntries rejected, sending older logs":
 		return attr("last-of-peer") == "0"
-	case "failed to appendEntries to", "failed to heartbeat to": // the request arrived before the peer learned of its admission
+	case "failed to appendEntries to", "failed to heartbeat to": // the request reached the peer before the peer learned that it had been admitted to the group
 		return strings.HasSuffix(attr("error"), "no cluster has taken it in")
 	}
 	isRefusal := strings.HasPrefix(r.Message, "rejecting ") && strings.Contains(r.Message, "vote request")

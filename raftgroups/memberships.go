@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft/internal/hostcall"
 )
 
-// Memberships asks other hosts which groups have this host's ID among their members, and returns, for each such group, the
-// addresses of its other members. After this host has lost its disk, call [Host.Join] with those addresses for each group
-// that [Host.Groups] does not list.
+// Memberships asks other hosts which groups list this host's ID as a member. It returns a map from the name of each such
+// group to the addresses of the group's other members. After this host has lost its disk, call [Host.Join] with those
+// addresses for each group that [Host.Groups] does not list.
 //
 // hosts has one or more addresses. Memberships also asks all hosts that share a group with those hosts, and waits for
 // them until ctx is done, or for Config.Silence at most. An error means that the result may be incomplete, because a

@@ -10,11 +10,11 @@ import (
 // This file pings the other hosts to find out which of them are reachable. Only leaders send heartbeats, so without the
 // pings two hosts that lead no groups would know nothing about each other.
 
-// silentAfter is how many calls in a row a host must leave unanswered to count as silent. A single call may fail on a
-// connection that has just been replaced.
+// silentAfter is how many consecutive pings a host must miss to count as silent. One missed ping is not enough, because a
+// ping may fail on a connection that has just been replaced.
 const silentAfter = 2
 
-// rollCall counts the calls that each peer has left unanswered.
+// rollCall counts the pings that each peer has left unanswered.
 type rollCall struct {
 	mu     sync.Mutex
 	missed map[peerKey]int
@@ -51,7 +51,7 @@ func (r *rollCall) note(key peerKey, hasAnswered bool) {
 	}
 }
 
-// callPeers calls each peer once, and does not wait for the answers.
+// callPeers pings each peer once, and does not wait for the answers.
 func (h *Host) callPeers(ctx context.Context) {
 	h.roll.mu.Lock()
 	defer h.roll.mu.Unlock()

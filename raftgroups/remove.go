@@ -24,8 +24,8 @@ var keyRemoved = []byte("Removed")
 // down first. Unless the whole group is to be deleted, first remove this host from the group's members. Otherwise the
 // group still counts on the deleted data, as if this host had lost its disk.
 //
-// After a crash during Remove the replica is either whole, and listed by [Host.Groups], or gone. After an error call
-// Remove again.
+// If the process crashes during Remove, the replica is either deleted completely, or is intact and still listed by
+// [Host.Groups]. If Remove returns an error, call it again.
 func (h *Host) Remove(group string) error {
 	err := h.reserve(group, func() error {
 		// On a full disk the removal mark can't be written, so the deletion goes ahead without the mark. If that deletion is

@@ -16,8 +16,8 @@ import (
 )
 
 // This file checks that a replica's log and snapshots belong together. They are stored separately, and in earlier
-// releases an interrupted Remove could delete only the snapshots. A replica that has lost a snapshot must not vote,
-// because it has forgotten entries that it acknowledged.
+// releases an interrupted Remove could delete the snapshots but leave the log. A replica that has lost a snapshot must
+// not vote, because it has forgotten entries that it acknowledged.
 
 // replica is the stored state of one group on a host.
 type replica struct {
@@ -37,9 +37,9 @@ func (e *HalfRemovedError) Error() string {
 		"call Remove, and then Join if this host is to have the group; restore its files from a copy only if no other host has the data", e.Dir)
 }
 
-// DamagedReplicaError says that a replica can't be started, because its entries, its term or its vote are damaged in
-// the shared log. If it ran, it could contradict votes and acknowledgements that it has forgotten. The replica is
-// refused until [Host.Remove] deletes it.
+// DamagedReplicaError says that a replica can't be started, because its entries, its term or its vote are damaged in the
+// shared log. If the replica ran, it could contradict votes and acknowledgements that it has forgotten. The host refuses
+// to start the replica until [Host.Remove] deletes it.
 type DamagedReplicaError struct {
 	Err error // the damage that was found
 }
@@ -57,8 +57,9 @@ var (
 	// same purpose, because package raft does not update keyReceived when a later compaction empties the log.
 	keyBase = []byte("EmptiedFor")
 
-	// Package raft writes these StableStore keys. The first line of keyReceived's value is a snapshot ID. It names the
-	// last snapshot that was received from a leader, or that emptied the log as soon as it was stored.
+	// Package raft writes these StableStore keys. The first line of keyReceived's value is a snapshot ID. That ID identifies
+	// the most recent snapshot that either came from a leader or caused the log to be emptied as soon as the snapshot was
+	// stored.
 	keyTerm     = []byte("CurrentTerm")
 	keyReceived = []byte("UnrestoredSnapshot")
 )

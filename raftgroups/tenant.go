@@ -121,8 +121,8 @@ type chores struct {
 	aside   int64             // the bytes that commands must leave free for the snapshots of waiting groups
 }
 
-// plan chooses the groups that free disk space next. If a group's snapshot is not expected to fit, it is put off until the
-// disk counts as full. At that point nothing else can free space, so the snapshot may use the free space that is kept as a
+// plan chooses the groups that free disk space next. A snapshot that is not expected to fit is postponed until the disk
+// counts as full. At that point nothing else can free space, so the snapshot may use the free space that is kept as a
 // safety margin.
 func (k *spaceKeeper) plan(stage vfs.DiskStage, isFull bool) (c chores) {
 	if !stage.Tight && !isFull {
@@ -157,8 +157,8 @@ func (t *tenant) isReady(held sharedlog.Holding, now time.Time) bool {
 	return !t.isBusy.Load() && isRunning(t.node) && (held.First >= t.goal || !now.Before(t.retryAt))
 }
 
-// begin starts a goroutine that deletes old snapshots and compacts a log as c says, and then triggers a new measurement
-// of the disk.
+// begin starts a goroutine that does the chores in c: it deletes one group's old snapshots and compacts one group's log.
+// The goroutine then triggers a new measurement of the disk.
 func (k *spaceKeeper) begin(c chores) {
 	var base string
 	if t := c.prune; t != nil {
@@ -185,7 +185,8 @@ func (k *spaceKeeper) begin(c chores) {
 	})
 }
 
-// giveTurn makes a group compact its log, with a new snapshot if necessary. It waits for that, up to a timeout.
+// giveTurn makes a group compact its log, with a new snapshot if necessary. It waits for the group to finish, up to a
+// timeout.
 func (k *spaceKeeper) giveTurn(t *tenant, held sharedlog.Holding) {
 	done := make(chan struct{})
 	t.isBusy.Store(true)

@@ -30,8 +30,8 @@ const (
 	housekeepingInterval = 10 * time.Second
 )
 
-// watch is the host's background loop. Until the host closes, it checks the disk for stalls and failure, frees
-// stopped nodes and garbage, calls its peers, and reports metrics and suppressed log messages.
+// watch is the host's background loop. Until the host closes, it checks the disk for stalls and failure, frees stopped
+// nodes, removes garbage from the shared log, pings the other hosts, and reports metrics and suppressed log messages.
 func (h *Host) watch() {
 	looks, housekeeping := time.Tick(h.config.Silence/looksPerSilence), time.Tick(housekeepingInterval)
 	calls := time.Tick(h.config.Silence)
@@ -56,7 +56,7 @@ func (h *Host) watch() {
 				h.Status().emit()
 			} else if now != seen {
 				seen = now
-				h.Status() // updates the list of peers to call
+				h.Status() // called for its side effect: it updates the list of peers to ping
 			}
 		case <-h.closing:
 			return
@@ -86,7 +86,7 @@ func (h *Host) abandon(cause error) {
 	_ = h.network.Close()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	go h.Close(ctx) // in a new goroutine, because Close waits for this one; a later call of Close returns the error
+	go h.Close(ctx) // Close waits for the current goroutine, so it must run in another; a later call of Close returns the error
 }
 
 func (h *Host) reportDisk(stats sharedlog.Stats) {

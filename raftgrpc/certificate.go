@@ -12,9 +12,9 @@ import (
 )
 
 // WithCertificateWatch tells the transport which certificate its gRPC credentials use, since gRPC does not reveal that.
-// [raft.Status] then warns before the certificate expires, and raftctl refuses a restart after which the server could
-// not connect. Only source.Config and the file names in source are used, so the result of raftnode.TLSFiles can be
-// passed. The option does not enable TLS on any connection.
+// [raft.Status] then warns before the certificate expires, and raftctl advises against restarting a server whose
+// certificate would keep it from reconnecting. Only source.Config and the file names in source are used, so the result of
+// raftnode.TLSFiles can be passed. The option does not enable TLS on any connection.
 func WithCertificateWatch(source *raft.TransportTLS) grpc.DialOption {
 	return option{set: func(s *settings) { s.watched = source }}
 }

@@ -135,8 +135,8 @@ const maxRefusal = 4 << 10
 
 func bounded(refusal string) string { return refusal[:min(len(refusal), maxRefusal)] }
 
-// cause returns the error to report for a call: ErrTransportShutdown after Close, the bare text of an error
-// from the peer's node, or otherwise gRPC's error.
+// cause returns the error to report for a call. After Close, that is ErrTransportShutdown. If the peer's node has
+// returned an error, the result has exactly that error's text. Otherwise the result is gRPC's error.
 func (t *Transport) cause(err error) error {
 	if err != nil && t.isClosed() {
 		return raft.ErrTransportShutdown

@@ -23,10 +23,10 @@ import (
 // anyone whom the [grpc.Server] admits, such as any client of the service, can impersonate any server of the
 // cluster.
 //
-// ids returns the IDs that the holder of a certificate may use. If it is nil, they are the certificate's DNS
-// names and URIs, compared exactly, without wildcards. A request meant for any other ID fails before it is
-// sent, and requests and responses that bear another ID are refused. Provide ids if your IDs cannot be such
-// names, for example host:port. A name shared by several certificates must not be any server's ID.
+// ids returns the IDs that the holder of a certificate may use. If it is nil, they are the certificate's DNS names and
+// URIs, compared exactly, without wildcards. A request meant for any other ID fails before it is sent, and requests and
+// responses that bear another ID are refused. Provide ids if your server IDs are not DNS names or URIs, for example if
+// they have the form host:port. A name shared by several certificates must not be any server's ID.
 //
 // Both ends must use TLS from package credentials. The dial options must include this server's certificate,
 // and the [grpc.Server] must verify client certificates, with ClientAuth set to tls.VerifyClientCertIfGiven

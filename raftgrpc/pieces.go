@@ -116,8 +116,8 @@ func (t *Transport) appendEntries(c *conn, args *raft.AppendEntriesRequest, resp
 }
 
 // exchangeInPieces sends a request in pieces. If the server reports a lower message size limit, the request is sent once
-// more in smaller pieces. It waits for the response until ctx is done or timeout expires; 0 means no timeout. The error
-// has the code Unimplemented if the server lacks the method.
+// more in smaller pieces. exchangeInPieces waits for the response until ctx is done or timeout expires; 0 means no
+// timeout. The error has the code Unimplemented if the server lacks the method.
 func (t *Transport) exchangeInPieces(ctx context.Context, c *conn, method *grpc.StreamDesc, req, answer message, timeout time.Duration) error {
 	whole, err := proto.Marshal(req)
 	if err != nil {
@@ -222,7 +222,7 @@ func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 // countPiece adds n received bytes to t.pieces, the total held for reassembling large requests. request is the size so
 // far of the request to which the bytes belong. countPiece fails if that size or the total exceeds its limit.
 func (t *Transport) countPiece(n, request int) error {
-	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // exempt a request that holds half of the bytes, or it might never complete
+	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // exempt a request that holds at least half of the total, because it might otherwise never complete
 		return status.Error(codes.ResourceExhausted, "this server has reached its memory limit while receiving other large requests; try again")
 	}
 	if request > maxRequest {

@@ -32,13 +32,14 @@ type conn struct {
 	id         raft.ServerID // the intended server
 	addr       raft.ServerAddress
 	piped      bool      // the connection belongs to a pipeline
-	generation int       // connPool.generation when this connection was dialed; if they differ, it is not reused
+	generation int       // the value of connPool.generation when the connection was dialed; a connection of an older generation is not reused
 	kept       time.Time // when the connection last became idle
 
 	open context.Context // canceled when the connection is closed
 	end  context.CancelCauseFunc
 
-	// appends is the stream that AppendEntries calls outside a pipeline reuse. It is nil until the first such call.
+	// appends is a stream that is reused by all AppendEntries calls that are not part of a pipeline. It is nil until the
+	// first such call.
 	appends *stream
 }
 
@@ -75,8 +76,8 @@ func (p *connPool) check() error {
 	return c.Close()
 }
 
-// take removes from the pool, and returns, the most recently used idle connection to the server id. It returns
-// nil if there is none to addr.
+// take removes the most recently used idle connection to the server id from the pool, and returns it. It returns nil if
+// the server has no idle connection, or if that connection leads to an address other than addr.
 func (p *connPool) take(id raft.ServerID, addr raft.ServerAddress) *conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -131,12 +132,12 @@ func (p *connPool) put(c *conn) {
 	p.dropUnused(time.Now().Add(-maxUnused))
 }
 
-// dropUnused closes the connections, to all servers, that became idle no later than since.
+// dropUnused closes every connection that has been idle since the given time or longer.
 func (p *connPool) dropUnused(since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, idle := range p.idle {
-		used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) }) // idle is sorted by the time kept, oldest first
+		used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) }) // idle is sorted by conn.kept, oldest first
 		if used < 0 {
 			p.dropIdle(id)
 			continue

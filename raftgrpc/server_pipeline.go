@@ -24,7 +24,7 @@ type receivedPipeline struct {
 	ctx        context.Context // the context of the gRPC call
 	end        context.CancelFunc
 	caller     *identity
-	dispatched chan received // the unanswered requests, with capacity for all; closed when reading ends
+	dispatched chan received // the unanswered requests; sending to the channel never blocks, and it is closed when reading ends
 	unanswered *writequeue.Unanswered
 	err        error  // why reading ended; set before dispatched is closed
 	from       string // the sender's ID; empty before the first request

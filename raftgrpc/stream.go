@@ -57,8 +57,8 @@ func (t *Transport) timeoutFor(req proto.Message) time.Duration {
 	return t.timeout * time.Duration(1+proto.Size(req)/pieceSize)
 }
 
-// send sends a message within timeout. The result answered is true if the peer has already ended the call; the caller
-// then calls receive to learn why.
+// send sends a message within timeout. If the peer has already ended the call, send returns true, and the caller then
+// calls receive to learn why.
 func (s *stream) send(m message, timeout time.Duration) (answered bool, err error) {
 	err = s.within(timeout, func() error { return s.SendMsg(m) })
 	if err == io.EOF {
@@ -93,8 +93,8 @@ func (s *stream) exchange(req, answer message) error {
 	return err
 }
 
-// appendByStream performs one AppendEntries over a stream that the connection keeps open. Most such requests
-// are heartbeats, and a unary call would take twice as long.
+// appendByStream performs one AppendEntries over a stream that the connection keeps open. Most of these requests are
+// heartbeats, which would take twice as long as unary calls.
 func (t *Transport) appendByStream(c *conn, req, answer message) (err error) {
 	s := c.appends
 	if s == nil || s.ctx.Err() != nil {

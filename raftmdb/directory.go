@@ -21,7 +21,7 @@ const (
 	dataFile = "data.mdb"
 	lockFile = "lock.mdb"
 
-	// lockSize is at least the size of lock.mdb that LMDB needs for maxReaders.
+	// lockSize is the number of bytes allocated for lock.mdb. It is enough for LMDB to track maxReaders readers.
 	lockSize = 12 << 10
 
 	// reserveFile reserves disk space for term and vote, and for deleting entries; see package reserve.
@@ -43,7 +43,7 @@ var osFiles = vfs.OS{FilePerm: fileMode, DirPerm: dirMode}
 type directory struct {
 	path string
 	dir  *os.File
-	lock *os.File // closed after the environment: closing any descriptor of lock.mdb drops the process's locks on it
+	lock *os.File // must be closed after the environment, because closing any descriptor of lock.mdb drops all of this process's locks on that file
 	file vfs.File // data.mdb, opened before the first write so that its Sync reports every writeback error
 }
 
@@ -97,7 +97,7 @@ func (d *directory) prepare(sync bool) error {
 		if err := reload(d.data()); err != nil {
 			return fmt.Errorf("raftmdb: %w", err)
 		}
-		if err := syncDir(d.path); err != nil { // the process that created data.mdb may have died before this sync
+		if err := syncDir(d.path); err != nil { // sync again: the process that created data.mdb may have died before it synced the directory
 			return err
 		}
 	}

@@ -97,9 +97,9 @@ func (s *MDBStore) commit(f func(txn) error) error {
 	return fmt.Errorf("raftmdb: writing to %s: %w", s.dir.data(), s.judge(err, number))
 }
 
-// judge wraps err, a failed write whose errno is number, as the error of either a broken disk or a full disk. LMDB does
-// not say whether a write or an fsync failed. To find out, judge syncs its own descriptor of the file: the kernel reports
-// a failed writeback once to every open descriptor.
+// judge classifies err, the error of a failed write, as a broken disk or a full disk, and wraps it accordingly. number is
+// err's errno. LMDB does not say whether a write or an fsync failed. To find out, judge syncs its own descriptor of the
+// file. That works because the kernel reports a failed writeback once to every open descriptor.
 func (s *MDBStore) judge(err error, number syscall.Errno) error {
 	if s.dir.file.Sync() != nil {
 		return vfs.Broken(err)

@@ -105,7 +105,7 @@ func (s *readOnlyStore) openDatabases(tx txn) (err error) {
 	switch m.meta, err = tx.open(databaseNames[2], false); err {
 	case nil:
 		return m.checkSeal(tx)
-	case errNotFound: // raft-mdb has written the file
+	case errNotFound: // the database "meta" is missing, so the file comes from raft-mdb and has no checksum
 		return nil
 	default:
 		return err

@@ -116,7 +116,7 @@ func openEnvWith(dir string, mapSize uint64, flags C.uint) (env, error) {
 	}
 	path := C.CString(dir)
 	defer C.free(unsafe.Pointer(path))
-	flags |= C.MDB_NOTLS // goroutines move between threads, and threads outnumber reader slots
+	flags |= C.MDB_NOTLS // don't tie reader slots to threads: goroutines move between threads, and there may be more threads than slots
 	// The next two calls can fail only if the environment is already open, so their results are ignored.
 	C.mdb_env_set_maxdbs(e.c, C.MDB_dbi(len(databaseNames)))
 	C.mdb_env_set_maxreaders(e.c, maxReaders+1)

@@ -141,7 +141,8 @@ func (s *MDBStore) prepare() error {
 }
 
 func (s *MDBStore) openDatabases(tx txn) error {
-	// The first transaction creates "logs" and "conf". They may be missing only if a crash prevented it.
+	// The first transaction creates "logs" and "conf". These databases may be missing only if that transaction has not been
+	// committed, for example because of a crash.
 	isFirst := tx.id() == 1
 	for _, name := range databaseNames[:2] {
 		if _, err := tx.open(name, false); err != nil && !isFirst {
@@ -224,7 +225,8 @@ func (s *MDBStore) remap(times uint64) error {
 		return s.unusable
 	}
 	size := times * s.env.mapSize()
-	// LMDB unmaps first and can't recover if the new mapping fails, so try the size beforehand.
+	// Check first that the new size can be mapped. LMDB unmaps the file before it maps it again, and can't recover if the
+	// new mapping fails.
 	if size > 0 {
 		if err := s.dir.tryMap(size); err != nil {
 			return fmt.Errorf("raftmdb: %s: mapping %d bytes: %w", s.dir.data(), size, err)
@@ -274,8 +276,8 @@ func (s *MDBStore) set(tx txn, key, val []byte) error {
 	return err
 }
 
-// Get returns the value stored under a key. For a missing key it returns [ErrKeyNotFound], for an empty value
-// nil.
+// Get returns the value stored under a key. It returns [ErrKeyNotFound] if the key is missing, and a nil slice if the
+// value is empty.
 func (s *MDBStore) Get(key []byte) ([]byte, error) {
 	var val []byte
 	err := s.read(func(tx txn) error {

@@ -40,10 +40,11 @@ func damaged(path string, err error) error {
 
 const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy"
 
-// LMDB's format: a page begins with its number, its kind, and the bounds of its free space or, in an overflow
-// page, the number of pages. The offsets of its nodes follow, two bytes each, in key order. A node holds the
-// size of its value or the number of its child page, flags, the size of its key, and the key. The first two
-// pages are meta pages, written alternately. All numbers are in native byte order.
+// These constants describe LMDB's file format. A page begins with its number, its kind, and the bounds of its free space.
+// An overflow page has a page count in place of the bounds. The offsets of the page's nodes follow, two bytes each, in
+// key order. A node begins with the size of its value or, in a branch, the number of its child page. Then come the node's
+// flags, the size of its key, and the key. The first two pages are meta pages, written alternately. All numbers are in
+// native byte order.
 const (
 	pageHead = 16
 	nodeHead = 8
@@ -337,7 +338,8 @@ var (
 	errMisplacedKey  = errors.New("a key is out of order or has an invalid size")
 )
 
-// checkTree checks a page and its descendants, whose keys must be in [low, high). A nil bound is no bound.
+// checkTree checks a page and its descendants, whose keys must be in [low, high). If low or high is nil, the range is
+// unbounded at that end.
 func (p *pages) checkTree(t *tree, id uint64, depth int, low, high []byte) error {
 	if err := p.use(id, 1); err != nil {
 		return err

@@ -10,10 +10,10 @@ import (
 	"github.com/hashicorp/raft/internal/handwritten"
 )
 
-// TLSFiles returns a server's TLS settings, read from two PEM files. The file certificate holds the server's key and its
-// certificate, which has the server's ID as a DNS name. The file authority holds the certificate of the CA that has
-// signed the certificates of all servers. Both files are read again for every new connection, and every few seconds.
-// Replace a file atomically, for example by a rename, so that the server never reads a half-written file.
+// TLSFiles returns a server's TLS settings, read from two PEM files. The first file holds the server's key and its
+// certificate, which has the server's ID as a DNS name. The second file holds the certificate of the CA that has signed
+// the certificates of all servers. Both files are read again for every new connection, and every few seconds. Replace a
+// file atomically, for example by a rename, so that the server never reads a half-written file.
 func TLSFiles(certificate, authority string) *raft.TransportTLS {
 	return &raft.TransportTLS{CertificateFile: certificate, AuthorityFile: authority, Config: func() (*tls.Config, error) {
 		pem, err := handwritten.ReadFile(certificate)

@@ -11,8 +11,9 @@ import (
 //
 // Every ticket contains a log index. When the Store forgets a used ticket, head.horizon rises to at least that ticket's
 // index, and Do refuses all tickets at or below the horizon. A used ticket is thus either still recorded or refused, and
-// is never applied again, even if a client has made it up. Do also refuses a ticket whose index is not below that of its
-// log entry. A made-up ticket therefore cannot raise the horizon so far that new tickets are refused.
+// is never applied again, even if a client has made it up. Do also refuses a ticket unless the ticket's index is below
+// the index of the entry being applied. A made-up ticket therefore cannot raise the horizon so far that new tickets are
+// refused.
 
 // DefaultLimit is the number of tickets that a Store keeps until [SetLimit] is called. It is the same in all releases,
 // because servers with different limits would diverge.
@@ -32,7 +33,7 @@ var (
 
 // A Result is the answer of [Do]. An FSM can return it as its response.
 type Result struct {
-	Value    []byte // a copy of what apply returned when the ticket was first used; nil if that was empty
+	Value    []byte // a copy of what apply returned when the ticket was first used; nil if apply returned an empty result
 	Repeated bool   // the command had been applied before
 	Refusal  error  // ErrForgotten or ErrBadTicket if this entry was not applied and there is no Value
 }
@@ -41,8 +42,9 @@ type Result struct {
 // FSM.Apply, with the entry's index. A refused ticket changes nothing, and is reported in the Result.
 //
 // An error means that apply or the Store has failed: roll the transaction back, and return [raft.Halt]. If apply fails,
-// the ticket is not recorded, and apply must leave no change in memory. If all servers reject a command alike, such as an
-// overdraft, apply must report that in its result and not as an error, because a Halt would stop all servers.
+// the ticket is not recorded, and apply must leave no change in memory. Some commands, such as an overdraft, are rejected
+// by all servers alike. apply must report such a rejection in its result and not as an error, because a Halt would stop
+// all servers.
 func Do(s Store, t Ticket, index uint64, apply func() ([]byte, error)) (Result, error) {
 	record, err := s.Get(recordKey(t))
 	switch {
@@ -94,7 +96,7 @@ type head struct {
 
 const (
 	headKey      = "head"
-	recordFormat = 1 // begins each record, so that an empty result differs from a missing one
+	recordFormat = 1 // the first byte of each record; it ensures that the record of an empty result does not look like a missing record
 )
 
 func recordKey(t Ticket) []byte     { return []byte("t" + t.String()) }

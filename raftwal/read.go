@@ -11,8 +11,8 @@ import (
 
 // This file reads entries.
 
-// GetLog reads the entry at an index, or returns [raft.ErrLogNotFound] if there is none. The caller owns Data
-// and Extensions. On an error log is unchanged.
+// GetLog reads the entry at an index, or returns [raft.ErrLogNotFound] if there is none. The caller owns Data and
+// Extensions. If GetLog fails, log is unchanged.
 func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	p, err := s.readPiece(index, index, piece{})
 	if err != nil {
@@ -21,8 +21,8 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	return p.entry(0, log)
 }
 
-// ReadLogs calls visit with the entries first to last, in order, until visit returns false. A slow visit does
-// not block writes.
+// ReadLogs calls visit with the entries from index first to index last, in order, until visit returns false. A slow visit
+// does not block writes.
 func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 	var p piece
 	var e raft.Log
@@ -50,7 +50,7 @@ func (s *Store) ReadsLogsOf() raft.LogStore { return s }
 
 // piece is the result of one read from a segment: consecutive entries and the bytes between them.
 type piece struct {
-	g      *segment // the source segment, for its name and salt; its file may be closed
+	g      *segment // the segment that was read; only its name and salt are used, because its file may have been closed
 	index  uint64   // the log index of the first entry
 	frames []wal.Place
 	buf    []byte // the bytes read, from the first frame on

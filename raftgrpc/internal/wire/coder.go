@@ -39,8 +39,8 @@ const (
 )
 
 const (
-	// Decoding may allocate memoryAhead bytes plus memoryPerByte for each byte of the message. Small entries
-	// need about five times their encoded size.
+	// Decoding may allocate a fixed memoryAhead bytes, and a further memoryPerByte bytes for each byte of the message. A
+	// small entry needs about five times its encoded size in memory.
 	memoryPerByte = 8
 	memoryAhead   = 128 << 10
 )
@@ -50,7 +50,7 @@ var (
 	errInflated = errors.New("the message would need far more memory than its encoded size justifies")
 )
 
-// coders pools coders, because each message needs several.
+// coders is a pool of reusable coders. Each message needs several of them.
 var coders = sync.Pool{New: func() any { return new(coder) }}
 
 func (c *coder) free() {
@@ -108,8 +108,8 @@ func (c *coder) allocate(bytes int) bool {
 	return c.budget >= 0 || c.fail(errInflated)
 }
 
-// expected counts the occurrences of the current field from here to the end of the message, so that a list
-// can be allocated once. Growing the list would take several times its final memory.
+// expected counts the occurrences of the current field from here to the end of the message, so that a list can be
+// allocated once. Growing the list by appending would allocate several times its final size.
 func (c *coder) expected() int {
 	n := 1
 	for rest := c.in; len(rest) > 0; {

@@ -59,8 +59,8 @@ func (m *Message[T]) Reset() {
 // may read the message but not change it.
 func (m *Message[T]) ProtoReflect() protoreflect.Message { return &m.reflection }
 
-// visit passes each field of the message to a pooled copy of the given coder, and returns that copy, which
-// holds the result. The caller must free the coder.
+// visit takes a coder from the pool, initializes it from the argument `as`, and passes each field of the message to it.
+// It returns the pooled coder, which holds the result. The caller must free that coder.
 func (m *Message[T]) visit(as coder) *coder {
 	c := coders.Get().(*coder)
 	*c = as
@@ -91,16 +91,16 @@ func (m *Message[T]) decode(b []byte) error {
 	return c.err
 }
 
-// generated returns a copy of the message in the type that protoc generated.
+// generated converts the wrapped Raft message to a new value of the corresponding type in package pb.
 func (m *Message[T]) generated() protoreflect.Message {
 	g := m.kind.generated.New()
 	_ = proto.Unmarshal(m.encode(nil), g.Interface()) // cannot fail on this package's own encoding
 	return g
 }
 
-// reflection implements protoreflect.Message for a Message. It takes descriptors from the type that protoc generated.
-// It takes field values from a copy of the message in that type, made on demand. The Message itself does the encoding
-// and decoding.
+// reflection implements protoreflect.Message for this package's type Message. Descriptors come from the corresponding
+// type in package pb. To provide field values, reflection converts the wrapped Raft message to that pb type on demand.
+// Encoding and decoding are left to the type Message.
 type reflection struct {
 	protoreflect.Message
 	of interface {
