@@ -7,29 +7,29 @@ import (
 
 // This file implements lease reads, which need no round of heartbeats (Config.LeaseReads).
 //
-// R20: With Config.LeaseReads, a voter that has made a lease promise to its leader grants no vote or pre-vote
-// and does not campaign until the promise expires, whatever a candidate says and even across restarts. Only a
-// release by that leader or a later one ends a promise early. A leader reads without a heartbeat round only:
-//   - while it holds promises from a majority of the voters in its latest configuration, each measured on its
-//     own clock from when it sent the request, less a tenth;
+// R20: With Config.LeaseReads, a voter that has made a lease promise to its leader grants no vote or pre-vote and does
+// not campaign until the promise expires, whatever the request says and even across restarts. A promise ends early only
+// if that leader or a later leader releases the voter. A leader reads without a heartbeat round only:
+//   - while it holds promises from a majority of the voters in its latest configuration. The leader times each promise
+//     on its own clock, from when it sent the request, and shortens the promise by a tenth;
 //   - after an entry of its term is committed;
 //   - if it has not started a leadership transfer in this term.
 //
 // The leader's heartbeats ask each voter for a promise neither to vote nor to campaign for the voter's
-// HeartbeatTimeout. A follower would wait that long for a silent leader anyway, so promises cost availability
-// only after a restart, and add one heartbeat round to a leadership transfer. While a majority's promises last
-// no other server can be elected, since any two majorities overlap, so this leader's commit index is current.
+// HeartbeatTimeout. A follower would wait that long for a silent leader anyway, so promises reduce availability only
+// after a restart. They also add one heartbeat round to a leadership transfer. Any two majorities overlap, so no other
+// server can be elected while a majority's promises last. During that time this leader's commit index is current.
 //
-// The lease is published in one pointer with the commit index, before followers learn that index. ReadIndex
-// reads it without involving another goroutine. The lease is safe against:
+// The leader publishes the lease and the commit index together, atomically, before followers learn that index.
+// ReadIndex reads both without involving another goroutine. The lease is safe against:
 //
 //   - A voter's restart: the promise's length is durable before the promise is made, and the voter waits that
 //     long when it starts.
-//   - A delayed TimeoutNow: promises hold against leadership transfers too. A leader that transfers first gives
-//     up its lease for the term, releases the voters, and waits for their responses (R12).
+//   - A delayed TimeoutNow: promises hold against leadership transfers too. Before a transfer, the leader gives up its
+//     lease for the term, releases the voters, and waits for their responses (R12).
 //   - Voters that run hashicorp/raft or lack LeaseReads: they promise nothing and do not count.
 //   - A delayed response: the promise is measured from the request.
-//   - A pause between reading the lease and using it: the clock is read last.
+//   - A pause between reading the lease and using it: the reader checks the clock after it has read the lease and the commit index.
 
 const (
 	// maxPromise is the longest valid lease promise. A longer value in the StableStore must be corrupt, and
@@ -81,9 +81,9 @@ func (n *node) promising() bool { return n.now.Before(n.promised.until) }
 // require.
 func (l *leadership) asksPromises(c *Config) bool { return c.LeaseReads && l.release == 0 }
 
-// promisedBy notes that the peer p has promised not to vote for length, counted from when the request was sent,
-// and recomputes the leader's read lease. The length is capped at this leader's HeartbeatTimeout, so that a
-// faulty peer cannot extend the lease (R17).
+// promisedBy records peer p's promise not to vote, and recomputes the leader's read lease. The promise lasts for the
+// given length, counted from when the request was sent. The length is capped at this leader's HeartbeatTimeout, so that
+// a faulty peer cannot extend the lease (R17).
 func (l *leadership) promisedBy(p *peer, sent time.Time, length time.Duration) {
 	length = min(length, l.conf().HeartbeatTimeout)
 	if length <= 0 {
@@ -95,9 +95,8 @@ func (l *leadership) promisedBy(p *peer, sent time.Time, length time.Duration) {
 	l.updateReadLease()
 }
 
-// updateReadLease recomputes until when the leader may serve reads without a round of heartbeats: as long as a
-// majority has promised not to vote. There is no lease until an entry of this term is committed, because the
-// commit index may be stale before that (R5).
+// updateReadLease recomputes when the leader's read lease expires. The lease lasts as long as a majority has promised not to vote.
+// There is no lease until an entry of this term is committed, because the commit index may be stale before that (R5).
 func (l *leadership) updateReadLease() {
 	l.readLease = time.Time{}
 	if !l.asksPromises(l.conf()) || l.commit < l.start || l.userRestoring || l.forks.isTentative {
@@ -146,8 +145,8 @@ func (l *leadership) hasReleased(p *peer) bool {
 	return min(p.heartbeatRound, heard) >= l.release
 }
 
-// leasedIndex returns the read index if this node holds a valid leader lease. Any goroutine may call it. It
-// reads the clock last: a lease that is valid then was also valid when the commit index was read.
+// leasedIndex returns the read index if this node holds a valid leader lease. Any goroutine may call it. It reads the commit
+// index first and the clock afterwards. If the lease is still valid by that clock, it was also valid when the index was read.
 func (s *shared) leasedIndex(now func() time.Time) (index uint64, ok bool) {
 	st := s.status()
 	return st.commit, !st.readLease.IsZero() && now().Before(st.readLease)

@@ -18,9 +18,9 @@ type RecoveryPlan struct {
 	// CurrentTerm is the newest term that the server has seen.
 	CurrentTerm uint64
 
-	// LastIndex and LastTerm identify the server's last entry. The recovered cluster starts from there, and
-	// later entries on other servers are lost. Recover the server with the greatest LastTerm and, among those,
-	// the greatest LastIndex. No committed entry is lost if you compared a majority of the voters.
+	// LastIndex and LastTerm identify the server's last entry. The recovered cluster starts from there, and later entries
+	// on other servers are lost. Recover the server with the greatest LastTerm and, among those, the greatest LastIndex.
+	// If you have compared a majority of the voters in this way, no committed entry is lost.
 	LastIndex uint64
 	LastTerm  uint64
 
@@ -47,9 +47,8 @@ type RecoveryPlan struct {
 	FormerCluster ClusterID
 }
 
-// PlanRecovery is a dry run of [RecoverCluster]: it reports the state that a recovery would start from and the
-// configuration that it would replace, and changes nothing. It fails if damaged stores, such as a missing
-// entry, would make RecoverCluster fail.
+// PlanRecovery is a dry run of [RecoverCluster]: it reports the state that a recovery would start from and the configuration that it
+// would replace, and changes nothing. It fails if damage to the stores, such as a missing entry, would make RecoverCluster fail.
 func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport) (RecoveryPlan, error) {
 	logger := hclog.NewNullLogger()
 	term, err := keysOf(stable).Term()
@@ -97,21 +96,20 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 //
 // Recovery forks the history. Every entry in this server's log is treated as committed, although it may not be. Entries
 // that only the lost servers had are lost, even if they were committed and acknowledged. The term jumps by several
-// million, beyond any that the lost servers can have reached. If a server that missed the recovery is added again, the jump
-// tells it to discard its old state.
+// million, beyond any term that the lost servers can have reached. If a server that missed the recovery is added again,
+// the jump tells that server to discard its old state.
 //
-// RecoverCluster applies the whole log to fsm, writes a snapshot with the new configuration, and deletes the
-// log once the snapshot is durable. An earlier error leaves the stores as they were. If only the deletion
-// fails, the recovery is still complete. An interrupted recovery can safely be repeated.
+// RecoverCluster applies the whole log to fsm, writes a snapshot with the new configuration, and deletes the log once
+// the snapshot is durable. An error before that point leaves the stores as they were. If only the deletion fails, the
+// recovery is still complete. An interrupted recovery can safely be repeated.
 //
-// fsm must be empty and, like conf, must not be used for NewRaft afterwards. With NoSnapshotRestoreOnStart,
-// however, fsm must be this server's real FSM, with its state: the next start restores no snapshot, and has no log left to
-// apply. The same holds for a [DurableFSM], which gets only the entries that it lacks, and keeps any state beyond the log.
+// fsm must be empty. Do not pass fsm or conf to NewRaft afterwards. With NoSnapshotRestoreOnStart, however, fsm must be
+// this server's real FSM, with its state: the next start restores no snapshot, and has no log left to apply. The same
+// holds for a [DurableFSM], which gets only the entries that it lacks, and keeps any state beyond the log.
 //
-// fsm may be nil if this server is the only one in configuration. The configuration is then appended to the log
-// and everything else is kept, so neither the state machine nor its state is needed. The cluster gets a new
-// [ClusterID], which shuts out the lost servers. With an fsm the ID is kept, so that servers that are recovered separately
-// still accept each other.
+// fsm may be nil if this server is the only member of the new configuration. RecoverCluster then appends that configuration to the log
+// and keeps everything else, so it needs no state machine. The cluster gets a new [ClusterID], which shuts out the lost servers. If
+// fsm is not nil, the ID is kept, so that servers that are recovered separately still accept each other.
 func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport,
 	configuration Configuration) error {
 	if err := ValidateConfig(conf); err != nil {
@@ -171,16 +169,16 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	return deleteLog(logs)
 }
 
-// recoveryStep is the minimum amount by which a recovery raises the term. It exceeds any growth of the term on the lost
-// servers, but is small enough that a new server accepts the jump (R28).
+// recoveryStep is the minimum amount by which a recovery raises the term. It is more than the lost servers' terms can
+// have grown, but small enough that a new server accepts the jump (R28).
 const recoveryStep = termStep / 2
 
 // recoverInLog makes this server the only member of its cluster by appending a configuration entry.
 //
-// The result is as if the server had elected itself. It persists the new term and its own vote before the
-// entry, so it cannot help elect another server in that term (R1). No entry of another history may have the
-// same index and term, so the term is far beyond those of the lost servers, and randomized in case another
-// server is recovered too. After a crash the server is either unchanged or recovered.
+// The result is as if the server had elected itself. The server stores the new term and its own vote before the entry,
+// so it cannot help elect another server in that term (R1). The entry must not share its index and term with an entry
+// on any other server. The new term is therefore far beyond those of the lost servers. It is also randomized, in case
+// another server is recovered too. After a crash the server is either unchanged or recovered.
 func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport, alone Configuration) error {
 	if len(alone.Servers) != 1 || alone.Servers[0].ID != conf.LocalID {
 		return fmt.Errorf("a recovery without an FSM needs a configuration whose only server is this one, %s", conf.LocalID)
@@ -216,7 +214,7 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err := setAll(stable, append(values, voted.values()...)); err != nil {
 		return fmt.Errorf("failed to save current term: %w", err)
 	}
-	if !isCurrent { // the snapshot supersedes the log, and some stores allow no gap
+	if !isCurrent { // the snapshot supersedes the log; delete the log, since some stores allow no gap before the new entry
 		if err := deleteLog(logs); err != nil {
 			return err
 		}
@@ -244,8 +242,8 @@ func renewedClusterID(stable StableStore, plan RecoveryPlan, entry entryID) ([]S
 	return []StableValue{{Key: stablekeys.Cluster, Bytes: renewed.Encode()}}, nil
 }
 
-// unbindCluster makes a server's cluster ID provisional (an offer, in package clusterid). Servers that an operator
-// recovers together then accept each other even if their IDs differ, and their first leader makes them agree on one ID.
+// unbindCluster makes a server's cluster ID provisional; package clusterid calls that an offer. Servers that an operator
+// recovers together then accept each other even if their cluster IDs differ. Their first leader makes them agree on one ID.
 func unbindCluster(stable StableStore) error {
 	r, _, err := keysOf(stable).ReadCluster()
 	if err != nil || r.Tag.Bound() == 0 {
@@ -305,8 +303,8 @@ func applyCommands(fsm FSM, logs LogStore, lo, hi uint64) error {
 			if e.Type != LogCommand {
 				continue
 			}
-			e.AppendedAt = e.AppendedAt.UTC() // a running node passes UTC too
-			index := e.Index                  // the FSM may change the entry
+			e.AppendedAt = e.AppendedAt.UTC() // the FSM gets times in UTC, as it does on a running node
+			index := e.Index                  // saved first, because the FSM may modify the entry
 			if err := checkHalt(fsm.Apply(e), index); err != nil {
 				return err
 			}
@@ -359,7 +357,7 @@ func jumpTerm(stable StableStore, last uint64) error {
 	}
 	leaped := hardState{term: max(known, last) + recoveryStep}
 	var values []StableValue
-	if r.Tag.Bound() != 0 && r.Term >= known { // update the cluster ID's term too, or the next start would attribute the jump to an older release (R38)
+	if r.Tag.Bound() != 0 && r.Term >= known { // also raise the term stored with the cluster ID, or the next start would assume that an older release ran here (R38)
 		r.Term = leaped.term
 		values = append(values, StableValue{Key: stablekeys.Cluster, Bytes: r.Encode()})
 	}

@@ -2,9 +2,9 @@ package raft
 
 import "time"
 
-// This file lets a server discover a removal that it has missed, because it was down or partitioned, or
-// has restarted and forgotten the commit index. No leader contacts such a server and nobody votes for it, so it
-// asks the other members.
+// This file lets a server find out that it was removed from the cluster. A server can miss its removal if it was down
+// or partitioned, or if it has restarted and forgotten the commit index. No leader contacts such a server and nobody
+// votes for it, so it asks the other members.
 
 // ownRemoval is the state of a leaderless server's inquiry into whether it has been removed.
 type ownRemoval struct {
@@ -43,7 +43,7 @@ func (w *addressBook) checkMembership() {
 }
 
 // membership builds the response for a server that asks whether it was removed from the cluster. If the latest
-// configuration omits that server and is committed, the response holds its index.
+// configuration is committed and omits that server, the response holds the configuration's index.
 func (s *shared) membership(of ServerID) *ForwardResponse {
 	st, resp := s.status(), s.forwardResponse()
 	if _, ok := st.latest.config.find(of); !ok && st.latest.index <= st.commit {
@@ -52,18 +52,18 @@ func (s *shared) membership(of ServerID) *ForwardResponse {
 	return resp
 }
 
-// hasOtherAddress returns the ID and address of a request's sender, and whether the sender is a member whose
-// address differs from the configured one. The leader cannot reach such a member (R33). The member itself may be unaware of the
-// mismatch, if the configuration holds an address that it used only briefly.
+// hasOtherAddress returns the ID and address of a request's sender, and whether the sender is a member whose address
+// differs from the configured one. The leader cannot reach such a member (R33). If the member used the configured
+// address only briefly, the member itself may be unaware of the mismatch.
 func (s *shared) hasOtherAddress(req *ForwardRequest) (asker serverRef, ok bool) {
 	asker = serverRef{ServerID(req.ID), s.trans.DecodePeer(req.Addr)}
 	member, ok := s.status().latest.config.find(asker.id)
 	return asker, ok && asker.addr != "" && member.Address != asker.addr
 }
 
-// handleRemoval notes in memory another server's report that the committed configuration at index omits this
-// server, and logs a warning if that is news. The report holds until a leader makes contact. This node still
-// campaigns, because the reporter's configuration may be outdated.
+// handleRemoval handles another server's report that the committed configuration at index omits this server. It logs a
+// warning unless the removal was already known. The report is kept in memory until a leader makes contact. This node
+// still campaigns, because the reporter's configuration may be outdated.
 func (w *addressBook) handleRemoval(index uint64) {
 	wasRemoved := w.isRemoved()
 	w.removal.index = max(w.removal.index, index)

@@ -8,13 +8,13 @@ import (
 	"github.com/hashicorp/raft/internal/progress"
 )
 
-// This file decides when a leader sends a peer a snapshot again. The pause grows with the work that was wasted, and ends
-// on evidence that the cause is gone: the peer was unreachable and answers again, or its disk has space again.
+// This file decides when a leader retries a failed snapshot transfer. The more work the failures have wasted, the longer the
+// leader waits. The wait ends early if an unreachable peer answers again, or if the peer's disk has space again.
 
 // snapshotRetry is the leader's record of its attempts to give one peer a snapshot.
 type snapshotRetry struct {
 	wasted        again.Backoff // the backoff, which grows with each failed transfer
-	needsSnapshot bool          // the peer asks for a snapshot, although it may lack no entry: its FSM has no usable state, or its history has forked
+	needsSnapshot bool          // the peer needs a snapshot even if its log is complete, because its FSM has no usable state or its history has forked
 	offerAt       time.Time     // the earliest time to interrupt replication and send a snapshot, if needsSnapshot is set
 	awaitsNewer   bool          // the peer has refused a snapshot, and this leader is taking another
 }
@@ -25,8 +25,8 @@ const (
 	maxSnapshotPause = 15 * time.Second
 )
 
-// pauseSnapshots delays the next attempt after a failed one. From the second failed snapshot transfer on, the pause lasts at
-// least as long as the failed transfer took, up to maxTakePause.
+// pauseSnapshots delays the next attempt after a failed one. If more than one snapshot transfer has failed, the pause
+// is at least as long as the last transfer took, up to maxTakePause.
 func (l *leadership) pauseSnapshots(p *peer, failed *outgoingSnapshot, err error) {
 	l.backOff(p, l.conf().HeartbeatTimeout)
 	if !errors.Is(err, errNoneToSend) {
@@ -43,9 +43,9 @@ func (l *leadership) pauseSnapshots(p *peer, failed *outgoingSnapshot, err error
 	}
 }
 
-// retrySnapshots ends the backoff after a failed snapshot transfer if a heartbeat response shows that the peer is
-// reachable or has disk space again. It starts a transfer if the peer asks for a snapshot and an attempt is due. The
-// peer gets entries between the attempts, since the majority may depend on it.
+// retrySnapshots handles a heartbeat response. If the peer is reachable again or has disk space again, the backoff for
+// failed snapshot transfers ends. If the peer asks for a snapshot and an attempt is due, a transfer starts. The peer
+// gets entries between the attempts, since the majority may depend on it.
 func (l *leadership) retrySnapshots(p *peer, resp *AppendEntriesResponse) {
 	if p.silent || p.drawbacks&^resp.Capabilities&(DiskLow|DiskFull) != 0 {
 		p.wasted.Reset()

@@ -9,18 +9,17 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file keeps a durable record of the stored snapshots that the FSM has not restored yet: those received from a
-// leader and those passed to Restore. Without the record, a restarting node could wrongly assume that a DurableFSM
-// already has such a snapshot's state. The node could also fail to start because the FSM refuses the snapshot.
+// This file keeps a durable record of the stored snapshots that the FSM has not restored yet: those received from a leader
+// and those passed to Restore. Without the record, a restarting node could wrongly assume that a DurableFSM already has such
+// a snapshot's state. The node could also fail to start by trying to restore a snapshot that the FSM refuses.
 
-// unrestored is the record, kept in the StableStore, of the stored snapshots that the FSM has not restored. It
-// identifies snapshots by ID, not by index and term, because some stores list the FSM's live state at the same
-// position under another ID. A snapshot whose sink is being closed has no final ID yet, and is recorded under its
-// closingID.
+// unrestored is the record, kept in the StableStore, of the stored snapshots that the FSM has not restored. It identifies snapshots by
+// ID, not by index and term, because some stores also list the FSM's live state as a snapshot, with the same index and term but
+// another ID. A snapshot whose sink is being closed has no final ID yet, and is recorded under its closingID.
 type unrestored struct {
 	base      string    // the ID of the log's base snapshot, or empty
 	snapshots []string  // the IDs of snapshots that are not restored yet, or were refused
-	marks     forkMarks // state about a forked history; stored here so that it changes atomically with base
+	marks     forkMarks // what the node knows about a forked history (R39); kept here so that it is written atomically with base
 }
 
 // storedSnapshots is the main loop's knowledge of the snapshots in the store.
@@ -35,7 +34,7 @@ const maxUnrestored = 32
 const (
 	closingPrefix = "closing "
 
-	// refusedPrefix marks a snapshot that the FSM has refused, in addition to its plain ID.
+	// refusedPrefix marks a snapshot that the FSM has refused. Such a snapshot is listed twice: with this prefix and without it.
 	refusedPrefix = "refused "
 
 	marksFormat = "marks %d@%d %d@%d %d@%d %d@%d %d"
@@ -48,9 +47,9 @@ func (u *unrestored) has(listed *SnapshotMeta) bool {
 	return slices.Contains(u.snapshots, listed.ID) || slices.Contains(u.snapshots, closingID(entryID{listed.Index, listed.Term}))
 }
 
-// inForce filters the listed snapshots. usable has those that may be the log's base. refused has the lines of
-// u.snapshots for those that were left out because the FSM has refused them. If isVoid is true, the stored log is an
-// unfinished copy and must be discarded.
+// inForce filters the store's list of snapshots. The result usable holds the snapshots that may be the log's base.
+// Snapshots that the FSM has refused are left out, and their elements of u.snapshots are returned in refused. If isVoid
+// is true, the stored log is an unfinished copy and must be discarded.
 //
 // After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot now would discard those
 // acknowledged entries. So a refused snapshot is usable only if the store has deleted the log's base snapshot and kept the refused
@@ -68,8 +67,8 @@ func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*Sna
 	return usable, refused, isVoid
 }
 
-// checkRefused returns an error if the node would start from a snapshot that the FSM has refused, and entries that were
-// appended to the log after the refusal conflict with that snapshot.
+// checkRefused handles a node that would start from a snapshot that the FSM has refused. It returns an error if that
+// snapshot conflicts with entries that were appended to the log after the refusal.
 func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
 	for _, meta := range usable {
 		if !slices.Contains(u.snapshots, refusedPrefix+meta.ID) {
@@ -91,7 +90,7 @@ func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
 	return nil
 }
 
-// snapshotsInForce is the SnapshotStore of a stopped server. It lists only the snapshots that a start would use.
+// snapshotsInForce wraps the SnapshotStore of a stopped server. It lists only the snapshots that the server could start from.
 type snapshotsInForce struct {
 	SnapshotStore
 	stable StableStore // may be nil
@@ -143,8 +142,8 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 	return u, nil
 }
 
-// noteUnrestored replaces old with id in the list of snapshots that the FSM has not restored, and queues the list for
-// writing. Both old and id may be empty.
+// noteUnrestored updates the list of snapshots that the FSM has not restored, and queues the list for writing. It
+// removes the snapshot ID old and adds id. Either argument may be empty.
 func (n *node) noteUnrestored(old, id string) {
 	snapshots := slices.DeleteFunc(slices.Clone(n.unrestored), func(line string) bool { return line == refusedPrefix+old })
 	if i := slices.Index(snapshots, old); i >= 0 { // remove only the first match: two sinks with the same closingID may be closing
@@ -184,9 +183,8 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 			isBroken := false
 			if err == nil {
 				if err = closeOnTrial(sink); err != nil && n.isListed(sink.ID()) {
-					// A third-party store may return an error because it failed to remove an old snapshot. The new
-					// snapshot cannot be ignored: after a restart it would replace the entries appended in the
-					// meantime.
+					// A third-party store may keep the new snapshot and still return an error, because it failed to remove an old one. The node must
+					// then use the new snapshot. Otherwise a restart would load it and discard the entries appended in the meantime.
 					if isBroken = vfs.IsBroken(err); !isBroken {
 						n.logger.Warn("the snapshot store reports an error and has the snapshot, which is used", "snapshot", sink.ID(), "error", err,
 							"hint", "closing the snapshot failed, but the store lists the snapshot, so this server uses it")
@@ -213,8 +211,8 @@ func (s *shared) isListed(id string) bool {
 // handleSnapshotClosed adds the final ID of a newly stored snapshot to the list of those that the FSM has not
 // restored, queues the list for writing, and calls e.done when that write has succeeded or failed.
 //
-// If the disk is broken and the snapshot is still listed, the node stops (R16). Only the next start can tell
-// whether the snapshot survived, so it is not safe to continue either with it or without it.
+// If the disk is broken and the snapshot is still listed, the node stops (R16). Only the next start can tell whether
+// the snapshot survived, so the node can safely neither use the snapshot nor ignore it.
 func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	if e.isBroken {
 		e.done(e.snapshot, e.err)
@@ -230,9 +228,9 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	n.writer.whenHardSynced(func(error) { e.done(e.snapshot, nil) })
 }
 
-// The FSM can only restore a snapshot that is in the store, and a store removes old snapshots when it gets a
-// new one. If it removed the log's base, an FSM that refuses the new snapshot would have nothing to roll back
-// to. So the new snapshot is "on trial", and the old ones stay, until the FSM has accepted or refused it.
+// The FSM can only restore a snapshot that is in the store, and a store removes old snapshots when it gets a new one.
+// If the store removed the log's base, an FSM that refuses the new snapshot would have nothing to roll back to. So the
+// new snapshot is "on trial", and the old snapshots stay, until the FSM has accepted or refused the new one.
 
 // trialSink is a sink whose store can defer the removal of old snapshots. The file and in-memory sinks
 // implement it.
@@ -272,9 +270,9 @@ func closeOnTrial(sink SnapshotSink) error {
 	return sink.Close()
 }
 
-// endTrial tells the snapshot store, on a worker, to delete older snapshots if the FSM has restored the new
-// one, and otherwise to delete the new one. After a shutdown the result is unknown, so all snapshots stay and
-// the next start decides, as after a crash.
+// endTrial cleans up the snapshot store on a worker goroutine. If the FSM has restored the new snapshot, older
+// snapshots are deleted. Otherwise the new snapshot is deleted. After a shutdown the result is unknown, so all
+// snapshots stay and the next start decides, as after a crash.
 func (e *environment) endTrial(sink SnapshotSink, err error) {
 	if s, ok := trialOf(sink); ok && err != ErrRaftShutdown {
 		e.spawn(func() { _ = s.endTrial(err == nil) })

@@ -29,7 +29,7 @@ type status struct {
 	writeTime time.Duration
 	lastWrite time.Duration
 	readLease time.Time // no other server can lead before this time; zero if there is no lease
-	storeErr  error     // why the log store is not used, or the node has stopped
+	storeErr  error     // why the log store is out of use, or why the node has stopped
 	removed   bool      // this server has learned that it was removed from the cluster
 	space     *Space    // the server's disk space; nil if unknown
 }

@@ -7,17 +7,17 @@ import (
 	"github.com/hashicorp/raft/internal/metrics"
 )
 
-// This file decides which goroutine takes a node's next step. Steps never overlap, because each holds node.mu. Together
-// they are the main loop, whichever goroutine takes them.
+// This file decides which goroutine runs a node's next step, that is, handles its next event. Steps never overlap,
+// because each holds node.mu. The sequence of steps is called the main loop, whichever goroutines run them.
 //
 // Events wait in the node's mailbox, and reach it in three ways:
 //
 //   - serve: a goroutine that works for this node alone, such as its writer or the read loop of its connection, takes the
 //     step itself if the node is idle. That saves a switch of goroutines, which costs more than most steps.
-//   - post: a goroutine that callers or other groups depend on only queues its event, because a step calls the service's
-//     logger and metrics sink, which may block.
+//   - post: the sender queues its event and takes no step. This is for goroutines that must not hold up callers or
+//     other groups: a step calls the service's logger and metrics sink, which may block.
 //   - report: the sender waits until a step has taken its event. The methods serve and post do not wait, so they are only for
-//     events whose number is bounded: answers to the node's own requests, and requests that the transport has counted.
+//     events whose number is bounded: answers to the node's own requests, and incoming requests that the transport limits.
 //
 // The node's own goroutine takes all steps that no sender takes. If the node has a Coordinator, the Coordinator's
 // goroutine pool takes those steps instead, so that a thousand busy Raft groups need only a few goroutines.
@@ -83,7 +83,7 @@ func (s *shared) report(e any) (taken bool) {
 	return false
 }
 
-// drop disposes of an event that can no longer be handled because the node has ended. The event's sender is not waiting for it.
+// drop disposes of an event that can no longer be handled because the node has ended. The sender is not waiting for a result.
 func (s *shared) drop(e any) {
 	switch e := e.(type) {
 	case *appendRequestEvent:
@@ -203,7 +203,7 @@ func (n mainLoop) prepareWait() {
 }
 
 // armTimer ensures that the main loop wakes no later than at. Most steps postpone a deadline, such as the election
-// timeout. The timer is not reset for those: an occasional early wake-up is cheaper than a reset in every step.
+// timeout. The timer is not reset in that case: an occasional early wake-up is cheaper than a reset in every step.
 func (s *sleeper) armTimer(now, at time.Time) {
 	if at.Before(s.timerAt) || !now.Before(s.timerAt) {
 		s.setTimer(at)

@@ -18,9 +18,9 @@ type TCPStreamLayer struct {
 	advertise net.Addr // the address that other servers dial; nil means the listener's
 }
 
-// NewTCPTransport returns a [NetworkTransport] that listens on bindAddr and advertises the address advertise
-// to other servers. If advertise is nil it advertises the listener's address, and fails if that is
-// unspecified, like 0.0.0.0.
+// NewTCPTransport returns a [NetworkTransport] that listens on bindAddr and advertises the address advertise to other
+// servers. If advertise is nil, the listener's address is advertised. In that case the call fails if the listener has a
+// wildcard address such as 0.0.0.0.
 //
 // advertise may be a *net.TCPAddr, or any other net.Addr of a TCP network with a
 // host and a port, such as a host name: names are resolved at every dial.

@@ -14,27 +14,27 @@ import (
 // R25: a leader starts a transfer on its own only if it has evidence that another server would be a better leader.
 //
 // Stalled disk. A write has stalled once it has run for ten times the usual duration, and for at least 300 ms (or three tenths of
-// HeartbeatTimeout, if that is less). The leader transfers if followers that form a majority prove to write faster (see autoTransfer).
-// The leader does not count toward that majority, because its vote would wait behind the stalled write. If the first target does not
-// campaign, the next is tried. Without such evidence the leader stays for five election timeouts. If the write completes within twice
-// HeartbeatTimeout (two seconds at most), the transfer was wasted. This server's stall threshold then doubles, up to that same time. A
-// transfer that was not wasted resets the threshold, and so does a day without a stall. If a former leader cannot write an entry, the
-// call that proposed the entry fails with ErrLeadershipLost.
+// HeartbeatTimeout, if that is less). The leader transfers if a test shows that a majority of the voters write faster (see
+// autoTransfer). The leader does not count toward that majority, because its vote would wait behind the stalled write. If the
+// first target does not campaign, the next is tried. If the test never succeeds, the leader steps down after five election
+// timeouts. A transfer was wasted if the write completes within twice HeartbeatTimeout (two seconds at most). This server's stall
+// threshold then doubles, up to that same limit. A transfer that was not wasted resets the threshold, and so does a day without a
+// stall. If a former leader cannot write an entry, the call that proposed the entry fails with ErrLeadershipLost.
 //
-// Config.AvoidLeadership. Servers report their drawbacks, the reasons why they should not lead, in heartbeat responses. The leader
-// transfers to a voter that has smaller drawbacks and has kept up with the log for a while. A disk that is slow, or has stalled in the
-// last minute (up to an hour after repeated long stalls), is a greater drawback than AvoidLeadership. Drawbacks are strictly ordered,
-// so transfers cannot cycle. A server with drawbacks delays its campaign by a HeartbeatTimeout. It does so only once, because it may
-// be the only server whose log is recent enough to win.
+// Config.AvoidLeadership. Servers report their drawbacks, the reasons why they should not lead, in heartbeat responses. The
+// leader transfers to a voter that has smaller drawbacks and has kept up with the log for a while. A slow or recently
+// stalled disk is a greater drawback than AvoidLeadership. A stall counts for a minute, or for up to an hour after repeated
+// long stalls. Drawbacks are strictly ordered, so transfers cannot cycle. A server with drawbacks delays its campaign by a
+// HeartbeatTimeout. It does so only once, because it may be the only server whose log is recent enough to win.
 //
 // Disk space. A leader that is low on space (R35) transfers in the same way. Low space is a greater drawback than stalls, and a full
 // disk is the greatest. Neither delays a campaign, because the disks of a cluster tend to fill together.
 
 // autoTransfer decides whether another server would be a better leader, and starts the transfer.
 //
-// A slow write alone proves nothing: the followers may share the disk or have equally slow ones. So the leader tests them by appending
-// a no-op entry. Suppose that its own write has run for a time T by then. If followers that form a majority of the voters store the
-// no-op within T/2, they can elect a faster leader. Otherwise the leader repeats the test when its write has run for 2T.
+// A slow write alone proves nothing: the followers may share the disk or have equally slow disks. So the leader tests the followers by
+// appending a no-op entry. Let T be how long the leader's write has run by then. If followers that form a majority of the voters store
+// the no-op within T/2, they can elect a faster leader. Otherwise the leader repeats the test when its write has run for 2T.
 //
 // Most disks pause occasionally and recover. A leader change costs a service more than such a pause, so a server whose disk recovered
 // soon after a transfer waits longer the next time.
@@ -47,7 +47,7 @@ type autoTransfer struct {
 
 	isChosen  bool // a caller chose this leader by an explicit transfer, so a peer with a higher priority does not replace it
 	electedAt time.Time
-	drainAt   time.Time // the earliest next transfer; applies while the Coordinator drains, or the FSM is unusable or diverged
+	drainAt   time.Time // the earliest time for the next transfer while the host is being drained, or while the FSM is unusable or diverged
 }
 
 const (
@@ -66,8 +66,8 @@ const (
 	// backoffMemory is how long a disk must run without a stall before the server forgets the earlier stalls and resets its backoff.
 	backoffMemory = 24 * time.Hour
 
-	// firstYieldPause is the minimum time between two transfers by a server that has AvoidLeadership set but is elected again. The pause
-	// doubles with each transfer, because a successor may report itself fit to lead and yet keep losing the leadership.
+	// firstYieldPause is the minimum time between two transfers by a server that keeps being elected despite AvoidLeadership. The
+	// pause doubles with each transfer, because a successor may report itself fit to lead and yet keep losing the leadership.
 	firstYieldPause = time.Minute
 	maxYieldPause   = 1 << 10 * firstYieldPause
 )
@@ -136,15 +136,15 @@ func (o *autoTransfer) advance() {
 	}
 }
 
-// withholdsState reports whether this leader cannot send snapshots, because its FSM has no usable state or has diverged. If there is
-// no majority without a follower that needs a snapshot, nothing commits until another server leads.
+// withholdsState reports whether this leader cannot send snapshots, because its FSM has no usable state or has
+// diverged. If every majority includes a follower that needs a snapshot, nothing can commit until another server leads.
 func (o *autoTransfer) withholdsState() bool { return o.work.broken || o.isDiverged() }
 
 // strandedTimeouts is the number of election timeouts for which a leader without a usable state waits for a successor.
 const strandedTimeouts = 20
 
-// checkStranded stops the leader if its FSM is unusable, there is no snapshot to restore, and no reachable voter has a usable FSM
-// either. In that case only a restart gives the cluster a state again, because a restart applies the log to a new FSM.
+// checkStranded stops the leader if its FSM is unusable, there is no snapshot to restore, and no reachable voter has a
+// usable FSM either. In that case only a restart, which applies the log to a new FSM, can rebuild the cluster's state.
 func (o *autoTransfer) checkStranded() {
 	c := o.conf()
 	if !o.work.broken || !errors.Is(o.work.cause, errStranded) || o.now.Sub(o.electedAt)/strandedTimeouts < c.ElectionTimeout {
@@ -171,8 +171,8 @@ func (o *autoTransfer) keepsUp(p *peer) bool {
 	return p.catchUp.HasKeptUp(o.now, timeout)
 }
 
-// wantsToYield reports whether this leader should transfer leadership if it can: it has AvoidLeadership set,
-// its Coordinator drains, its shared disk stalls, it is low on disk space, or its FSM has no usable state or has diverged.
+// wantsToYield reports whether this leader should transfer leadership if it can: it has AvoidLeadership set, its host
+// is being drained, its shared disk is stalling, it is low on disk space, or its FSM is unusable or has diverged.
 func (o *autoTransfer) wantsToYield() bool {
 	c := o.conf()
 	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 || o.withholdsState()
@@ -231,7 +231,7 @@ func (o *autoTransfer) yield() {
 	switch e := &o.election; {
 	case o.conf().Coordinator.drains() || o.work.broken:
 		o.drainAt = o.now.Add(2 * o.conf().ElectionTimeout)
-	case o.isDiverged(): // a transfer blocks writes and is retried without limit, so pause longer between attempts
+	case o.isDiverged(): // pause longer, because each attempt blocks writes and there is no limit on the number of attempts
 		o.drainAt = o.now.Add(10 * o.conf().ElectionTimeout)
 	default:
 		e.yieldAt = nextYield(&e.yields, e.yieldAt, o.now)

@@ -7,9 +7,9 @@ import "slices"
 // Each server announces its own priority in its heartbeat responses. All servers therefore see the same order, and transfers cannot
 // cycle. A server that announces no priority, such as a server of an earlier release, is never a target.
 //
-// Priorities never replace a leader that a caller has chosen by an explicit transfer. TimeoutNow has no field that marks a transfer as
-// automatic. So before an automatic transfer, the old leader announces it in a round of heartbeats. The target treats an unannounced
-// transfer as a caller's choice.
+// Priorities never replace a leader that a caller has chosen by an explicit transfer. TimeoutNow has no field that
+// marks a transfer as automatic. So the old leader first announces an automatic transfer in a round of heartbeats. The
+// target treats an unannounced transfer as a caller's choice.
 
 // priorityShift is the position of a priority within Capabilities.
 const priorityShift = 32
@@ -71,8 +71,8 @@ func (o *autoTransfer) outranks(p *peer) bool {
 		p.server.Suffrage == Voter && !p.removed() && p.drawbacks <= o.drawbacks()
 }
 
-// settleTimeouts is the number of heartbeat timeouts for which a new leader ignores priorities. The fault that has caused
-// its election may not be over, and clients have just had one interruption.
+// settleTimeouts is the number of heartbeat timeouts for which a new leader ignores priorities. The leader waits because the
+// fault that caused its election may not be over, and because the election has just interrupted the clients.
 const settleTimeouts = 10
 
 // wantsToBalance reports whether this leader should transfer leadership because a peer outranks it. It returns false for a while after

@@ -15,13 +15,14 @@ import (
 
 // This file keeps commands away from servers whose state machines are too old to understand them.
 //
-// R42: Entries and snapshots always carry their sender's required version. They are sent only to a server that has announced at least
-// that version since the last failed request to it. The receiver stores the required version before the data (R19). RequireVersion
-// takes four steps:
+// R42: Entries and snapshots always carry their sender's required version. They are sent only to a server that has
+// announced at least that version. After a failed request, the server must announce it again. The receiver stores the
+// required version before the data (R19). RequireVersion takes four steps:
 //
 //  1. Every member announces that it has the version, in a new round of heartbeats. A failure up to here has no effect.
 //  2. In another round, every member stores the version as its floor. A server refuses to start with a version below its floor.
-//  3. The leader stores the version as required. No member can be downgraded now, so any leader has a majority with that version.
+//  3. The leader stores the version as required. No member can be downgraded now, so every future leader can find a majority that runs
+//     the version.
 //  4. A no-op is committed. Every later leader has that entry, and therefore has also stored the required version.
 
 // ErrOldVersion reports a server whose Config.Version is below the version that its cluster requires or is about to require. The
@@ -89,8 +90,8 @@ func (v *versions) raise(w *writer, floor, required uint64) {
 	}
 }
 
-// hear stores the proposed and the required version from a leader's request. It returns an error if this server must
-// not get entries.
+// hear stores two versions from a leader's request: the proposed floor and the required version (R42). It returns an
+// error if this server is too old to receive entries.
 func (v *versions) hear(n *node, proposed, required uint64) error {
 	if required > v.own {
 		err := errTooOld(n.localID, v.own, required)
@@ -106,8 +107,8 @@ func (v *versions) hear(n *node, proposed, required uint64) error {
 	return nil
 }
 
-// explainWait takes err, the error of a wait for the FSM. If this server is older than the cluster's required version, explainWait
-// adds to the error that the server gets no entries until it is upgraded.
+// explainWait adds a hint to the error of a call that has waited for the FSM, if this server is older than the
+// cluster's required version. The hint says that the server gets no entries until it is upgraded.
 func (v *versions) explainWait(self ServerID, err error) error {
 	if required := v.lacked.Load(); err != nil && err != ErrRaftShutdown && required > 0 {
 		return fmt.Errorf("%w: this server gets no entries until it is upgraded: %v", err, errTooOld(self, v.own, required))
@@ -120,8 +121,9 @@ func errTooOld(id ServerID, has, needs uint64) error {
 }
 
 // RequireVersion permanently makes version the lowest Config.Version allowed in the cluster. Call it before proposing a command that
-// older binaries cannot apply. From then on no older server joins or gets entries, and [NewRaft] in an older binary refuses a member's
-// files. RequireVersion works on every server, and waits while there is no leader. After one success, repeated calls return at once.
+// older binaries cannot apply. From then on no older server joins or gets entries, and [NewRaft] refuses to start a member with an
+// older binary. RequireVersion works on every server, and waits while there is no leader. After one success, repeated calls return at
+// once.
 //
 // Unless the version is already required, every member must respond. If a member is silent or too old, the error names that member and
 // matches [ErrOldVersion]. The error also matches [ErrNoEffect] if no server can have stored the version yet. A server that has stored
@@ -299,9 +301,9 @@ type announcedVersion struct {
 
 var unannounced announcedVersion
 
-// checkJoinerVersion asks a server that is about to be added for its version, and returns the answer for [versions.checkStillJoins].
-// If the cluster has a required version, the check fails for a server that is too old or does not answer. Without WithForwarding the
-// leader cannot ask, so an old server is added but gets no entries.
+// checkJoinerVersion asks a server that is about to be added for its version, and returns the answer for
+// [versions.checkStillJoins]. If the cluster has a required version, the check fails for a server that is too old or does not
+// answer. If the transport lacks WithForwarding, the leader cannot ask. An old server is then added, but gets no entries.
 func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address ServerAddress) (shown uint64, err error) {
 	floor, st := s.versions.floor.Load(), s.status()
 	if s.forwarder == nil {

@@ -23,7 +23,8 @@ type batchBeginner struct {
 	since time.Time
 }
 
-// newBatchBeginner returns nil unless the node's LogStore is itself a shared log. A wrapper around a shared log does not count.
+// newBatchBeginner returns a batchBeginner if the node's LogStore is a shared log. It returns nil for any other store,
+// including a wrapper around a shared log.
 func newBatchBeginner(node *shared) *batchBeginner {
 	b := &batchBeginner{node: node}
 	b.then = b.end

@@ -18,17 +18,17 @@ import (
 
 // CheckFSM tests an implementation of [raft.FSM], including the optional interfaces [raft.BatchingFSM],
 // [raft.ConfigurationStore], [raft.DurableFSM] and [raft.ComparableFSM]; it logs which of them the FSM lacks. Each
-// check is a subtest of t, gets fresh FSMs from newFSM, and closes them if they implement [io.Closer]. For a
+// check is a subtest of t. It gets fresh FSMs from newFSM, and closes them if they implement [io.Closer]. For a
 // DurableFSM pass [FSMDirectory], which adds checks of the state that a killed process leaves on disk.
 //
-// command returns one command of a random workload, and must take all its randomness from rng. Choose
-// commands whose order affects both the state and the results. A [raft.Halt] fails a check.
+// command returns one command of a random workload, and must take all its randomness from rng. Choose commands whose
+// order affects both the state and the results. A check fails if the FSM returns a [raft.Halt].
 //
 // Two checks detect an FSM that reads the clock, by applying the same commands some 400 days later in virtual
 // time. They call newFSM inside a [testing/synctest] bubble.
 //
-// Results of Apply are compared with [reflect.DeepEqual], errors by their text. States are compared by the
-// bytes of their snapshots; use [FSMState] if the FSM can encode one state in several ways.
+// Results of Apply are compared with [reflect.DeepEqual], except that errors are compared by their text. States are
+// compared by the bytes of their snapshots; use [FSMState] if the FSM can encode one state in several ways.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
@@ -427,8 +427,8 @@ func (m *fsmProbe) sameResults(where string, log []*raft.Log, a, b []any) {
 	}
 }
 
-// memorySink is an in-memory snapshot sink whose writes fail beyond room bytes. A negative room means no
-// limit.
+// memorySink is an in-memory snapshot sink with limited capacity. The field room is the capacity in bytes, and writes
+// beyond it fail. A negative value means no limit.
 type memorySink struct {
 	bytes.Buffer
 	room              int

@@ -41,8 +41,8 @@ func (m *fsmProbe) effectLater(age time.Duration, log []*raft.Log) (e effect) {
 	return e
 }
 
-// later calls the function do in a synctest bubble whose clock has advanced by age. Afterwards it closes the FSMs that
-// the function created. It does not wait for goroutines that an FSM leaves running after Close.
+// later runs the callback in a synctest bubble whose clock has advanced by the duration age. Afterwards it closes the
+// FSMs that the callback created. It does not wait for goroutines that an FSM leaves running after Close.
 func (m *fsmProbe) later(age time.Duration, do func()) {
 	done := make(chan struct{})
 	go func() {

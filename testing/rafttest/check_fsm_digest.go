@@ -68,7 +68,7 @@ var digestChecks = []check[*fsmProbe]{
 				m.sameResults("with digests between the commands, and without", log, m.apply(with, log), m.apply(without, log))
 				m.digest(with)
 				_, sum := m.capture(with)
-				_, _ = sum(cancelled) // a node ignores the result of a canceled digest too
+				_, _ = sum(cancelled) // the result of a canceled digest is ignored, as it is on a real node
 			}
 			m.sameState("the state", m.state(with), m.state(without))
 			m.restore(with, m.snapshot(without))
@@ -138,7 +138,7 @@ func (m *fsmProbe) checkDigestMoment() {
 	defer func() { <-done }()
 	select {
 	case <-isAhead:
-	case <-time.After(time.Second): // Apply is allowed to block until sum has run, as it may for an open bbolt read transaction
+	case <-time.After(time.Second): // Apply may block until sum has run, for example while sum holds a bbolt read transaction
 	}
 	m.sameDigest("that was computed after later commands", m.compute(scheme, sum), want)
 }

@@ -138,7 +138,7 @@ func (m *fsmProbe) checkKilledRestoring() {
 	for i, size := range []int{200, 300} {
 		original := m.newFSM()
 		m.apply(original, m.durableLog(size))
-		at := entryPosition{uint64(1000 * (i + 1)), uint64(50 + i)} // deliberately differs from any index and term inside the snapshot
+		at := entryPosition{uint64(1000 * (i + 1)), uint64(50 + i)} // deliberately unlike the index and term of any entry that the snapshot covers
 		file := filepath.Join(m.dir, fmt.Sprint("snapshot", i))
 		m.must(os.WriteFile(file, m.snapshot(original), 0o600), "write a snapshot")
 		v.Snapshots = append(v.Snapshots, victimSnapshot{file, at})
@@ -254,7 +254,7 @@ func (v victim) live(log []*raft.Log, o *checkOptions) error {
 			usual := time.Since(start) / time.Duration(i)
 			time.AfterFunc(time.Duration(v.Moment*float64(usual)), func() {
 				fmt.Println(lastWords)
-				self, _ := os.FindProcess(os.Getpid()) // never fails for a process that runs
+				self, _ := os.FindProcess(os.Getpid()) // cannot fail for the current process
 				_ = self.Kill()
 			})
 		}

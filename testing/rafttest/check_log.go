@@ -454,7 +454,7 @@ func (l *logProbe) checkConcurrency() {
 		keep   = 40 // entries that stay when a prefix is deleted
 		redone = 4  // entries that are deleted from the end, and written anew
 	)
-	// The entries in the range [low, high] always exist. Any entry that exists is in the range (gone, top].
+	// At any moment, the store must contain every index in [low, high], and no index outside (gone, top].
 	var low, high, gone, top atomic.Uint64
 	var stop atomic.Bool
 	low.Store(1)

@@ -38,7 +38,7 @@ func exchanges() []exchange {
 		data := pattern(100_000, 1)
 		all = append(all, fullInstall(data, seed, 0), fullInstall(data, seed, 7))
 	}
-	for _, cluster := range []uint64{0, 1, math.MaxUint64 - 1, math.MaxUint64} { // the field's lowest bit is a flag, so both values are tested
+	for _, cluster := range []uint64{0, 1, math.MaxUint64 - 1, math.MaxUint64} { // the lowest bit of Cluster is a flag, so test with the bit set and clear
 		beat := heartbeat(5)
 		beat.Cluster = cluster
 		all = append(all, exchange{request: beat, response: &raft.AppendEntriesResponse{Term: 5, Success: true, Cluster: cluster}})
@@ -151,9 +151,9 @@ func junkResponse(request any) any {
 	return resp
 }
 
-// diff describes how a received message differs from the one sent, or returns "" if they agree. A transport
-// without [raft.WithForwarding] may have been written for hashicorp/raft, so it may drop the fields that this
-// library has added: servers work without them. Any transport may drop the field Cluster.
+// diff describes how a received message differs from the one sent, or returns "" if they agree. A transport without
+// [raft.WithForwarding] may have been written for hashicorp/raft, so it is allowed to drop the fields that this library
+// has added. Servers work without those fields. Any transport may drop the field Cluster.
 func (n *transportProbe) diff(got, want any) string {
 	_, forwards := n.trans[0].(raft.WithForwarding)
 	if got != nil && reflect.TypeOf(got) == reflect.TypeOf(want) && !reflect.ValueOf(got).IsNil() {

@@ -125,7 +125,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 		func(s *snapshotProbe) {
 			before, after := newSnapshotOf(5, 2, 100), newSnapshotOf(9, 2, 50_000)
 			sink := s.create(after)
-			s.cleanup(func() { _ = sink.Cancel() }) // releases the files that a process exit would have closed
+			s.cleanup(func() { _ = sink.Cancel() }) // close the sink's files, as the exit of a real process would
 			s.verifyList()
 			s.write(before)
 			s.fill(sink, after)
@@ -174,7 +174,7 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 				s.must(sink.Close(), "%s Close", end)
 			}
 			s.must(sink.Cancel(), "Cancel after Close")
-			_, _ = sink.Write([]byte("more")) // may be an error
+			_, _ = sink.Write([]byte("more")) // a Write after Close may fail, but must not change the snapshot
 			s.verifyOpen(snap)
 			s.reopen()
 			s.verifyOpen(snap)

@@ -15,8 +15,8 @@ import (
 )
 
 // CheckStableStore tests an implementation of [raft.StableStore], including the optional interface
-// [raft.BatchStableStore]. Each check is a subtest of t with a fresh store. Set and SetUint64 may share a key
-// space or not: raft never uses both on one key.
+// [raft.BatchStableStore]. Each check is a subtest of t with a fresh store. It does not matter whether Set and
+// SetUint64 share a key space, because raft never uses both methods on one key.
 //
 // open opens the store in a directory, which is empty at first. To check persistence, the suite closes the
 // store, if it is an [io.Closer], and calls open again with the same directory; use [Volatile] for an

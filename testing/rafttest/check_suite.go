@@ -37,9 +37,9 @@ func Volatile() CheckOption {
 	return func(o *checkOptions) { o.volatile = true }
 }
 
-// Deviation declares that the implementation is known to fail a check, and gives the reason why this is accepted. check is
-// the name of the subtest. If the check fails, the subtest logs the failures and is marked as skipped. If the check
-// passes, the subtest fails, so that the outdated option gets removed.
+// Deviation declares that the implementation is known to fail a check, and gives the reason why the failure is
+// acceptable. The argument check is the name of the subtest. If the check fails, the subtest logs the failures and is
+// marked as skipped. If the check passes, the subtest fails, so that the outdated option gets removed.
 func Deviation(check, reason string) CheckOption {
 	return func(o *checkOptions) { o.deviations[check] = deviation{reason: reason} }
 }

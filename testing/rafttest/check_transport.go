@@ -20,8 +20,8 @@ import (
 // response: a minute in most checks, to tolerate a slow machine, and a fraction of a second in checks with an
 // unresponsive peer. The suite closes the transports that implement [raft.WithClose].
 //
-// A transport may drop the field Cluster of the messages, which leaves its servers without the protection of a
-// [raft.ClusterID]. It must not change that field.
+// A transport may drop the Cluster field of messages, but must not change its value. If the field is dropped, a
+// [raft.ClusterID] does not protect the servers from other clusters.
 //
 // The checks use a transport as a server does. They receive requests from Consumer, or through the heartbeat
 // handler once one is set. Pipelines are optional: see [raft.ErrPipelineReplicationNotSupported].

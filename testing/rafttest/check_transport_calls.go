@@ -206,7 +206,7 @@ func (n *transportProbe) checkClosedPeer() {
 	n.reach(0, 2)
 }
 
-// reach sends RequestVote from one transport to another until it is answered, and fails the check after 50
+// reach sends RequestVote from one transport to another until a request is answered. It fails the check after 50
 // attempts. On a busy machine single attempts may time out.
 func (n *transportProbe) reach(from, to int) {
 	const attempts = 50

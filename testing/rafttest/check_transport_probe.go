@@ -26,7 +26,7 @@ func (n *transportProbe) open(count int, timeout time.Duration) {
 	n.cleanup(func() {
 		for _, trans := range n.trans {
 			if c, ok := trans.(raft.WithClose); ok {
-				_ = c.Close() // checkClose tests the result
+				_ = c.Close() // the error is ignored here; checkClose tests it
 			}
 		}
 	})
@@ -122,7 +122,7 @@ func (n *transportProbe) pipeline() raft.AppendPipeline {
 		n.skipf("the transport has no pipelines")
 	}
 	n.must(err, "AppendEntriesPipeline")
-	n.cleanup(func() { _ = pipe.Close() }) // checkPipelineClose tests the result
+	n.cleanup(func() { _ = pipe.Close() }) // the error is ignored here; checkPipelineClose tests it
 	return pipe
 }
 

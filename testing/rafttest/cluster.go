@@ -32,8 +32,8 @@ type MakeClusterOpts struct {
 	// servers are connected but have no configuration.
 	Bootstrap bool
 
-	// Conf configures all servers, except that LocalID is derived from each server's address. Nil selects
-	// short timeouts suitable for tests. A server logs to the test unless Logger or LogOutput is set.
+	// Conf is the configuration of every server, except that LocalID is derived from each server's address. If Conf is
+	// nil, the servers use short timeouts suitable for tests. A server logs to the test unless Logger or LogOutput is set.
 	Conf *raft.Config
 
 	// ConfigStoreFSM gives the servers FSMs that also record configurations: [MockFSMConfigStore] rather than
@@ -55,13 +55,13 @@ type MakeClusterOpts struct {
 	// [raft.InmemCommitTrackingStore]. It cannot be combined with MonotonicLogs.
 	CommitTrackingLogs bool
 
-	// PropagateError makes [MakeClusterCustomWithErr] return the error of a
-	// server that does not start; otherwise the test fails.
+	// PropagateError makes [MakeClusterCustomWithErr] return an error if a server does not start. Without PropagateError,
+	// such a server fails the test.
 	PropagateError bool
 
-	// Seed seeds the random faults of the network and the disks. A nonzero seed also gives the servers fixed
-	// IDs and addresses (server-1 at addr-1, and so on), so that runs can be compared. Two clusters with such
-	// names cannot be merged.
+	// Seed seeds the random faults of the network and the disks. A nonzero seed also gives the servers fixed IDs and
+	// addresses (server-1 at addr-1, and so on), so that runs can be compared. Two clusters that both have a nonzero seed
+	// cannot be merged, because their addresses collide.
 	Seed uint64
 
 	// Network connects the servers. Nil means a new network without faults.
@@ -119,8 +119,8 @@ func MakeClusterCustom(t *testing.T, opts *MakeClusterOpts) *Cluster {
 	return c
 }
 
-// MakeClusterCustomWithErr starts a cluster. If a server fails to start and opts.PropagateError is set, it closes the
-// cluster and returns it together with that server's error.
+// MakeClusterCustomWithErr starts a cluster. If a server fails to start and opts.PropagateError is set, the cluster is
+// closed, and is returned together with that server's error.
 func MakeClusterCustomWithErr(t *testing.T, opts *MakeClusterOpts) (*Cluster, error) {
 	t.Helper()
 	c, err := newCluster(t, opts)
@@ -257,8 +257,8 @@ func newStores(opts *MakeClusterOpts) (raft.LogStore, raft.StableStore) {
 	}
 }
 
-// FileSnapTest returns a snapshot store that keeps three snapshots in a directory of its own, and that directory. The
-// directory is removed when the test ends.
+// FileSnapTest returns a new directory, and a snapshot store that keeps three snapshots there. The directory is removed
+// when the test ends.
 func FileSnapTest(t *testing.T) (string, *raft.FileSnapshotStore) {
 	t.Helper()
 	dir := t.TempDir()

@@ -18,8 +18,8 @@ var ErrCrashed = errors.New("the disk has crashed")
 // the next Crash. A wrapper implements [raft.MonotonicLogStore], [raft.CommitTrackingLogStore] or
 // [raft.BatchStableStore] exactly if the underlying store does.
 //
-// A new Disk has no faults. Faults affect writes: changes to the log, the stable store or a snapshot. Reads
-// never block, and fail only after a crash. All methods may be called from any goroutine.
+// A new Disk has no faults. Faults affect only writes, that is, changes to the log, the stable store or a snapshot.
+// Reads never block, and fail only after a crash. All methods may be called from any goroutine.
 type Disk struct {
 	// Immutable: the underlying stores, which survive crashes.
 	logs   raft.LogStore
@@ -97,9 +97,9 @@ func (d *Disk) FailStable(err error) {
 	d.stableFailure = err
 }
 
-// SetLying makes the disk acknowledge writes before they are durable. A crash then undoes all writes after a
-// random point within the last tenth of a second, possibly none. Compacting the log or finishing a snapshot
-// makes all earlier writes durable.
+// SetLying makes the disk acknowledge writes before they are durable. A crash then picks a random point within the last
+// tenth of a second, and undoes all writes after that point, if there are any. Compacting the log or finishing a
+// snapshot makes all earlier writes durable.
 //
 // No cluster is safe on such a disk. Use it to verify that your checks detect lost writes.
 func (d *Disk) SetLying(lying bool) {

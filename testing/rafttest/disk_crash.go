@@ -47,8 +47,8 @@ type write struct {
 // fraction is the share of a write that takes effect, from 0 to 1.
 type fraction float64
 
-// of converts the fraction to a number of parts out of n. A uniform fraction in [0,1) makes each number from
-// 0 to n equally likely.
+// of converts the fraction to a number of parts out of n. If the fraction is uniformly distributed in [0,1), each
+// result from 0 to n is equally likely.
 func (f fraction) of(n int) int { return min(int(float64(f)*float64(n+1)), n) }
 
 // lie is an acknowledged write that a crash may still undo, on a disk with SetLying.
@@ -60,8 +60,8 @@ type lie struct {
 // lieTime is how long a crash can still undo an acknowledged write, on a disk with SetLying.
 const lieTime = 100 * time.Millisecond
 
-// read runs do, an access to the underlying stores, without injecting faults. It returns ErrCrashed instead if
-// the disk has crashed since b began. A crash waits for do to return.
+// read runs a callback that accesses the underlying stores, and injects no faults. If the disk has crashed since boot b
+// began, read returns ErrCrashed instead. A crash waits for a running callback to return.
 func (d *Disk) read(b *boot, do func() error) error {
 	d.mu.Lock()
 	if b.crashed() {
@@ -85,7 +85,7 @@ func (d *Disk) write(b *boot, w *write, count *int) error {
 	d.gate.Pass(b.dead)
 	how, err := d.reach(b, w)
 	if err == ErrCrashed {
-		<-b.over // the crash may still be reading the caller's buffers
+		<-b.over // Crash may still be copying part of this write from the caller's buffers
 		return err
 	}
 	defer b.using.Done()
@@ -186,10 +186,10 @@ func (d *Disk) count(done, total int) {
 	}
 }
 
-// Crash simulates a power failure. All stores obtained so far become unusable: every call returns
-// [ErrCrashed] and changes nothing. Hung calls return at once, delayed calls when their latency has passed.
-// Completed writes survive. A write in progress takes effect fully, partly or not at all: a prefix of its
-// entries or snapshot bytes may remain, whereas a batch of the stable store is atomic.
+// Crash simulates a power failure. All stores obtained so far become unusable: every call returns [ErrCrashed] and
+// changes nothing. Hung calls return at once. Delayed calls return when their latency has passed. Completed writes
+// survive. A write in progress takes effect fully, partly or not at all: a prefix of its entries or snapshot bytes may
+// remain, whereas a batch of the stable store is atomic.
 //
 // Stores obtained after Crash returns show the surviving content. Other faults remain in force.
 func (d *Disk) Crash() { d.end(true) }
@@ -205,7 +205,7 @@ func (d *Disk) end(powerLost bool) {
 	}
 	b.using.Wait() // no other goroutine uses the stores after this
 	for _, w := range b.writes {
-		done, total, _ := w.do(d.drawFraction()) // the writer gets ErrCrashed in any case
+		done, total, _ := w.do(d.drawFraction()) // the error is ignored, because the write's caller gets ErrCrashed anyway
 		d.count(done, total)
 	}
 	if powerLost {

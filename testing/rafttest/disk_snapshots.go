@@ -54,8 +54,8 @@ func (s *diskSnapshots) write(w *write) error {
 	return s.disk.write(s.boot, w, &s.disk.counts.SnapshotWrites)
 }
 
-// whole wraps the function do as a disk write that cannot be torn. The fraction passed to the write decides whether the
-// function is called or skipped.
+// whole turns a function into an all-or-nothing disk write. Depending on the fraction of the write that is to take
+// effect, the function is either called or skipped.
 func whole(do func() error) func(fraction) (int, int, error) {
 	return func(f fraction) (int, int, error) {
 		if f.of(1) == 0 {

@@ -126,7 +126,7 @@ func (s *diskLogs) beforeStore(logs []*raft.Log) (revert func()) {
 	lo, hi := logs[0].Index, logs[len(logs)-1].Index
 	before := s.entries(lo, hi)
 	return func() {
-		_ = s.disk.logs.DeleteRange(lo, hi) // a crash cannot return an error
+		_ = s.disk.logs.DeleteRange(lo, hi) // errors are ignored, because Crash has no way to report them
 		_ = s.disk.logs.StoreLogs(before)
 	}
 }
@@ -273,7 +273,7 @@ func (s *diskStable) before(values []raft.StableValue) (revert func()) {
 	}
 	return func() {
 		for _, f := range old {
-			_ = f() // a crash cannot return an error
+			_ = f() // errors are ignored, because Crash has no way to report them
 		}
 	}
 }

@@ -58,8 +58,8 @@ func (o Outcome) String() string {
 	}
 }
 
-// OutcomeOf tells from the error of [raft.Raft.Apply], or of a similar call, whether the command took effect,
-// did not, or may have.
+// OutcomeOf classifies the error of [raft.Raft.Apply] or a similar call. The result says whether the command took
+// effect, had no effect, or has an unknown outcome.
 func OutcomeOf(err error) Outcome {
 	switch err {
 	case nil:
@@ -97,8 +97,8 @@ type Operation struct {
 	// pending.
 	Call, Return uint64
 
-	// CalledAt and ReturnedAt are the times since the history began, for reports:
-	// many operations may share an instant of virtual time.
+	// CalledAt and ReturnedAt are the times since the history began. They are only for reports: they cannot order
+	// operations, because many operations may happen at the same virtual time.
 	CalledAt, ReturnedAt time.Duration
 }
 

@@ -73,11 +73,10 @@ func (m Model) apply(fsm raft.FSM, e raft.Log) any {
 //     write is in the log at the index that its client was told, and a refused write is not in the log;
 //   - if one write returned before another was called, the first precedes the second in the log;
 //   - the responses are those of a replay of the log on a fresh FSM;
-//   - each read's result matches the replayed state after some entry. That state includes every
-//     write that returned before the read was called, includes no write that was called after
-//     the read returned, and is no older than the state seen by any read that returned before this
-//     read was called. Each read is matched to the earliest such state; if that leaves no state
-//     for a later read, no other choice would leave one.
+//   - each read's result matches the replayed state after some entry. That state includes every write that returned
+//     before the read was called, includes no write that was called after the read returned, and is no older than the
+//     state seen by any read that returned before this read was called. Each read is matched to the earliest such
+//     state, which leaves the most states available to later reads.
 func (m Model) Check(ops []Operation, committed []raft.Log) error {
 	c := &logCheck{Model: m, log: committed, at: map[uint64]uint64{}}
 	if c.Equal == nil {
@@ -197,11 +196,11 @@ func newest(ops []*Operation, index func(*Operation) uint64) func(call uint64) (
 type readPoint struct {
 	op     *Operation
 	lo, hi uint64
-	tried  bool // readAt has tried this read, and has raised lo to account for earlier reads
+	tried  bool // readAt has examined this read, and has raised lo to the state that earlier reads saw
 }
 
-// readPoints returns, for each read, the range of states that the read may have seen, as log indexes. The range is
-// bounded by the writes that precede and follow the read in real time.
+// readPoints returns a range of log indexes for each read. The read may have seen the state after any entry in that
+// range. The range is bounded by the writes that precede and follow the read in real time.
 func (c *logCheck) readPoints() []*readPoint {
 	points := make([]*readPoint, len(c.reads))
 	last := newest(c.writes, c.place)

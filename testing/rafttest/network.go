@@ -39,7 +39,7 @@ type Network struct {
 
 // fabric holds the servers, faults and counters of a Network. Merged Networks share one.
 type fabric struct {
-	mu          sync.Mutex // guards all fields, and the fields of endpoint under "Guarded by the lock of the network"
+	mu          sync.Mutex // guards all fields of fabric, and the fields of endpoint that are marked as guarded by the network's lock
 	rng         *rand.Rand
 	latency     span
 	loss        float64
@@ -315,8 +315,8 @@ func (f *fabric) send(p *packet) {
 }
 
 // next is called when the latency timer of any packet of the stream fires. To keep the packets in order, next always
-// delivers the oldest packet, even if the timer belongs to another packet. Even so, no packet arrives sooner than the
-// minimum latency.
+// delivers the oldest packet, even if the timer belongs to another packet. Every packet still takes at least the
+// minimum latency to arrive.
 func (s *stream) next() {
 	f := s.net.lock()
 	defer f.mu.Unlock()

@@ -19,7 +19,7 @@ type pipeline struct {
 	endpoint *endpoint
 	to       raft.ServerAddress
 
-	there, home *stream // there carries requests, and home carries responses; guarded by the network's lock
+	there, home *stream // the streams for requests and for responses, respectively; guarded by the network's lock
 
 	slots    chan struct{}    // a semaphore: each request holds a slot until its future is sent on p.finished
 	sent     chan *pipeAppend // the unanswered requests; buffered for a whole window
@@ -139,7 +139,7 @@ func (p *pipeline) failure() error {
 }
 
 // run sends each response back through the network. When the response reaches the sender, run completes the request's
-// future and passes the future to the consumer. Each of these steps follows the order of the requests.
+// future and passes the future to the consumer. It does all of this in the order of the requests.
 func (p *pipeline) run() {
 	var queue []*pipeAppend // sent and not finished
 	answered := 0           // how many requests at the head of queue have a response in flight
@@ -163,7 +163,7 @@ func (p *pipeline) run() {
 		case r := <-answer:
 			queue[answered].reply(r)
 			answered++
-		case r := <-back: // if the server is down, its refusal arrives here without passing through answer
+		case r := <-back: // if the server is down, the connection error arrives here directly, and nothing arrives on the answer channel
 			queue[0].finish(copyAnswer(r, queue[0].resp))
 			done = append(done, queue[0])
 			queue, answered = queue[1:], max(answered-1, 0)
@@ -179,7 +179,7 @@ func (p *pipeline) run() {
 	}
 }
 
-// abort fails all unfinished requests, and passes the remaining futures to the consumer.
+// abort fails all unfinished requests, and passes to the consumer every future that it has not received yet.
 func (p *pipeline) abort(done, queue []*pipeAppend) {
 	for len(p.sent) > 0 { // a broken pipeline accepts no more requests
 		queue = append(queue, <-p.sent)

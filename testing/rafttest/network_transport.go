@@ -108,8 +108,8 @@ func (e *endpoint) leave(f *fabric) {
 	})
 }
 
-// endConnections notifies every server that has received AppendEntries from an address that the connection
-// has closed. The notification can be lost like any message.
+// endConnections reports that the connections from the given address have closed. It notifies every server that has
+// received AppendEntries from that address. A notification can be lost like any message.
 func (f *fabric) endConnections(from raft.ServerAddress) {
 	for to, peer := range f.endpoints {
 		id, ok := peer.sources[from]
@@ -302,7 +302,7 @@ func (x *roundTrip) send() {
 	f := x.endpoint.net.lock()
 	defer f.mu.Unlock()
 	if _, once := x.request.(*raft.ForwardRequest); !once && x.data == nil && f.happens(f.duplication) {
-		f.repeat(x) // copy before sending: afterwards the receiver owns the request
+		f.repeat(x) // make the duplicate first, because the receiver owns the request once it is sent
 	}
 	f.send(&packet{link: x.link, stream: x.there, arrive: x.deliver})
 }

@@ -136,8 +136,8 @@ func (n *Node) takeDown() *run {
 	return r
 }
 
-// Stop shuts the server down, waits for it, and returns the error of Shutdown. After Stop returns, goroutines
-// and writes that still hang can no longer change the disk.
+// Stop shuts the server down, waits for it, and returns the error of Shutdown. After Stop returns, the disk no longer
+// changes, even if some of the server's goroutines or writes are still hung.
 func (n *Node) Stop() error {
 	n.Resume()
 	r := n.takeDown()
@@ -180,9 +180,9 @@ func (n *Node) Wipe() {
 	n.disk = disk
 }
 
-// Pause freezes the server until Resume, much as SIGSTOP would. The server's messages are stalled in both
-// directions, its disk writes hang, its FSM is not called, and it neither steps down nor campaigns.
-// Computations in progress run to their end. Pause does nothing if the server is down.
+// Pause freezes the server until Resume, much as SIGSTOP would. The server's messages are stalled in both directions,
+// its disk writes hang, its FSM is not called, and it neither steps down nor campaigns. Code that is already running
+// continues until it reaches one of these points. Pause does nothing if the server is down.
 func (n *Node) Pause() {
 	r := n.present()
 	if r == nil {

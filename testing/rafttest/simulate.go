@@ -25,9 +25,9 @@ type SimulateOptions struct {
 	Clients  int           // the number of clients; 5 if 0
 	Pace     time.Duration // the average time between a client's calls; 100 ms if 0
 
-	// NewFSM returns an empty FSM. It is called at every start of a server, and the FSM must be empty even if it is a
-	// [raft.DurableFSM]. An FSM that is an [io.Closer] is closed after its last use. SameState compares two FSMs; if
-	// SameState is nil, equal states must produce identical snapshots.
+	// NewFSM returns an empty FSM. NewFSM is called at every start of a server. Even a [raft.DurableFSM] must start empty.
+	// An FSM that is an [io.Closer] is closed after its last use. SameState compares two FSMs; if SameState is nil, equal
+	// states must produce identical snapshots.
 	NewFSM    func() raft.FSM
 	SameState func(a, b raft.FSM) bool
 
@@ -47,9 +47,8 @@ type SimulateOptions struct {
 	// Upgrade, if not nil, adds the service's previous binary to the cluster.
 	Upgrade *Upgrade
 
-	// SettleWithin is how long the cluster may take, after the faults have ended, to
-	// elect a leader, commit a write and bring all servers to the same state; a
-	// minute if 0.
+	// SettleWithin is how long the cluster may take, after the faults have ended, to elect a leader, commit a write and
+	// bring all servers to the same state. The default is one minute.
 	SettleWithin time.Duration
 
 	// Configure adjusts a server's randomly generated configuration. It is called once for each server, and must not
@@ -104,18 +103,18 @@ type Report struct {
 	Committed []raft.Log  // the commands that the cluster has committed
 }
 
-// Simulate runs the caller's FSM and workload on a cluster in virtual time, under faults drawn from the seed;
-// [Fault] lists them. It then ends all faults. Within SettleWithin the cluster must elect a leader and commit
-// a write, all members must reach the same state, and all calls must return. Finally Simulate checks that all
+// Simulate runs the caller's FSM and workload on a cluster in virtual time, and injects random faults derived from the
+// seed; see [Fault] for the kinds. It then ends all faults. Within SettleWithin the cluster must elect a leader and
+// commit a write, all members must reach the same state, and all calls must return. Finally Simulate checks that all
 // FSMs applied the same entries, once each and in the same order, and that the history is linearizable, see
 // [Model.Check].
 //
 // If the FSM is a [raft.ComparableFSM], the servers compare their states every few seconds, and any difference fails
 // the simulation. A server whose FSM returns [raft.Halt] is restarted.
 //
-// If a check fails, Simulate fails t with the seed, the faults and the calls concerned. It always returns the
-// report. It blocks until the simulation ends, a few seconds with the defaults. It may be called from
-// parallel tests, but not inside a synctest bubble.
+// If a check fails, Simulate fails t with the seed, the faults and the calls concerned. It always returns the report.
+// It blocks until the simulation ends, which takes a few seconds with the defaults. It may be called from parallel
+// tests, but not inside a synctest bubble.
 //
 // To investigate a failure, run again with the seed that the failure prints.
 func Simulate(t *testing.T, opts SimulateOptions) *Report {
@@ -127,10 +126,10 @@ func Simulate(t *testing.T, opts SimulateOptions) *Report {
 	return report
 }
 
-// SimulateWithErr runs a cluster under random faults and checks the outcome, as [Simulate] does, but returns
-// an error instead of failing t. Failed checks are joined errors of type [*Violation]. An error of another
-// type means that the options are invalid, goroutines leaked, or t failed during the simulation, for example
-// by a data race.
+// SimulateWithErr runs a cluster under random faults and checks the outcome, as [Simulate] does, but returns an error
+// instead of failing t. Each failed check becomes a [*Violation], and the returned error joins them. An error of
+// another type means that the options are invalid, goroutines leaked, or t failed during the simulation, for example
+// because of a data race.
 func SimulateWithErr(t *testing.T, opts SimulateOptions) (*Report, error) {
 	t.Helper()
 	if opts.NewFSM == nil || opts.Command == nil || (opts.Query == nil) != (opts.Read == nil) {

@@ -17,7 +17,7 @@ type Fault string
 
 const (
 	FaultCut             Fault = "cut"              // two servers cannot reach each other
-	FaultOneWayCut       Fault = "one-way cut"      // messages to or from a server are lost in one direction, for one peer or for all
+	FaultOneWayCut       Fault = "one-way cut"      // a server cannot send to, or cannot receive from, one peer or all peers
 	FaultIsolation       Fault = "isolation"        // one server is cut off from all others
 	FaultDeposition      Fault = "deposition"       // the leader is isolated and then gets many writes
 	FaultPartition       Fault = "partition"        // the cluster is split in two
@@ -88,9 +88,9 @@ type faultKind struct {
 	fault  Fault
 	weight int
 
-	// begin injects the fault with the given server as its target. It returns undo, which ends the fault and may be nil. It
-	// returns done as false if the fault is not possible now. A fault is normally counted when begin returns. If later is
-	// true, the fault takes effect at a later time, and the code that injects it must count it then.
+	// begin injects the fault with the given server as its target. The result undo ends the fault, and may be nil. The
+	// result done is false if the fault is not possible now. A fault is normally counted when begin returns. If the field
+	// later is true, the fault takes effect at a later time, and the code that injects it must count it then.
 	begin func(s *simulation, on *simServer) (undo func(), done bool)
 	later bool
 }
@@ -471,8 +471,9 @@ func pause(s *simulation, on *simServer) (func(), bool) {
 
 // FSM faults.
 
-// troubleFSM injects a fault into a server's FSM by calling begin on the FSM's fault settings. The returned function ends
-// the fault by calling end on those settings. The boolean result is false if the server is down.
+// troubleFSM injects a fault into a server's FSM. The callback begin changes the FSM's fault settings to start the
+// fault. The returned function ends the fault by running the callback end. The boolean result is false if the server is
+// down.
 func (s *simulation) troubleFSM(on *simServer, what string, begin, end func(*fsmTrouble)) (func(), bool) {
 	life := on.life.Load()
 	if life == nil {

@@ -116,7 +116,7 @@ type simFSM struct {
 	raft.FSM
 	journal *journal
 	counts  *eventCounts
-	isOld   bool // the user's FSM is that of an Upgrade's old binary
+	isOld   bool // the wrapped FSM belongs to the old binary of an Upgrade
 
 	mu      sync.Mutex
 	server  raft.ServerID // empty until the server has started
@@ -191,8 +191,8 @@ func (f *simFSM) troubles() fsmTrouble {
 	return f.trouble
 }
 
-// fails reports whether the current call should fail. The function left selects the counter of remaining injected
-// failures for this kind of call. If that counter is positive, fails decrements it and returns true.
+// fails reports whether the current call should fail. The callback returns the counter of how many more calls of this
+// kind must fail. If that counter is positive, fails decrements it and returns true.
 func (f *simFSM) fails(left func(*fsmTrouble) *int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

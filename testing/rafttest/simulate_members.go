@@ -13,9 +13,9 @@ import (
 // changeTimeout is how long a membership change waits for the leader to start it.
 const changeTimeout = time.Second
 
-// change asks the leader for a membership change, and does not wait for the result. The callback done later gets the
-// entry's index or the error. After an error the outcome is unknown. change returns false if there is no leader or
-// another membership change is pending.
+// change asks the leader for a membership change, and does not wait for the result. When the change ends, the callback
+// done is called with the entry's index or the error. After an error the outcome is unknown. change returns false if
+// there is no leader or another membership change is pending.
 func (s *simulation) change(fault Fault, on *simServer, ask func(*raft.Raft) raft.IndexFuture, done func(index uint64, err error)) bool {
 	leader := s.leader()
 	if s.changing || leader == nil {
@@ -162,8 +162,8 @@ func (s *simulation) remove(fault Fault, on *simServer, done func()) bool {
 	})
 }
 
-// wipe erases the disk of a removed server, which may later rejoin under the same ID. If no
-// server can be wiped safely, it tries to remove the given server from the cluster instead.
+// wipe erases the disk of a removed server, which may later rejoin under the same ID. If no server can be wiped safely,
+// wipe tries to remove the given server from the cluster instead.
 func wipe(s *simulation, on *simServer) (func(), bool) {
 	for _, sv := range s.servers() {
 		if sv.spare && !sv.lost && s.forgottenByAll(sv) {
@@ -177,9 +177,9 @@ func wipe(s *simulation, on *simServer) (func(), bool) {
 	return remove(s, on)
 }
 
-// forgottenByAll reports whether every server knows that the removal of sv is committed. Until then wiping sv
-// is unsafe: a candidate with an older configuration could win with the vote of sv, which has lost its log
-// and its earlier vote.
+// forgottenByAll reports whether every server knows that the removal of sv is committed. Until then wiping sv is
+// unsafe: sv would forget its log and its earlier vote, and could then help to elect a candidate that has an older
+// configuration.
 func (s *simulation) forgottenByAll(sv *simServer) bool {
 	for _, other := range s.servers() {
 		if other == sv || other.lost {
@@ -196,7 +196,7 @@ func (s *simulation) forgottenByAll(sv *simServer) bool {
 	return true
 }
 
-// replace destroys a voter's disk permanently. The method tend later removes that server and adds a new server.
+// replace destroys a voter's disk permanently. Later, simulation.tend removes that server and adds a new server.
 func replace(s *simulation, on *simServer) (func(), bool) {
 	suffrage, ok := s.configuration()[on.ID()]
 	if !ok || suffrage != raft.Voter || s.lostMember() != nil || !s.spareVoters() || s.voters() < 3 || s.changing {

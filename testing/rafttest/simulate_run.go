@@ -294,8 +294,8 @@ func (s *simulation) anyLeader(rng *rand.Rand) *simServer {
 	return leaders[rng.IntN(len(leaders))]
 }
 
-// await runs call on a new goroutine, because any call to a paused server blocks. When call has returned, await schedules
-// done to run on the simulation's main goroutine, with the error that call returned.
+// await runs its first argument on a new goroutine, because any request to a paused server blocks. The resulting error
+// is then passed to the callback done, which runs on the simulation's main goroutine.
 func (s *simulation) await(call func() error, done func(error)) {
 	result := make(chan error, 1)
 	s.calls.Add(1)
@@ -315,7 +315,8 @@ func (s *simulation) await(call func() error, done func(error)) {
 	s.In(0, look)
 }
 
-// heal ends all faults and upgrades, starts the servers that are down, and stops those that were removed.
+// heal ends all faults, and upgrades every server to the new binary. It starts the servers that are down, and stops the
+// servers that were removed.
 func (s *simulation) heal() {
 	s.tracef("heal")
 	s.healed.Store(true)
@@ -349,7 +350,7 @@ func (s *simulation) settle() {
 		missing  func() error
 	}{
 		{notServing, func() error { return s.serves(last) }},
-		{noAnswer, s.answered}, // once this check passes, no client writes any more
+		{noAnswer, s.answered}, // must precede the convergence check: once it passes, all client writes have ended
 		{notConverged, s.converged},
 	} {
 		for err := goal.missing(); err != nil; err = goal.missing() {

@@ -21,9 +21,9 @@ import (
 // injected. A server whose old binary fails with [raft.ErrOldVersion] is upgraded again. All servers are upgraded when
 // the faults end.
 //
-// The old and the new FSM must agree on the part of the log that any old FSM has received. They must give equal
-// responses, reach equal states, and be able to restore each other's snapshots. Otherwise the simulation fails, and names
-// the first command for which Gate must call RequireVersion.
+// The old and the new FSM are compared on the part of the log that has reached at least one old FSM. On that part they
+// must give equal responses, reach equal states, and be able to restore each other's snapshots. Otherwise the
+// simulation fails, and names the first command for which Gate must call RequireVersion.
 //
 // Clients read only from servers that run the new binary. SameState is called only with new FSMs, whereas Equal is called
 // with responses of both old and new FSMs.
@@ -35,9 +35,9 @@ type Upgrade struct {
 	OldFSM     func() raft.FSM
 	OldCommand func(rng *rand.Rand, client int) []byte
 
-	// Gate is the check that the new binary makes before it proposes a command. It should call
-	// [raft.Raft.RequireVersion] for commands that the old binary does not understand. If Gate returns an error, the
-	// command is dropped. Nil lets every command pass.
+	// Gate is the check that the new binary makes before it proposes a command. It should call [raft.Raft.RequireVersion]
+	// for commands that the old binary does not understand. If Gate returns an error, the command is dropped. If Gate is
+	// nil, every command is proposed.
 	Gate func(ctx context.Context, r *raft.Raft, command []byte) error
 }
 
@@ -190,8 +190,9 @@ func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 }
 
 // exchangeStates checks that snapshots work across an upgrade and a rollback. The argument older is an FSM of the old
-// binary, and newer is an FSM of the new binary. A new FSM that restores a snapshot of older must equal newer. A snapshot
-// of newer must lose nothing when an old FSM restores it and takes a snapshot again.
+// binary, and newer is an FSM of the new binary. To test an upgrade, it restores the old FSM's snapshot with the new
+// binary. To test a rollback, it restores the new FSM's snapshot with the old binary, and upgrades that state again.
+// Both results must equal the new FSM's state.
 func (s *simulation) exchangeStates(older, newer raft.FSM) error {
 	upgraded, rolledBack, upgradedAgain := s.opts.NewFSM(), s.opts.Upgrade.OldFSM(), s.opts.NewFSM()
 	defer func() {

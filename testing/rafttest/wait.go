@@ -53,9 +53,8 @@ func (c *Cluster) observe(filter raft.FilterFn) (seen <-chan raft.Observation, s
 	}
 }
 
-// GetInState waits until the cluster is stable, and returns the servers in state s, possibly none. The
-// cluster is stable when no server has changed its state for three heartbeat or election timeouts, whichever
-// is longer.
+// GetInState waits until the cluster is stable, and returns the servers in state s, possibly none. The cluster is
+// stable when no server has changed its state for three times the longer of HeartbeatTimeout and ElectionTimeout.
 func (c *Cluster) GetInState(s raft.RaftState) []*raft.Raft {
 	c.t.Helper()
 	changed, stop := c.observe(func(o *raft.Observation) bool {

@@ -22,7 +22,7 @@ const (
 	// leader backs off after several leadership transfers.
 	balanceWithin = 20 * time.Minute
 
-	// quietTime is how long the leaders must stay in office once clients and faults have ended.
+	// quietTime is how long the leaders must remain unchanged after the clients have stopped and the faults have ended.
 	quietTime = 5 * time.Second
 )
 
@@ -142,7 +142,7 @@ func (m *machine) checkStatus() error {
 // checkResources returns an error if an idle host still uses some of its memory budget, or if its log holds too much
 // garbage.
 func (m *machine) checkResources() error {
-	const garbage = 16 * hostSegment // the log keeps four segments, and a segment may exceed its size limit by one batch
+	const garbage = 16 * hostSegment // a generous allowance: the log keeps four segments, and each may exceed its size limit by one batch
 	p := m.running()
 	if held := hostcall.BudgetOf(p.Host).InUse(); held != (budget.Use{}) {
 		return fmt.Errorf("%s is idle, but still uses %+v of its memory budget", m, held)
@@ -204,7 +204,7 @@ func (g *simGroup) checkHistory() {
 		f.fail(v.Property, "%s: %s", g, v.Detail)
 	}
 	for _, fsm := range replays {
-		_ = sim.CloseFSM(fsm) // the replicas have already checked that Close works
+		_ = sim.CloseFSM(fsm) // the error is ignored: Close was already checked on the replicas' FSMs
 	}
 	for _, op := range ops {
 		switch {

@@ -94,9 +94,9 @@ func (d *hostDisk) OpenReadWrite(name string) (vfs.File, error) {
 	return d.timed(name, d.Disk.OpenReadWrite)
 }
 
-// timed opens a file whose syncs may take virtual time. Only the syncs of the shared log are delayed. The snapshot store
-// syncs under a lock, and virtual time stands still while another goroutine waits for that lock, so a delay there would
-// never end.
+// timed opens a file whose syncs may take virtual time. Only the syncs of the shared log are delayed. Delaying a sync
+// of the snapshot store could deadlock: that store holds a lock while it syncs, and virtual time stands still while
+// another goroutine waits for the lock.
 func (d *hostDisk) timed(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
 	f, err := open(name)
 	if err != nil || filepath.Dir(name) != layout.SharedLog(hostDir) {

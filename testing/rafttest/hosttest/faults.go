@@ -30,8 +30,8 @@ const (
 	FaultRefusedBackup rafttest.Fault = "refused backup" // the FSM refuses a backup, and loses its state in the attempt
 )
 
-// AllFaults returns the kinds of faults that [Simulate] injects. Each fault from package rafttest affects a whole host;
-// the exception is FaultSlowFSM. FaultCrash kills a process. FaultWriteCrash and FaultPowerFailure cut the power.
+// AllFaults returns the kinds of faults that [Simulate] injects. The faults defined in package rafttest affect a whole
+// host here, except for FaultSlowFSM. FaultCrash kills a process. FaultWriteCrash and FaultPowerFailure cut the power.
 func AllFaults() (all []rafttest.Fault) {
 	for _, k := range hostFaults {
 		all = append(all, k.fault)
@@ -319,8 +319,8 @@ func (f *fleet) restore(in injection) {
 	})
 }
 
-// restore records a restore operation in the history, writes that operation's ID into the backup's snapshot, and
-// restores the backup on the leader.
+// restore restores a backup on the leader. It first records the operation in the history, and writes the operation's ID
+// into the backup's snapshot.
 func (g *simGroup) restore(leader *simReplica, backup *bytes.Buffer, isRefused bool) {
 	var state []byte
 	old, err := archive.NewReader(backup)

@@ -18,8 +18,8 @@ import (
 )
 
 // This file wraps the caller's FSM on simulated hosts. Each command carries the ID of its client operation, and each
-// snapshot carries the ID of the last operation that it contains. The ID of the last applied operation identifies an
-// FSM's state, and the code calls it the mark. The wrapper removes the IDs before the caller's FSM sees the data.
+// snapshot carries the ID of the last operation that it contains. The ID of the last applied operation, called the
+// mark, identifies an FSM's state. The wrapper removes the IDs before the caller's FSM sees the data.
 
 // wrapCommand returns the data of a write's log entry: the operation's ID, the length of the command, the command, and
 // padding.

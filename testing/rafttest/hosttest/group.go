@@ -27,7 +27,7 @@ type simGroup struct {
 
 	// Owned by the goroutine that injects faults.
 	members          []*machine
-	joining, leaving *machine          // a moving replica's new and old host; nil once that host has joined or left
+	joining, leaving *machine          // the hosts that a replica is moving to and from; each becomes nil once it has joined or left
 	chosen           map[*machine]bool // the hosts to which a caller has asked to transfer the leadership
 	isFounded        bool              // all initial members have become voters
 	isWhole          bool              // all members have become voters, and none has lost data since

@@ -19,8 +19,9 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Options configures [Simulate]. NewFSM and Command are required. The callbacks are called from many goroutines. They get
-// the name of a group: "g1", "g2" and so on. A group that replaces the deleted group "g1" is named "g1.2".
+// Options configures [Simulate]. NewFSM and Command are required. The callbacks are called from many goroutines. They
+// get the name of a group: "g1", "g2" and so on. A group that replaces the deleted group "g1" either reuses that name
+// or gets a suffix, as in "g1.2".
 type Options struct {
 	// Seed determines the hosts' settings, the faults and the commands, but not the order of simultaneous events.
 	Seed uint64
@@ -31,8 +32,8 @@ type Options struct {
 	Pace     time.Duration // the average time between the calls of each of a group's two clients; a second by default
 	DiskSize int           // the size of each host's disk in bytes; 32 MiB by default
 
-	// NewFSM makes an empty FSM at every start of a replica. The FSM gets commands one at a time and no other entries, and
-	// is closed after its last use if it is an [io.Closer]. SameState compares two FSMs; if it is nil, equal states must
+	// NewFSM makes an empty FSM at every start of a replica. The FSM receives only commands, one at a time. An FSM that is
+	// an [io.Closer] is closed after its last use. SameState compares two FSMs. If SameState is nil, equal states must
 	// produce identical snapshots.
 	NewFSM    func(group string) raft.FSM
 	SameState func(a, b raft.FSM) bool
@@ -77,15 +78,16 @@ type Report struct {
 	Writes, Reads, Restores int
 }
 
-// Simulate runs the caller's FSMs on hosts of package raftgroups in virtual time. The hosts use their real shared log and
-// transport, on simulated disks and a simulated network. Simulate injects random faults, derived from the seed, and
-// repairs the hosts as a service should. When all faults have ended, it checks that
+// Simulate runs the caller's FSMs on hosts of package raftgroups in virtual time. The hosts use their real shared log
+// and transport, on simulated disks and a simulated network. Simulate injects random faults, derived from the seed, and
+// handles the failures as a real service should, for example by restarting hosts. When all faults have ended, it checks
+// that
 //
 //   - each group's writes, reads and restores are linearizable (see [rafttest.Model.Check]), and its replicas have the same state;
 //   - each replica is a voter and serves reads within SettleWithin, and no replica has stopped unless a fault explains it;
 //   - the leader of each group returns to its preferred host, and stays there;
-//   - each host reports no problems, knows which groups it is a member of, has released all of its memory budget, and has
-//     cleaned its log.
+//   - each host reports no problems, knows which groups it is a member of, has released all of its memory budget, and
+//     has removed obsolete entries from its log.
 //
 // If a check fails, Simulate fails t with the seed and the faults. It always returns the report. With the defaults it
 // takes less than a second. It may be called from parallel tests, but not inside a synctest bubble. Simulate creates its

@@ -50,9 +50,9 @@ func (l *ledger) add(line ledgerLine) error {
 const viaRestore = "RestoreBackup"
 
 // log returns, in order, the commands and the backup restores that have taken effect. A restore has taken effect if its
-// call succeeded, or if a command or a read has seen the restored state. Restores do not overlap, so they take effect in
-// the order of their calls. Each restore leaves a gap in the log indexes. The result represents the restore as an entry
-// with an index in that gap, and the same index is stored in the Index field of the restore's operation.
+// call succeeded, or if a command or a read has seen the restored state. Restores do not overlap, so they take effect
+// in the order of their calls. Each restore leaves a gap in the log indexes. In the result, the restore appears as an
+// entry with an index in that gap. That index is also stored in the Index field of the restore's element of ops.
 func (l *ledger) log(ops []rafttest.Operation) (log []raft.Log, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -161,8 +161,8 @@ func (m *machine) shutDown() {
 	}
 }
 
-// expect reports whether err, the result of the named call, is nil. It fails the simulation if no injected fault explains
-// the error.
+// expect checks the error from the named call, and returns true if it is nil. If there is an error that no injected
+// fault explains, expect fails the simulation.
 func (m *machine) expect(p *process, err error, call string) bool {
 	if err != nil && !p.hasCause() && !(p.hasHung && isHang(err)) {
 		m.fleet.fail(failedCall, "%s on %s: %v", call, m, err)
@@ -267,7 +267,7 @@ func (m *machine) open(p *process, g *simGroup) {
 func (m *machine) close(g *simGroup) {
 	if p := m.process.Load(); p != nil {
 		if r, ok := p.replicas.LoadAndDelete(g); ok {
-			_ = within(0, r.(*simReplica).Shutdown) // the error is ignored: checkReplicas checks why replicas stop
+			_ = within(0, r.(*simReplica).Shutdown) // the error is ignored, because checkReplicas reports replicas that fail unexpectedly
 			r.(*simReplica).close()
 		}
 	}

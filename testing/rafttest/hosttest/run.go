@@ -93,7 +93,8 @@ func (f *fleet) play() {
 	}
 }
 
-// every schedules do to run repeatedly on the goroutine that injects faults, with pauses of d on average.
+// every schedules a function to run repeatedly on the goroutine that injects faults. The average pause between runs is
+// d.
 func (f *fleet) every(d time.Duration, do func()) {
 	f.agenda.In(sim.Around(f.rng, d), func() {
 		do()
@@ -170,7 +171,8 @@ func (f *fleet) settle() bool {
 	})
 }
 
-// await polls until obstacle returns nil. If that takes longer than limit, await reports a violation of the given property.
+// await calls the function obstacle repeatedly until it returns nil. If that takes longer than limit, await reports a
+// violation of the given property.
 func (f *fleet) await(limit, pause time.Duration, property string, obstacle func() error) bool {
 	for deadline := time.Now().Add(limit); !f.hasFailed(); time.Sleep(pause) {
 		err := obstacle()
@@ -240,7 +242,7 @@ func (f *fleet) hasFailed() bool {
 // fork returns a new random number generator, seeded from f.rng, for use on another goroutine.
 func (f *fleet) fork() *rand.Rand { return rand.New(rand.NewPCG(f.rng.Uint64(), 0)) }
 
-// within calls do with a context that ends after d.
+// within calls the given function with a context that times out after d.
 func within(d time.Duration, do func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
