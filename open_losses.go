@@ -16,7 +16,7 @@ import (
 // provenHistory records how far this server's log once reached, as shown by its snapshots, including unusable
 // ones.
 type provenHistory struct {
-	newest *SnapshotMeta // the ID of the last snapshot that came from a leader and replaced the log
+	newest *SnapshotMeta // the newest snapshot; nil if there is none
 	base   string        // the ID of the last snapshot received from a leader that replaced the log
 }
 

@@ -26,7 +26,7 @@ type segment struct {
 // stable values.
 type group struct {
 	name string
-	salt uint64 // the index range that readers see; while the group is in Log.trimmed, the first index is not durable yet
+	salt uint64 // seeds the checksums of the group's entries
 
 	bounds       // the index range that readers see; first is not durable while the group is in Log.trimmed
 	runs   []run // where the entries are, sorted by index; changed only by durable operations
