@@ -437,6 +437,23 @@ func TestLoyalVoterMayCampaign(t *testing.T) {
 	}
 }
 
+// A voter that has already asked for pre-votes does not back another candidate until its own requests are answered, even if
+// that candidate is earlier in the order. The other voters may have backed this voter, and would refuse the candidate (R21).
+func TestVoterAwaitsItsOwnPreVotes(t *testing.T) {
+	s := newStage(t)
+	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1", "lost n3 n1"} {
+		s.do(strings.Fields(line))
+	}
+	s.run(nil)
+	n3 := s.node("n3").raft
+	failureDetector := n3.election.failureDetector
+	failureDetector.ask()
+	q := voteQuestion{from: serverRef{"n2", addrOf("n2")}, last: n3.log.last}
+	if failureDetector.objection(q, n3.log.last) == "" {
+		t.Error("n3 backs n2 while its own requests are unanswered")
+	}
+}
+
 // Rejecting a candidate with a shorter log does not delay the voter's own campaign.
 func TestRefusedVoteDelaysNoCampaign(t *testing.T) {
 	s := newStage(t)
