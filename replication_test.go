@@ -652,3 +652,17 @@ func TestFailedSnapshotsBackOff(t *testing.T) {
 		t.Error("the follower answers again, but the leader still delays its snapshot")
 	}
 }
+
+// A snapshot for a peer that has fallen silent leaves the host's queue of transfers, where it would hold up other groups. A
+// transfer that has begun goes on.
+func TestQueuedSnapshotForASilentPeerIsWithdrawn(t *testing.T) {
+	for _, isQueued := range []bool{true, false} {
+		l := staged(t, "cluster 3").node("n1").raft.leading
+		p := l.peer("n2")
+		p.sending = &outgoingSnapshot{over: make(chan struct{})}
+		p.sending.isQueued.Store(isQueued)
+		if l.handleSilentPeer(p, io.EOF); isQueued != (p.sending == nil) {
+			t.Errorf("the transfer is queued: %t, but it is withdrawn: %t", isQueued, p.sending == nil)
+		}
+	}
+}

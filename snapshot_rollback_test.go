@@ -257,3 +257,20 @@ func TestDurableStateIsNewAfterRestart(t *testing.T) {
 		t.Errorf("Snapshot is done: %t, error %v; want success", done, err)
 	}
 }
+
+// A start removes the snapshots that the FSM has refused, and keeps those that it has merely not restored yet.
+func TestStartRemovesRefusedSnapshots(t *testing.T) {
+	store, err := NewFileSnapshotStore(t.TempDir(), 3, io.Discard)
+	must(t, err)
+	var ids []string
+	for index := range uint64(2) {
+		sink, err := store.Create(1, index+1, 1, Configuration{}, 0, simTransport{})
+		must(t, err)
+		must(t, sink.Close())
+		ids = append(ids, sink.ID())
+	}
+	removeRefused(store, []string{ids[0], refusedPrefix + ids[1]})
+	if left, err := store.List(); err != nil || len(left) != 1 || left[0].ID != ids[0] {
+		t.Errorf("the store has %d snapshots (%v), want only %s", len(left), err, ids[0])
+	}
+}
