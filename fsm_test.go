@@ -715,3 +715,13 @@ func TestFSMOwnsItsEntries(t *testing.T) {
 func (r resumption) String() string {
 	return [...]string{"goes on", "restores", "is ahead", "is foreign", "gap"}[r]
 }
+
+// The cause of a broken FSM keeps the error of the first failed restore. Later errors are only those of attempts to go back.
+func TestBrokenFSMKeepsItsFirstError(t *testing.T) {
+	var w fsmWork
+	first, later := errors.New("first"), errors.New("later")
+	w.markBroken(first)
+	if w.markBroken(later); !errors.Is(w.cause, first) || !errors.Is(w.cause, later) {
+		t.Errorf("the cause is %q", w.cause)
+	}
+}

@@ -125,10 +125,15 @@ func TestMarkOfARemovalIsVoidAfterMoreEntries(t *testing.T) {
 	})
 }
 
-// forgetBase clears a replica's keyBase, so that the replica looks as if an earlier release of this library had stored
-// it.
+// forgetBase clears both keys that name a replica's base snapshot. The replica then looks as if an earlier release of this
+// library had stored it.
 func (c *cluster) forgetBase(id, group string) {
-	must(c, c.hosts[id].withReplica(group, func(r replica) error { return r.store.Set(keyBase, nil) }))
+	c.clearKey(id, group, keyBase)
+	c.clearKey(id, group, keyReceived)
+}
+
+func (c *cluster) clearKey(id, group string, key []byte) {
+	must(c, c.hosts[id].withReplica(group, func(r replica) error { return r.store.Set(key, nil) }))
 }
 
 // losses holds functions that each delete part of a group's directory. In earlier releases of this library, an
@@ -186,6 +191,7 @@ func TestHalfRemovedReplica(t *testing.T) {
 				if test.isOld {
 					c.forgetBase("a", group)
 				}
+				c.clearKey("a", group, keyReceived) // A crash may come before package raft has recorded the base.
 				must(c, losses[test.loss](c.hosts["a"].drive, layout.GroupDir("/data", group)))
 				if test.isWhole {
 					c.expectCount(4, group)
@@ -215,7 +221,7 @@ func TestHalfRemovedReplicaThatHadReceivedASnapshot(t *testing.T) {
 		c.await("a restore", time.Minute, func() bool { return c.hosts["c"].fsms[group].Load() == 6 })
 		time.Sleep(time.Second)
 		must(c, c.hosts["c"].Node(group).Shutdown(c.Context()))
-		c.forgetBase("c", group)
+		c.clearKey("c", group, keyBase)
 		must(c, losses["snapshots"](c.hosts["c"].drive, layout.GroupDir("/data", group)))
 		c.expectHalfRemoved("c", group)
 		c.join("c", group, abc...)

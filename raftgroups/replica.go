@@ -54,7 +54,7 @@ func (e *DamagedReplicaError) Unwrap() error { return e.Err }
 var (
 	// keyBase is a StableStore key. Its value is the ID of the snapshot that replaced the log when the log was last
 	// emptied, or noBase if the log was never emptied. Earlier releases do not write this key. keyReceived can't serve the
-	// same purpose, because package raft does not update keyReceived when a later compaction empties the log.
+	// same purpose, because a crash may come after the log is emptied and before package raft updates keyReceived.
 	keyBase = []byte("EmptiedFor")
 
 	// Package raft writes these StableStore keys. The first line of keyReceived's value is a snapshot ID. That ID identifies
