@@ -5,6 +5,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"sync"
 	"testing"
 )
 
@@ -41,11 +42,13 @@ func TestHurriedWritesNeverBlock(t *testing.T) {
 				write()
 				write()
 			}
-			go func() {
+			var writer sync.WaitGroup
+			writer.Go(func() {
 				defer conn.Close()
 				write()
-			}()
-			if got, err := io.ReadAll(peer); err != nil || !bytes.Equal(got, sent.Bytes()) {
+			})
+			got, err := io.ReadAll(peer)
+			if writer.Wait(); err != nil || !bytes.Equal(got, sent.Bytes()) {
 				t.Errorf("the peer has %d bytes, which are not the %d that were sent: %v", len(got), sent.Len(), err)
 			}
 		})
