@@ -1,4 +1,4 @@
-// Counter is a replicated counter. On any of its servers, POST increments the counter and GET reads it.
+// Counter is a replicated service: POST adds one and GET reads, on any of its servers.
 package main
 
 import (
@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-type counter struct{ atomic.Int64 } // the state machine; Apply has the same effect on every server
+type counter struct{ atomic.Int64 } // the state machine: Apply does the same on every server
 
 func (c *counter) Apply(*raft.Log) any { return c.Add(1) }
 
@@ -52,7 +52,7 @@ func main() {
 		reply(w, n, err)
 	})
 	http.HandleFunc("GET /", func(w http.ResponseWriter, r *http.Request) {
-		_, err := node.ReadIndex(r.Context()) // after ReadIndex, the counter includes all acknowledged writes
+		_, err := node.ReadIndex(r.Context()) // c is up to date then
 		reply(w, c.Load(), err)
 	})
 	log.Fatal(http.ListenAndServe(*web, nil))

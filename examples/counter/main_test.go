@@ -8,8 +8,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// TestCounter runs the counter for two minutes of virtual time, with crashes, network partitions, slow disks and
-// membership changes.
+// Two minutes of virtual time with crashes, cut networks, slow disks and changing members.
 func TestCounter(t *testing.T) {
 	rafttest.Simulate(t, rafttest.SimulateOptions{
 		NewFSM:  func() raft.FSM { return new(counter) },
