@@ -229,8 +229,7 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 		return h
 	}
 	h.Disk, h.Certificate, h.damaged = &status.Disk, status.Certificate, sortedNames(status.Damaged)
-	// Of the peers that this host can't reach, keep only those that are running. A peer that is down has its own row in
-	// the report.
+	// Keep only the unreachable peers that are running. A peer that is down has its own row in the report.
 	status.Silent = slices.DeleteFunc(status.Silent, func(id raft.ServerID) bool {
 		return !slices.ContainsFunc(all, func(other hostcall.Answer) bool { return other.Err == nil && other.ID == id })
 	})
