@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/pipenet"
 	"github.com/hashicorp/raft/internal/testkit/blackhole"
-	"github.com/hashicorp/raft/internal/testkit/pipenet"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/certs"
+	"github.com/hashicorp/raft/internal/certs"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"

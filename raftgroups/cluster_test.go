@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/leaks"
+	"github.com/hashicorp/raft/internal/pipenet"
 	"github.com/hashicorp/raft/internal/testkit/blackhole"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
-	"github.com/hashicorp/raft/internal/testkit/leaks"
-	"github.com/hashicorp/raft/internal/testkit/pipenet"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftnode"

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/certs"
+	"github.com/hashicorp/raft/internal/certs"
 )
 
 // When a machine dies, the groups that it led elect new leaders at once, spread over both surviving hosts, without

@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/hashicorp/raft/internal/testkit/leaks"
+	"github.com/hashicorp/raft/internal/leaks"
 )
 
 func TestMain(m *testing.M) {

@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/hashicorp/raft/internal/testkit/leaks"
+	"github.com/hashicorp/raft/internal/leaks"
 )
 
 func TestMain(m *testing.M) { leaks.Main(m) }

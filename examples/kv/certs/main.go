@@ -15,7 +15,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/hashicorp/raft/internal/testkit/certs"
+	"github.com/hashicorp/raft/internal/certs"
 )
 
 func main() {
