@@ -68,6 +68,19 @@ func TestHostsUnderFaults(t *testing.T) {
 	}
 }
 
+// A replica that is shut down while its disk hangs cannot be opened until the write returns. The simulation must
+// recognize the error of Open as a result of the hang.
+func TestHostsReopenAfterAHang(t *testing.T) {
+	opts, _ := tallyOptions(rafttest.FaultHungDisk, FaultReopen)
+	opts.Faults.Every = 300 * time.Millisecond
+	for opts.Seed = range 100 {
+		if schedule := strings.Join(Simulate(t, opts).Schedule, "\n"); strings.Contains(schedule, "the group's previous node") {
+			return
+		}
+	}
+	t.Error("no run opened a replica whose last write still hung")
+}
+
 func TestHostsFindAnFSMThatDiffers(t *testing.T) {
 	opts, open := tallyOptions(rafttest.FaultRestart)
 	opts.NewFSM = func(string) raft.FSM { return &tally{bias: uint64(open.Add(1000)), open: open} }

@@ -172,7 +172,8 @@ func (m *machine) expect(p *process, err error, call string) bool {
 	return err == nil
 }
 
-// isHang reports whether err says that Shutdown gave up waiting for work that hangs.
+// isHang reports whether err says that Shutdown gave up waiting for work that hangs, or that such work keeps a group
+// from being opened.
 func isHang(err error) bool { return strings.Contains(err.Error(), " hang") }
 
 // hasCause reports whether an injected fault explains a failure: the process has ended, or its disk is broken or has been
