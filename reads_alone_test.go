@@ -1,7 +1,9 @@
 package raft
 
 import (
+	"errors"
 	"io"
+	"net"
 	"testing"
 	"time"
 )
@@ -92,5 +94,28 @@ func TestLoneRead(t *testing.T) {
 				t.Error("no read was confirmed")
 			}
 		})
+	}
+}
+
+// A voter that sends only the first byte of its answer delays a lone read no longer than a silent voter does.
+func TestLoneReadGivesUpOnHalfAnAnswer(t *testing.T) {
+	voter, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer voter.Close()
+	own, err := NewTCPTransport("127.0.0.1:0", nil, 3, time.Hour, io.Discard)
+	must(t, err)
+	defer own.Close()
+	req, addr, opened := &AppendEntriesRequest{Term: 1, Leader: []byte("n1")}, voter.Addr().String(), make(chan error)
+	go func() { opened <- own.AppendEntries("n2", ServerAddress(addr), req, new(AppendEntriesResponse)) }()
+	conn, err := voter.Accept()
+	must(t, err)
+	defer conn.Close()
+	const emptyAnswer = "\xa0\x80" // In MessagePack, this is an empty error text and a response without fields.
+	_, err = io.WriteString(conn, emptyAnswer)
+	must(t, errors.Join(err, <-opened))
+	_, err = io.WriteString(conn, emptyAnswer[:1])
+	must(t, err)
+	if own.core.CallIdle("n2", addr, req, new(AppendEntriesResponse), loneReadPatience) {
+		t.Error("half an answer was accepted")
 	}
 }

@@ -183,6 +183,7 @@ func (n mainLoop) serveMailbox() {
 func (n mainLoop) stepNow(e any) {
 	now, role := time.Now(), n.state
 	n.busy.Waited(now)
+	n.callCounts.emit()
 	n.step(e, now)
 	n.prepareWait()
 	if n.state != role {

@@ -94,8 +94,10 @@ func (l *Log) clean(written int64) error {
 	}
 	if err != nil && l.dir.Err() == nil && !l.cleaning.failed {
 		l.cleaning.failed = true
-		l.options.Logger.Warn("failed to empty the oldest segment of the shared log, which grows until that succeeds", "error", err,
-			"hint", "the log's oldest file can't be deleted until its needed data is copied, so disk usage grows; the copy is retried")
+		l.logLater(func() {
+			l.options.Logger.Warn("failed to empty the oldest segment of the shared log, which grows until that succeeds", "error", err,
+				"hint", "the log's oldest file can't be deleted until its needed data is copied, so disk usage grows; the copy is retried")
+		})
 	}
 	return err
 }
@@ -168,7 +170,9 @@ func (l *Log) cleanStep(budget int64) error {
 		l.cleaning.failingSince = time.Time{}
 	}
 	for _, name := range slices.Compact(m.lost) {
-		l.options.Logger.Error("entries of a group cannot be read from the shared log, and count as damaged from now on", "group", name, "file", m.from.Name)
+		l.logLater(func() {
+			l.options.Logger.Error("entries of a group cannot be read from the shared log, and count as damaged from now on", "group", name, "file", m.from.Name)
+		})
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/race"
@@ -161,5 +162,27 @@ func TestCommandThatDoesNotFit(t *testing.T) {
 		close(gate)
 		voted()
 		must(t, add(b, 6<<10))
+	})
+}
+
+// The flusher does not wait for the logger. Writes get their results while the disk fills up and has space again, and
+// Close waits until the lines are logged, in order.
+func TestBlockedLoggerStopsNoWrite(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		d := crashtest.NewDisk()
+		lines, output := io.Pipe() // Each line blocks the logger until the test reads from the pipe.
+		l := open(t, "d", Options{FS: d, SegmentSize: 16 << 10, Logger: hclog.New(&hclog.LoggerOptions{Output: output})})
+		s := storeOf(t, l, "a")
+		must(t, add(s, 10))
+		l.waitIdle()
+		d.SetRoom(1)
+		wantErr(t, add(s, 100<<10), syscall.ENOSPC)
+		d.SetRoom(1 << 20)
+		must(t, add(s, 10))
+		go func() { output.CloseWithError(l.Close()) }()
+		text, err := io.ReadAll(lines)
+		if _, later, _ := strings.Cut(string(text), "is full"); err != nil || !strings.Contains(later, "has space again") {
+			t.Errorf("Close returned %v, and the logger got %q", err, text)
+		}
 	})
 }

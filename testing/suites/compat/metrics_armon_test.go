@@ -1,10 +1,13 @@
 package compat
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/armon/go-metrics"
+	"github.com/hashicorp/raft"
 )
 
 // captureArmon makes an in-memory sink the global one, and returns a function
@@ -29,5 +32,53 @@ func captureArmon(t *testing.T) func() []string {
 			}
 		}
 		return names
+	}
+}
+
+// blockingSink is a metrics sink whose counters block until the channel release is closed.
+type blockingSink struct {
+	*metrics.InmemSink
+	release chan struct{}
+}
+
+func (s blockingSink) IncrCounterWithLabels(name []string, n float32, labels []metrics.Label) {
+	<-s.release
+	s.InmemSink.IncrCounterWithLabels(name, n, labels)
+}
+
+// A blocked metrics sink stops a node, but not the node's callers. Each call is counted once the sink resumes.
+func TestMetricsSinkBlocksNoCaller(t *testing.T) {
+	svc := newService(t, 1, stores["raft-boltdb"])
+	svc.start(t)
+	svc.write(t, "x")
+	r, sink := svc.nodes[0].raft, blockingSink{metrics.NewInmemSink(time.Hour, time.Hour), make(chan struct{})}
+	conf := &metrics.Config{FilterDefault: true}
+	if _, err := metrics.NewGlobal(conf, sink); err != nil {
+		t.Fatal(err)
+	}
+	defer metrics.NewGlobal(conf, new(metrics.BlackholeSink))
+	futures := []raft.Future{r.Apply([]byte("y"), 0), r.Barrier(0), r.VerifyLeader()}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	defer cancel()
+	if _, _, err := r.Propose(ctx, []byte("z")); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("Propose returned %v, want the error of its context", err)
+	}
+	close(sink.release)
+	for _, f := range futures {
+		if err := f.Error(); err != nil {
+			t.Error(err)
+		}
+	}
+	svc.stop(t)
+	for name, want := range map[string]int{"raft.apply": 2, "raft.barrier": 1, "raft.verify_leader": 1} {
+		got := 0
+		for _, interval := range sink.Data() {
+			if counter, ok := interval.Counters[name]; ok {
+				got += counter.Count
+			}
+		}
+		if got != want {
+			t.Errorf("%s has %d increments, want %d", name, got, want)
+		}
 	}
 }
