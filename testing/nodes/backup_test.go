@@ -2,6 +2,7 @@ package nodes
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -109,6 +110,26 @@ func TestDamagedBackup(t *testing.T) {
 		refused("no archive", []byte("a state that somebody has saved"))
 		lead.apply("d")
 		c.expect("a", "b", "c", "d")
+	})
+}
+
+// cancelingWriter cancels a context when it is written to.
+type cancelingWriter context.CancelFunc
+
+func (cancel cancelingWriter) Write(p []byte) (int, error) {
+	cancel()
+	return len(p), nil
+}
+
+// Backup reads ahead of its writer. The end of the context must also stop a backup that has read the whole state.
+func TestBackupEndsWithItsContext(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		lead, _ := c.split()
+		lead.apply("a")
+		ctx, cancel := context.WithCancel(t.Context())
+		if err := lead.Backup(ctx, cancelingWriter(cancel)); !errors.Is(err, context.Canceled) {
+			t.Errorf("Backup returned %v, want the error of its context", err)
+		}
 	})
 }
 
