@@ -36,6 +36,7 @@ func (l *loop) run() (Metrics, error) {
 		return nil, fmt.Errorf("-writers with a workload other than read: %w", ErrUnsupported)
 	}
 	l.failed = make(chan error, 1)
+	calmMonitor()
 	var clients sync.WaitGroup
 	for i := range l.options.Clients {
 		clients.Go(func() { l.client(i, l.op, &l.ops) })
@@ -54,6 +55,16 @@ func (l *loop) run() (Metrics, error) {
 		return nil, err
 	default:
 		return m, nil
+	}
+}
+
+// calmMonitor computes for a moment, so that the Go runtime's monitor thread (sysmon) slows down to one check in 10 ms.
+//
+// With more concurrent fsyncs than processors, the monitor stays in the state in which the load finds it. An alert monitor
+// keeps taking processors away from fsyncs, which keeps it alert and costs a fifth of the CPU time. Without this function,
+// the last step of a peer's set-up would decide the state, and with it 10 % of the result.
+func calmMonitor() {
+	for start := time.Now(); time.Since(start) < 50*time.Millisecond; {
 	}
 }
 
