@@ -25,3 +25,11 @@ func ReadAhead(f *os.File) {
 		}
 	}
 }
+
+// Evict asks the kernel to drop a file's clean pages from the page cache. It does nothing for a file that is not the
+// operating system's.
+func Evict(file any) {
+	if f, ok := file.(interface{ Fd() uintptr }); ok {
+		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // ignore the error, because evicting is optional
+	}
+}
