@@ -159,7 +159,7 @@ func (l *leader) awaitAck(number int) (err error) {
 			if !ready[i] {
 				continue
 			}
-			n, err := follower.read(l.acks[:])
+			n, err := follower.read(l.acks[:], l.spins())
 			if err != nil {
 				return fmt.Errorf("waiting for a follower's acknowledgement: %w", err)
 			}

@@ -62,6 +62,10 @@ type spec struct {
 	Direct    bool // Writes bypass the page cache.
 }
 
+// spins reports whether the node polls its socket without sleeping. The two nodes that serve a lone reader do, because
+// waking a thread takes longer than their round trip.
+func (s spec) spins() bool { return s.Reads && s.BatchSize == 1 && s.Index < 2 }
+
 // newSpec returns the leader's spec, with the settings that are fastest for the workload.
 func newSpec(f load.Flags) spec {
 	s := spec{Dir: f.Dir, Groups: max(f.Groups, 1), Reads: f.Workload == "read", BatchSize: f.Clients, FrameSize: frameHeader}

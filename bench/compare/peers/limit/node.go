@@ -36,7 +36,7 @@ func (n *node) follow(leader socket) error {
 	buf := newBuffer(max(n.FrameSize, min(maxFrames*n.FrameSize, 4<<20)))
 	acks := make([]byte, len(buf)/frameHeader)
 	for filled := 0; ; {
-		got, err := leader.read(buf[filled:])
+		got, err := leader.read(buf[filled:], n.spins())
 		if errors.Is(err, io.EOF) {
 			return nil
 		}

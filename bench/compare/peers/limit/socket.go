@@ -41,14 +41,19 @@ func (s socket) write(data []byte) error {
 	return nil
 }
 
-// read waits for at least one byte. It returns io.EOF when the other side has closed the connection.
-func (s socket) read(buf []byte) (int, error) {
+// read waits for at least one byte. It returns io.EOF when the other side has closed the connection. If spins is
+// set, read keeps the processor busy instead of sleeping.
+func (s socket) read(buf []byte, spins bool) (int, error) {
+	flags := 0
+	if spins {
+		flags = unix.MSG_DONTWAIT
+	}
 	for {
-		switch n, err := unix.Read(int(s), buf); {
+		switch n, _, err := unix.Recvfrom(int(s), buf, flags); {
 		case n == 0 || err == syscall.ECONNRESET:
 			return 0, io.EOF
-		case err != syscall.EINTR:
-			return max(n, 0), os.NewSyscallError("read", err)
+		case err != syscall.EINTR && err != syscall.EAGAIN:
+			return max(n, 0), os.NewSyscallError("recvfrom", err)
 		}
 	}
 }
