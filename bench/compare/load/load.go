@@ -86,6 +86,7 @@ func Write(sys System, o Options) (Metrics, error) {
 	if err != nil {
 		return nil, err
 	}
+	calmMonitor()
 	l := loop{options: o, usage: usageOf(sys), op: p.propose}
 	m, err := l.run()
 	if err != nil {
@@ -107,6 +108,7 @@ func Read(sys System, o Options, read func(client int) error) (Metrics, error) {
 	if err != nil {
 		return nil, err
 	}
+	calmMonitor()
 	l := loop{options: o, usage: usageOf(sys), op: read, beside: p.propose}
 	m, err := l.run()
 	if err != nil {

@@ -36,7 +36,6 @@ func (l *loop) run() (Metrics, error) {
 		return nil, fmt.Errorf("-writers with a workload other than read: %w", ErrUnsupported)
 	}
 	l.failed = make(chan error, 1)
-	calmMonitor()
 	var clients sync.WaitGroup
 	for i := range l.options.Clients {
 		clients.Go(func() { l.client(i, l.op, &l.ops) })
