@@ -54,7 +54,7 @@ func TestSelection(t *testing.T) {
 }
 
 // A round runs each measurement once, and runs the measurements of one workload back to back. The order of a workload's
-// measurements rotates from round to round.
+// measurements is reversed and rotated in turn.
 func TestPlan(t *testing.T) {
 	a, b := entrant{peer: "a", store: "bolt"}, entrant{peer: "b", store: "bolt"}
 	c := entrant{peer: "c", store: "bolt"}
@@ -66,7 +66,7 @@ func TestPlan(t *testing.T) {
 		{"z", "", one, []entrant{b}}, // An earlier case already has this measurement.
 	}
 	for round, want := range map[int]string{
-		1: "[a1 b1 c1 a2 b2]", 2: "[b1 c1 a1 b2 a2]", 3: "[c1 a1 b1 a2 b2]", 4: "[a1 b1 c1 b2 a2]",
+		1: "[a1 b1 c1 a2 b2]", 2: "[c1 b1 a1 b2 a2]", 3: "[b1 c1 a1 b2 a2]", 4: "[a1 c1 b1 a2 b2]",
 	} {
 		var got []string
 		for _, m := range plan(cases, round) {

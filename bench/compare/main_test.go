@@ -136,7 +136,7 @@ func newComparison(t *testing.T, peers map[string]peer, res *results) *compariso
 		dir: t.TempDir(), results: res, of: "ours", log: io.Discard}
 }
 
-// A comparison runs each measurement once per round, and rotates the order from round to round. It prints the tables,
+// A comparison runs each measurement once per round, and changes the order from round to round. It prints the tables,
 // and leaves no files behind.
 func TestComparison(t *testing.T) {
 	peers, noted := fakes(t, "ours", "upstream")
@@ -147,7 +147,7 @@ func TestComparison(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = "bolt c1 50ms, bolt c1 50ms, wal c1 50ms, mem c1 50ms, bolt c10 50ms, bolt c10 50ms, wal c10 50ms, mem c10 50ms, " +
-		"bolt c1 50ms, wal c1 50ms, mem c1 50ms, bolt c1 50ms, bolt c10 50ms, wal c10 50ms, mem c10 50ms, bolt c10 50ms"
+		"mem c1 50ms, wal c1 50ms, bolt c1 50ms, bolt c1 50ms, mem c10 50ms, wal c10 50ms, bolt c10 50ms, bolt c10 50ms"
 	if got := noted(); got != want {
 		t.Errorf("the peers ran in the order\n%s, want\n%s", got, want)
 	}

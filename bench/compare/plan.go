@@ -1,5 +1,7 @@
 package main
 
+import "slices"
+
 // A measurement is a benchmark program (a peer) with its command line. Several cases can share one measurement.
 type measurement struct {
 	peer string
@@ -7,8 +9,8 @@ type measurement struct {
 }
 
 // plan returns the measurements of a round. Rounds are numbered from 1. Each measurement appears once, and the
-// measurements of one workload are adjacent. Their order rotates from round to round, because a run can be affected by
-// the run before it.
+// measurements of one workload are adjacent. Every second round reverses their order, and the next one rotates it, because
+// a run is affected by the run before it: the kernel reuses freshly freed pages faster than others.
 func plan(cases []testCase, round int) []measurement {
 	var all []measurement
 	planned := map[measurement]bool{}
@@ -26,7 +28,10 @@ func plan(cases []testCase, round int) []measurement {
 				}
 			}
 		}
-		all = append(all, rotated(turn, round-1)...)
+		if turn = rotated(turn, (round-1)/2); round%2 == 0 {
+			slices.Reverse(turn)
+		}
+		all = append(all, turn...)
 		cases = cases[same:]
 	}
 	return all
