@@ -5,8 +5,8 @@ go 1.25.0
 require (
 	github.com/hashicorp/raft v0.0.0
 	github.com/hashicorp/raft/raftgrpc v0.0.0
-	google.golang.org/genproto/googleapis/rpc v0.0.0-20260414002931-afd174a4e478
-	google.golang.org/grpc v1.82.1
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20260526163538-3dc84a4a5aaa
+	google.golang.org/grpc v1.83.2
 	google.golang.org/protobuf v1.36.11
 )
 

@@ -5,7 +5,7 @@ go 1.25.0
 require (
 	github.com/hashicorp/raft v1.8.0
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
-	google.golang.org/grpc v1.82.1
+	google.golang.org/grpc v1.83.2
 	google.golang.org/protobuf v1.36.11
 )
 
@@ -21,13 +21,11 @@ require (
 	github.com/mattn/go-colorable v0.1.12 // indirect
 	github.com/mattn/go-isatty v0.0.14 // indirect
 	go.etcd.io/bbolt v1.3.5 // indirect
-	golang.org/x/net v0.53.0 // indirect
+	golang.org/x/net v0.58.0 // indirect
 	golang.org/x/sys v0.47.0 // indirect
-	golang.org/x/text v0.36.0 // indirect
-	google.golang.org/genproto/googleapis/rpc v0.0.0-20260414002931-afd174a4e478 // indirect
+	golang.org/x/text v0.41.0 // indirect
+	google.golang.org/genproto/googleapis/rpc v0.0.0-20260526163538-3dc84a4a5aaa // indirect
 )
 
-replace (
-	// raft v1.8.0 and raft-boltdb v2.3.1 do not build together with v0.7.0.
-	github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
-)
+// raft v1.8.0 and raft-boltdb v2.3.1 do not build together with v0.7.0.
+replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
