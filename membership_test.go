@@ -254,18 +254,19 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 	}
 }
 
-// A voter that has lost its log is not demoted while the other voters need it to commit entries (R30).
+// A voter that has lost its log is not suspended while the other voters need it to commit entries (R30).
 func TestNeededVoterKeepsItsVote(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
 	s.do([]string{"lead", "n1"})
 	l := s.node("n1").raft.leading
-	l.peer("n2").lostLog = true
-	if change, wanted := l.autoChange(); !wanted || !change.takesVoteOf("n2") {
-		t.Errorf("while n3 answers the leader wants %+v", change)
+	wiped := l.peer("n2")
+	l.noteLoss(wiped, 2, 0)
+	if !l.isSuspended(wiped) {
+		t.Error("n2 counts, although n3 is live and has yet to confirm the leader")
 	}
 	l.peer("n3").contact = l.now.Add(-l.conf().HeartbeatTimeout)
-	if change, wanted := l.autoChange(); wanted {
-		t.Errorf("while n3 is silent the leader wants %+v", change)
+	if l.isSuspended(wiped) {
+		t.Error("n2 is suspended, although n3 is silent")
 	}
 }

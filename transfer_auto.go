@@ -32,9 +32,12 @@ import (
 
 // autoTransfer decides whether another server would be a better leader, and starts the transfer.
 //
-// A slow write alone proves nothing: the followers may share the disk or have equally slow disks. So the leader tests the followers by
-// appending a no-op entry. Let T be how long the leader's write has run by then. If followers that form a majority of the voters store
-// the no-op within T/2, they can elect a faster leader. Otherwise the leader repeats the test when its write has run for 2T.
+// A slow write alone proves nothing: the followers may share the disk or have equally slow disks.
+// So the leader tests them by their acknowledgements. Let T be how long its write has run.
+// Followers that form a majority of the voters can elect a faster leader if they have stored the
+// entries of that write within T/2, and store the rest of the log within another T/2. Otherwise the
+// leader repeats the test when its write has run for 2T. The test appends no entry of its own,
+// because services wait for their FSM to reach the commit index.
 //
 // Most disks pause occasionally and recover. A leader change costs a service more than such a pause, so a server whose disk recovered
 // soon after a transfer waits longer the next time.
@@ -42,7 +45,7 @@ type autoTransfer struct {
 	*leadership
 
 	asked    time.Time  // when the leader last tested whether the followers' disks are faster than its own
-	question uint64     // index of the no-op entry of the running test, 0 if there is none
+	question uint64     // the last index when the running test began, 0 if there is no test
 	tried    []ServerID // transfer targets already tried during the current write
 
 	isChosen  bool // a caller chose this leader by an explicit transfer, so a peer with a higher priority does not replace it
@@ -88,9 +91,9 @@ func (o *autoTransfer) deadline() time.Time {
 // worthMoving returns how long a write must hang to justify the cost of a leader change.
 func worthMoving(c *Config) time.Duration { return min(2*c.HeartbeatTimeout, minHung) }
 
-// checkDisk appends a no-op entry if the leader's own disk write has stalled, to test whether the followers write faster. The test
-// runs only if the live followers form a majority by themselves. The leader cannot help to elect a successor, because it cannot store
-// its vote until the stalled write ends.
+// checkDisk tests whether the followers write faster than the leader, if the leader's write has
+// stalled. The fast followers must form a majority by themselves. The leader cannot help to elect a
+// successor, because it cannot store its vote until the stalled write ends.
 func (o *autoTransfer) checkDisk() {
 	if due := o.deadline(); due.IsZero() || o.now.Before(due) {
 		return
@@ -99,10 +102,27 @@ func (o *autoTransfer) checkDisk() {
 		o.tried = nil
 	}
 	o.asked, o.question = o.now, 0
-	live := o.others(func(p *peer) bool { return !p.silent && p.isLive(o.now, o.conf().HeartbeatTimeout) })
-	if o.restore == nil && len(live) >= quorumSize(len(o.voters)) {
-		o.appendLocal([]*logFuture{newLogFuture(Log{Type: LogNoop})})
+	inTime := o.writer.since.Add(o.writer.age(o.now) / 2)
+	faster := o.others(func(p *peer) bool {
+		return !p.silent && p.isLive(o.now, o.conf().HeartbeatTimeout) && o.hasOvertaken(p) && !p.overtookAt.After(inTime)
+	})
+	if o.restore == nil && len(faster) >= quorumSize(len(o.voters)) {
 		o.question = o.log.last.index
+	}
+}
+
+// hasOvertaken reports whether a peer has stored the entries that the leader is writing. If that
+// write has no entries, the first entry that waits behind it counts.
+func (o *autoTransfer) hasOvertaken(p *peer) bool {
+	b := o.writer.inFlightBatch
+	return b != nil && p.progress.Match > o.log.durable && p.progress.Match >= b.last()
+}
+
+// timeAck must be called before an acknowledgement raises a peer's match index. The last time that
+// it records is that of the acknowledgement with which the peer overtakes the leader's write.
+func (o *autoTransfer) timeAck(p *peer) {
+	if !o.hasOvertaken(p) {
+		p.overtookAt = o.now
 	}
 }
 
@@ -179,7 +199,7 @@ func (o *autoTransfer) wantsToYield() bool {
 }
 
 // leaveDisk starts a leadership transfer away from a leader whose disk has stalled, once a majority of the
-// voters has stored a test entry quickly. If the target does not campaign, the next call picks another.
+// voters has passed the test of checkDisk. If the target does not campaign, the next call picks another.
 func (o *autoTransfer) leaveDisk() {
 	age, took := o.asked.Sub(o.writer.since), o.now.Sub(o.asked)
 	if o.writer.inFlightBatch == nil || age <= 0 || took > age/2 {

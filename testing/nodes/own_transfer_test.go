@@ -208,3 +208,40 @@ func TestNodeAvoidLeadership(t *testing.T) {
 		})
 	}
 }
+
+// One write is slow on all servers, as a large entry is. The leader stays, and appends nothing of
+// its own, so that a service's FSM reaches the commit index.
+func TestNodeSlowWriteAddsNoEntry(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, others := c.split()
+		lead.apply("a")
+		c.converge()
+		term, last := lead.CurrentTerm(), lead.LastIndex()
+		lead.disk.slow.Store(int64(700 * time.Millisecond))
+		for _, n := range others {
+			n.disk.slow.Store(int64(400 * time.Millisecond))
+		}
+		lead.apply("slow")
+		time.Sleep(5 * time.Second)
+		if lead.CurrentTerm() != term || lead.LastIndex() != last+1 {
+			t.Errorf("the log ends at %d in term %d, want %d in term %d", lead.LastIndex(), lead.CurrentTerm(), last+1, term)
+		}
+	})
+}
+
+// The leader's disk hangs during the only write of an idle cluster. That entry is evidence enough.
+func TestNodeHungDiskWithOneWrite(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, others := c.split()
+		lead.apply("a")
+		c.converge()
+		lead.disk.gate.Hold()
+		defer lead.disk.gate.Release()
+		start := time.Now()
+		lead.Apply([]byte("b"), 0)
+		c.leaderOf(others...).apply("c")
+		if took := time.Since(start); took > 500*time.Millisecond {
+			t.Errorf("the next leader wrote after %v", took)
+		}
+	})
+}
