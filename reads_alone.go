@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -10,7 +11,7 @@ import (
 // This file is a fast path for a linearizable read that has no concurrent reads (a lone read). It applies if the leader and
 // one other voter form a majority. The caller's goroutine reads the leader's state while the main loop is idle, sends that
 // voter a heartbeat, and reads the answer. Neither server runs its main loop or wakes a goroutine. The heartbeat is sent
-// after the read was requested, so R14 holds. If the heartbeat fails or is slow, the read falls back to the readQueue.
+// after the read was requested, so R14 holds. If the heartbeat fails or is slow, a round of heartbeats confirms the read.
 
 // loneReadPatience is how long a lone read waits for the response to its heartbeat. The heartbeat goes only to a voter
 // whose last round trip took less than a fifth of this time.
@@ -46,7 +47,11 @@ type loneRead struct {
 }
 
 // begin prepares a read that sends its own heartbeat, or returns nil if the read must use the read queue. It does not block.
-func (a *loneReads) begin() *loneRead {
+//
+// If the read is a call of VerifyLeader, f is its future, and otherwise nil. The caller may wait for
+// f much later or never. So f also joins the leader's waiting reads: the next round of heartbeats
+// confirms it at the latest, and it fails with the leadership in which it began (R18).
+func (a *loneReads) begin(f *verifyFuture) *loneRead {
 	n := a.node
 	if n == nil || a.isBarred.Load() || !n.mu.TryLock() {
 		return nil
@@ -56,7 +61,19 @@ func (a *loneReads) begin() *loneRead {
 	if p == nil || a.isBarred.Swap(true) {
 		return nil
 	}
+	if f != nil {
+		reads := &n.leading.reads
+		reads.waiting = slices.DeleteFunc(reads.waiting, isVerified)
+		reads.add(n.commit, f)
+	}
 	return &loneRead{loneReads: a, index: n.commit, voter: p.server, heartbeat: n.leading.heartbeatFor(p)}
+}
+
+// isVerified reports whether a waiting read is a call of VerifyLeader that its own heartbeat has
+// already confirmed.
+func isVerified(r read) bool {
+	f, ok := r.reader.(*verifyFuture)
+	return ok && f.set.Load()
 }
 
 // loneConfirmer returns the fastest voter that can confirm a read at the commit index with one heartbeat response, or nil if none can.
@@ -97,10 +114,12 @@ type verifyFuture struct {
 }
 
 func (f *verifyFuture) Error() error {
-	if r := f.alone.Swap(nil); r.confirm() {
+	switch r := f.alone.Swap(nil); {
+	case r == nil || f.set.Load():
+	case r.confirm():
 		f.respond(nil)
-	} else if r != nil {
-		r.node.readers.put(f)
+	default:
+		r.node.wakeups.give(wakeForHeartbeats)
 	}
 	return f.future.Error()
 }

@@ -41,8 +41,8 @@ func TestLoneConfirmer(t *testing.T) {
 }
 
 // To confirm a read, the leader may send a dedicated heartbeat to a single voter. Only a prompt, successful answer from
-// that voter in the leader's term confirms the read (R14, R26). After any other outcome the read joins the queue of
-// ordinary reads.
+// that voter in the leader's term confirms the read (R14, R26). After any other outcome the read waits for a round
+// of heartbeats.
 func TestLoneRead(t *testing.T) {
 	listen := func() *NetworkTransport {
 		trans, err := NewTCPTransport("127.0.0.1:0", nil, 3, time.Minute, io.Discard)
@@ -66,7 +66,10 @@ func TestLoneRead(t *testing.T) {
 			n, own, voter := staged(t, "cluster 3").node("n1").raft, listen(), listen()
 			n.trans, n.leading.peer("n2").server.Address = own, voter.LocalAddr()
 			n.readers.lone.enable(n)
-			n.readers.wake = func() { go n.readers.refuse(ErrLeadershipLost) }
+			n.wakeups.signal = func() { // the round of heartbeats fails
+				n.wakeups.take()
+				n.leading.reads.fail(ErrLeadershipLost)
+			}
 			term := n.hard.term
 			voter.SetHeartbeatHandler(func(rpc RPC) {
 				resp := &AppendEntriesResponse{RPCHeader: RPCHeader{ID: []byte("n2")}, Term: term, Success: true}
@@ -81,7 +84,7 @@ func TestLoneRead(t *testing.T) {
 				must(t, own.AppendEntries("n2", voter.LocalAddr(), opener, new(AppendEntriesResponse)))
 				n.readers.lone.isBarred.Store(false)
 				f := n.api.VerifyLeader().(*verifyFuture)
-				if n.readers.waiting() || n.readers.lone.begin() != nil {
+				if n.readers.waiting() || n.readers.lone.begin(nil) != nil {
 					t.Fatal("the first read has not gone alone, or a second one has")
 				}
 				if isConfirmed := f.Error() == nil; isConfirmed && !tt.isConfirmed {
@@ -97,8 +100,36 @@ func TestLoneRead(t *testing.T) {
 	}
 }
 
-// A voter that sends only the first byte of its answer delays a lone read no longer than a silent voter does.
-func TestLoneReadGivesUpOnHalfAnAnswer(t *testing.T) {
+// A caller of VerifyLeader may ask for the result long after the call. The result is then that of the
+// leadership in which the call was made.
+func TestLoneReadBelongsToItsLeadership(t *testing.T) {
+	for want, meanwhile := range map[error]func(n *node){
+		ErrLeadershipLost: func(*node) {},
+		nil: func(n *node) {
+			l := n.leading
+			l.sendHeartbeats()
+			l.heardFrom(l.peer("n2"), l.now, l.reads.round)
+			l.confirmReads()
+			l.completeReads()
+		},
+	} {
+		n := staged(t, "cluster 3").node("n1").raft
+		n.readers.lone.node = n // without a transport, an attempt to send the heartbeat would panic
+		f := n.api.VerifyLeader().(*verifyFuture)
+		if f.alone.Load() == nil {
+			t.Fatal("the read has not gone alone")
+		}
+		meanwhile(n)
+		n.become(Follower, n.hard.term, "")
+		if err := f.Error(); err != want {
+			t.Errorf("VerifyLeader returns %v, want %v", err, want)
+		}
+	}
+}
+
+// A lone read gives up on an answer that is late, in whole or in part. Its connection stays open,
+// and serves again once the answer has arrived.
+func TestLoneReadKeepsTheConnectionOfALateAnswer(t *testing.T) {
 	voter, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer voter.Close()
@@ -113,9 +144,19 @@ func TestLoneReadGivesUpOnHalfAnAnswer(t *testing.T) {
 	const emptyAnswer = "\xa0\x80" // In MessagePack, this is an empty error text and a response without fields.
 	_, err = io.WriteString(conn, emptyAnswer)
 	must(t, errors.Join(err, <-opened))
-	_, err = io.WriteString(conn, emptyAnswer[:1])
-	must(t, err)
-	if own.core.CallIdle("n2", addr, req, new(AppendEntriesResponse), loneReadPatience) {
-		t.Error("half an answer was accepted")
+	for prompt := range len(emptyAnswer) {
+		_, err = io.WriteString(conn, emptyAnswer[:prompt])
+		must(t, err)
+		if own.core.CallIdle("n2", addr, req, new(AppendEntriesResponse), loneReadPatience) {
+			t.Fatalf("%d bytes were accepted as an answer", prompt)
+		}
+		_, err = io.WriteString(conn, emptyAnswer[prompt:])
+		must(t, err)
+		for own.core.Stats().Idle == 0 {
+			if own.core.Stats().Dialed == 0 {
+				t.Fatalf("the connection was closed after %d prompt bytes", prompt)
+			}
+			time.Sleep(time.Millisecond)
+		}
 	}
 }

@@ -10,11 +10,15 @@ import (
 
 // Writer writes to a connection. Between [Writer.Hurry] and [Writer.Relax] it never blocks: it writes as many bytes as fit
 // into the socket's send buffer, and keeps the rest in memory for a later call. It is not safe for concurrent use.
+//
+// After a failed write, the Writer sends nothing more. The peer may have a part of a message, and
+// would read further bytes as the rest of it.
 type Writer struct {
 	blocking  io.Writer
 	socket    syscall.RawConn // nil unless the connection is plain TCP; if nil, a non-blocking write keeps all its bytes in memory
 	isHurried bool
 	kept      []byte
+	err       error // the error of the first failed write
 
 	offered []byte           // the bytes that w.offer has yet to write
 	offer   func(fd uintptr) // writes w.offered to the socket; created once, to avoid allocating a closure per write
@@ -37,31 +41,44 @@ func NewWriter(conn net.Conn, blocking io.Writer) *Writer {
 	return w
 }
 
-// Hurry switches to non-blocking mode: until Relax is called, Write neither blocks nor fails.
+// Hurry switches to non-blocking mode: until Relax is called, Write never blocks, and
+// fails only if an earlier write has failed.
 func (w *Writer) Hurry() { w.isHurried = true }
 
 // Relax lets writes block again, and reports whether everything was written. If not, a goroutine that may block must call
 // Drain, which also reports any error of the connection.
 func (w *Writer) Relax() (isWritten bool) {
 	w.isHurried = false
-	return len(w.kept) == 0
+	return len(w.kept) == 0 && w.err == nil
 }
 
 // Drain writes the bytes that non-blocking writes have left in memory. It may block.
-func (w *Writer) Drain() (err error) {
+func (w *Writer) Drain() error {
 	if len(w.kept) > 0 {
-		_, err = w.blocking.Write(w.kept)
+		w.block(w.kept)
 		w.kept = w.kept[:0]
 	}
-	return err
+	return w.err
+}
+
+// block writes p with a call that may block, and records a failure in w.err.
+func (w *Writer) block(p []byte) (n int) {
+	if n, w.err = w.blocking.Write(p); w.err == nil && n < len(p) {
+		w.err = io.ErrShortWrite
+	}
+	return n
 }
 
 func (w *Writer) Write(p []byte) (int, error) {
+	if w.err != nil {
+		return 0, w.err
+	}
 	if !w.isHurried {
 		if err := w.Drain(); err != nil {
 			return 0, err
 		}
-		return w.blocking.Write(p)
+		n := w.block(p)
+		return n, w.err
 	}
 	w.offered = p
 	if w.socket != nil && len(w.kept) == 0 {

@@ -2,9 +2,11 @@ package nowait
 
 import (
 	"bytes"
+	"cmp"
 	"io"
 	"math/rand/v2"
 	"net"
+	"os"
 	"sync"
 	"testing"
 )
@@ -64,5 +66,41 @@ func TestDrainReportsTheErrorOfAHurriedWrite(t *testing.T) {
 	w.Write([]byte("x"))
 	if w.Relax() || w.Drain() == nil {
 		t.Error("a write to a closed connection has succeeded")
+	}
+}
+
+// halfWriter takes half of the first write and returns err. It takes later writes whole.
+type halfWriter struct {
+	err    error
+	writes int
+}
+
+func (h *halfWriter) Write(p []byte) (int, error) {
+	if h.writes++; h.writes == 1 {
+		return len(p) / 2, h.err
+	}
+	return len(p), nil
+}
+
+func TestNothingFollowsAFailedWrite(t *testing.T) {
+	for _, cause := range []error{os.ErrDeadlineExceeded, nil} {
+		for _, isHurried := range []bool{true, false} {
+			peer := &halfWriter{err: cause}
+			w := NewWriter(nil, peer)
+			if isHurried {
+				w.Hurry()
+			}
+			w.Write([]byte("first"))
+			w.Relax()
+			want := cmp.Or(cause, io.ErrShortWrite)
+			drained := w.Drain()
+			_, blocked := w.Write([]byte("second"))
+			w.Hurry()
+			_, hurried := w.Write([]byte("third"))
+			if w.Relax() || w.Drain() != want || drained != want || blocked != want || hurried != want || peer.writes != 1 {
+				t.Errorf("after %q (hurried: %v), Drain returns %v, later writes return %v and %v, and the peer got %d writes",
+					want, isHurried, drained, blocked, hurried, peer.writes)
+			}
+		}
 	}
 }
