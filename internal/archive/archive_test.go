@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -17,7 +18,6 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/hashicorp/raft/internal/inflate"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -111,8 +111,18 @@ func TestMembers(t *testing.T) {
 	}
 	bomb := &block{plain: make([]byte, 2*blockSize)}
 	bomb.pack(false)
-	if _, err := read(&bomb.member); !errors.Is(err, inflate.ErrCorrupt) {
+	if _, err := read(&bomb.member); !errors.Is(err, errCorrupt) {
 		t.Errorf("a member with more than a block: %v", err)
+	}
+	end := len(members[0]) - memberTrailer
+	for name, member := range map[string][]byte{
+		"a trailing byte": slices.Concat(members[0][:end], []byte{0}, members[0][end:]),
+		"a missing byte":  slices.Concat(members[0][:end-1], members[0][end:]),
+	} {
+		copy(member, headerOf(member))
+		if _, err := read(bytes.NewReader(slices.Concat(member, good[len(members[0]):]))); !errors.Is(err, errCorrupt) {
+			t.Errorf("a member with %s: %v", name, err)
+		}
 	}
 }
 
@@ -179,8 +189,13 @@ func TestFiles(t *testing.T) {
 		"CRLF":              {withSums("%x  meta.json\r\n%x  state.bin\r\n"), ""},
 		"capitals and tabs": {withSums(" %X\tmeta.json\n%X state.bin"), ""},
 		"binary mode":       {withSums("%x *meta.json\n%x *./state.bin\n"), ""},
+		"sha256sum --tag":   {withSums("SHA256 (meta.json) = %x\nSHA256 (./state.bin) = %x\n"), ""},
+		"openssl 1":         {withSums("SHA256(meta.json)= %x\r\nSHA256(state.bin)= %X\r\n"), ""},
+		"openssl 3":         {withSums("SHA2-256(meta.json)= %x\nSHA2-256(state.bin)= %x\n"), ""},
+		"byte-order mark":   {withSums("\ufeff" + usualSums), ""},
 
 		"swapped sums":         {withSums("%x  state.bin\n%x  meta.json\n"), "meta.json does not match its checksum"},
+		"swapped tagged sums":  {withSums("SHA256 (state.bin) = %x\nSHA256 (meta.json) = %x\n"), "meta.json does not match its checksum"},
 		"other state":          {packed(meta, entry{stateName, "ts"}, sums), "state.bin does not match its checksum"},
 		"other state first":    {packed(entry{stateName, "ts"}, meta, sums), "state.bin does not match its checksum"},
 		"other meta":           {packed(entry{metaName, meta.content + " "}, state, sums), "meta.json does not match its checksum"},
@@ -243,6 +258,36 @@ func TestLargeStateFirst(t *testing.T) {
 	}
 	if _, err := Verify(bytes.NewReader(archive)); err != nil {
 		t.Errorf("Verify needs space: %v", err)
+	}
+}
+
+// The Reader ends with its context even if it needs no more input, as in the holes of a sparse file.
+func TestContextEndsTheExpansion(t *testing.T) {
+	state := strings.Repeat("\x00", spoolMemory+1)
+	meta, zeros, sums := entriesOf(metaOf(state), state, usualSums)
+	open := func(ctx context.Context, entries ...entry) (*Reader, error) {
+		var small bytes.Buffer // The Reader's first read takes in all of this archive.
+		z, _ := gzip.NewWriterLevel(&small, gzip.BestSpeed)
+		_, _ = z.Write(unzipped(t, packed(entries...)))
+		_ = z.Close()
+		return NewReaderContext(ctx, &small)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	r, err := open(ctx, meta, zeros, sums)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cancel()
+	if n, err := io.Copy(io.Discard, r); n > 0 || !errors.Is(err, context.Canceled) {
+		t.Errorf("after the end of the context: %d bytes, %v", n, err)
+	}
+
+	ctx, cancel = context.WithCancel(t.Context())
+	defer cancel()
+	writes := 0
+	tempDisk(t, func() int64 { writes++; cancel(); return 1 << 40 })
+	if _, err := open(ctx, zeros, meta, sums); writes != 1 || !errors.Is(err, context.Canceled) {
+		t.Errorf("with the state first: %d writes to the temporary file, %v", writes, err)
 	}
 }
 

@@ -5,12 +5,12 @@ import (
 	"compress/flate"
 	"compress/gzip"
 	"encoding/binary"
+	"errors"
 	"hash/crc32"
+	"io"
 	"runtime"
 	"slices"
 	"sync"
-
-	"github.com/hashicorp/raft/internal/inflate"
 )
 
 // A gzip file may be a series of members, each with a header and a checksum (RFC 1952). This package writes one member
@@ -45,8 +45,8 @@ type block struct {
 }
 
 var (
-	blocks    = sync.Pool{New: func() any { return &block{plain: make([]byte, 0, blockSize+inflate.Slack)} }}
-	inflaters = sync.Pool{New: func() any { return new(inflate.Decoder) }}
+	blocks    = sync.Pool{New: func() any { return &block{plain: make([]byte, 0, blockSize+1)} }} // the spare byte shows a member that is too long
+	inflaters = sync.Pool{New: func() any { return flate.NewReader(nil) }}
 	deflaters = sync.Pool{New: func() any {
 		w, _ := flate.NewWriter(nil, flate.BestSpeed) // fails only for an unknown level
 		return w
@@ -116,14 +116,24 @@ func lengthIn(header []byte) int {
 	return int(length)
 }
 
+// errCorrupt reports a member that is not valid deflate data, has trailing bytes, or expands to
+// more than a block.
+var errCorrupt = errors.New("the compressed data is corrupt")
+
 // unpack decompresses the block's gzip member into its plain bytes, or sets b.err.
 func (b *block) unpack() {
-	d := inflaters.Get().(*inflate.Decoder)
-	defer inflaters.Put(d)
 	member := b.member.Bytes()
-	var n int
-	n, b.err = d.Expand(b.plain[:cap(b.plain)], member[memberHeader:len(member)-memberTrailer])
-	if b.plain = b.plain[:n]; b.err == nil && !(bytes.HasPrefix(member, headerOf(member)) && bytes.HasSuffix(member, b.trailer())) {
+	packed := bytes.NewReader(member[memberHeader : len(member)-memberTrailer])
+	r := inflaters.Get().(io.Reader)
+	defer inflaters.Put(r)
+	err := r.(flate.Resetter).Reset(packed, nil) // packed is an io.ByteReader, so r reads no byte too many
+	for n := 0; err == nil && len(b.plain) <= blockSize; b.plain = b.plain[:len(b.plain)+n] {
+		n, err = r.Read(b.plain[len(b.plain) : blockSize+1])
+	}
+	switch {
+	case err != io.EOF || packed.Len() > 0 || len(b.plain) > blockSize:
+		b.err = errCorrupt
+	case !bytes.HasPrefix(member, headerOf(member)) || !bytes.HasSuffix(member, b.trailer()):
 		b.err = gzip.ErrChecksum
 	}
 }

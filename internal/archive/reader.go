@@ -5,8 +5,8 @@ import (
 	"bytes"
 	"compress/flate"
 	"compress/gzip"
+	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,15 +15,15 @@ import (
 	"path"
 	"time"
 
-	"github.com/hashicorp/raft/internal/inflate"
 	"github.com/hashicorp/raft/internal/serverlist"
+	"github.com/hashicorp/raft/internal/snapio"
 )
 
 // Reader reads the snapshot's state from an archive. The checksums are at the end of the archive, so neither the Reader's
 // fields nor the state are verified until Read has returned io.EOF.
 //
 // Reader also accepts an archive that was unpacked and packed again. The files may be in any order, and the checksums may be
-// in the output format of any common checksum tool.
+// in the formats of sha256sum, sha256sum --tag and openssl dgst.
 type Reader struct {
 	Meta []byte // the content of meta.json; the Reader refuses it if it lists more servers than a configuration may have
 	Size int64  // the length of the state, according to Meta
@@ -55,13 +55,20 @@ func newReader(archive io.Reader) *Reader {
 // NewReader reads an archive up to the start of the state. If the state precedes the metadata, NewReader reads and verifies
 // the whole archive, and keeps the state until Close.
 func NewReader(archive io.Reader) (*Reader, error) {
-	r := newReader(archive)
+	return NewReaderContext(context.Background(), archive)
+}
+
+// NewReaderContext is like [NewReader], but the call and the Reader fail once ctx is done. They
+// check ctx for every part of the state, because a few bytes of a sparse file expand to any size.
+func NewReaderContext(ctx context.Context, archive io.Reader) (*Reader, error) {
+	r := newReader(snapio.WithContext(ctx, archive))
+	r.state = snapio.WithContext(ctx, r.state)
 	if r.nextState(); r.err == nil && r.Meta == nil {
 		r.early = new(spool)
 		if _, err := io.Copy(writerFunc(r.keep), r.state); err != nil {
 			r.err = err
 		}
-		r.state = r.early.content()
+		r.state = snapio.WithContext(ctx, r.early.content())
 	}
 	if r.err != nil && r.err != io.EOF {
 		r.Close()
@@ -200,24 +207,6 @@ func (r *Reader) verify() error {
 	}
 }
 
-// lists reports whether sums, the content of SHA256SUMS, has a line with the given checksum and file name. It ignores a star
-// before the name, which marks a binary file.
-func lists(sums []byte, name string, sum []byte) bool {
-	want := hex.AppendEncode(nil, sum)
-	for line := range bytes.Lines(sums) {
-		line = bytes.TrimSpace(line)
-		if len(line) <= len(want) || !bytes.EqualFold(line[:len(want)], want) {
-			continue
-		}
-		for field := range bytes.FieldsSeq(line[len(want):]) {
-			if path.Clean(string(bytes.TrimPrefix(field, []byte("*")))) == name {
-				return true
-			}
-		}
-	}
-	return false
-}
-
 func mismatch(name string) error {
 	return fmt.Errorf("the archive is damaged: %s does not match its checksum in %s", name, sumsName)
 }
@@ -233,7 +222,7 @@ func unreadable(err error) error {
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF):
 		return fmt.Errorf("the archive is cut off: %w", io.ErrUnexpectedEOF)
-	case err == gzip.ErrHeader || err == gzip.ErrChecksum || err == tar.ErrHeader || err == inflate.ErrCorrupt || errors.As(err, &corrupt):
+	case err == gzip.ErrHeader || err == gzip.ErrChecksum || err == tar.ErrHeader || err == errCorrupt || errors.As(err, &corrupt):
 		return fmt.Errorf("the file is not a backup archive, or it is damaged: %w", err)
 	default:
 		return fmt.Errorf("reading the archive: %w", err)
