@@ -1,6 +1,7 @@
 package raftboltdb
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -155,7 +156,8 @@ func (s *BoltStore) prepare() error {
 	if err != nil || s.db.NoSync || s.db.IsReadOnly() {
 		return err
 	}
-	return syncDir(filepath.Dir(s.path))
+	path, _ := filepath.EvalSymlinks(s.path) // On failure the path is used as given.
+	return vfs.SyncParent(syncDir, cmp.Or(path, s.path))
 }
 
 // syncDir makes the name of a new file durable; bbolt syncs only the content. It is a variable so that a test

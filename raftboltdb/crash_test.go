@@ -293,7 +293,10 @@ func TestNameIsSynced(t *testing.T) {
 		synced = append(synced, path)
 		return vfs.OS{}.SyncDir(path)
 	}
-	dir := t.TempDir()
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
 	for range 2 { // the second opening syncs too, because the creator of the file may have crashed before its sync
 		synced = nil
 		s, err := NewBoltStore(filepath.Join(dir, "raft.db"))

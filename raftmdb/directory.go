@@ -151,11 +151,7 @@ func makeDir(path string, sync bool) error {
 	case !sync:
 		return nil
 	}
-	err := syncDir(filepath.Dir(path))
-	if made != nil && errors.Is(err, fs.ErrPermission) {
-		return nil
-	}
-	return err
+	return vfs.SyncParent(syncDir, path)
 }
 
 // These are variables so that tests can observe the calls.

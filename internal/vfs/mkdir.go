@@ -6,12 +6,18 @@ import (
 	"path/filepath"
 )
 
-// MkdirDurable creates dir and any missing parents, and syncs them so that files stored there survive a crash. It syncs
-// the parent even if dir already exists, because whoever created dir may not have synced the parent.
+// MkdirDurable creates dir and any missing parents, and syncs them so that files stored there
+// survive a crash. It syncs the parent even if dir already exists, because whoever created dir may
+// not have synced the parent. Like filepath.Join, which builds the paths of the files in dir, it
+// resolves ".." without following symbolic links.
 func MkdirDurable(fsys FS, dir string) error {
-	parent := filepath.Dir(dir)
+	dir = filepath.Clean(dir)
+	parent := filepath.Join(dir, "..")
+	if parent == dir {
+		return nil // A root always exists, and Windows denies the attempt to create one.
+	}
 	err := fsys.Mkdir(dir)
-	if errors.Is(err, fs.ErrNotExist) && parent != dir {
+	if errors.Is(err, fs.ErrNotExist) && filepath.Dir(dir) != dir {
 		if err := MkdirDurable(fsys, parent); err != nil {
 			return err
 		}
@@ -20,5 +26,15 @@ func MkdirDurable(fsys FS, dir string) error {
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return fsys.SyncDir(parent)
+	return SyncParent(fsys.SyncDir, dir)
+}
+
+// SyncParent makes the name of a file or directory durable, by calling syncDir on its parent. A
+// parent that may not be listed can't be opened for a sync either. That is no error: the name
+// then becomes durable when the file system next commits its metadata.
+func SyncParent(syncDir func(dir string) error, path string) error {
+	if err := syncDir(filepath.Join(path, "..")); IsBroken(err) || !errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+	return nil
 }
