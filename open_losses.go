@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 )
@@ -49,6 +50,9 @@ func (n *node) checkTerm(meta *SnapshotMeta) error {
 const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy" +
 	", or keep them and see what raftctl recover can save"
 
+// errOnlyCopy means that the log ends before a snapshot that is not usable.
+var errOnlyCopy = errors.New("can't be used, and this server has no other copy of its data")
+
 // checkLosses detects stores that have lost data. It returns an error if the newest state existed only in a damaged
 // snapshot, because other servers rely on the entries that this server has acknowledged. If the StableStore or the log
 // is lost, checkLosses only logs an error, since some services deliberately keep those stores in memory.
@@ -63,7 +67,7 @@ func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
 			"snapshot", p.base)
 	case p.newest == nil:
 	case !log.last.atLeast(entryID{p.newest.Index, min(p.newest.Term, n.hard.term)}):
-		return fmt.Errorf("snapshot %s can't be used, and this server has no other copy of its data: the log ends at %d; %s", p.newest.ID, log.last.index, remedy)
+		return fmt.Errorf("snapshot %s %w: the log ends at %d; %s", p.newest.ID, errOnlyCopy, log.last.index, remedy)
 	case log.stored < p.newest.Index && p.newest.ID != p.base && n.conf().TrailingLogs > 0:
 		n.logger.Error("the LogStore has lost entries: it ends before the newest snapshot; unless the store is in memory on purpose, "+
 			"or hashicorp/raft had just received that snapshot, or a recovery or a snapshot with TrailingLogs 0 has just emptied the log, "+remedy, "last-index", log.stored, "snapshot", p.newest.ID)

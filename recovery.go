@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 
 	"github.com/hashicorp/go-hclog"
@@ -55,16 +56,17 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 	if err != nil {
 		return RecoveryPlan{}, fmt.Errorf("failed to read current term: %w", err)
 	}
-	meta, err := newestSnapshot(snapshotsInForce{snaps, stable}, logger, false)
+	watched := &watchedSnapshots{SnapshotStore: snaps}
+	meta, err := newestSnapshot(snapshotsInForce{watched, stable}, logger, false)
 	if err != nil {
 		return RecoveryPlan{}, err
 	}
 	h, err := readHistory(meta, logs, trans, logger)
-	if err != nil {
-		return RecoveryPlan{}, err
+	if err == nil {
+		err = checkRecovered(stable, snaps, h.last)
 	}
-	if err := checkRecovered(stable, snaps, h.last); err != nil {
-		return RecoveryPlan{}, err
+	if err != nil {
+		return RecoveryPlan{}, watched.explain(err)
 	}
 	record, _, err := keysOf(stable).ReadCluster()
 	if err != nil {
@@ -132,9 +134,10 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		return err
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
-	last, err := replay(fsm, logs, snapshotsInForce{snaps, stable}, own.logger())
+	watched := &watchedSnapshots{SnapshotStore: snaps}
+	last, err := replay(fsm, logs, snapshotsInForce{watched, stable}, own.logger())
 	if err != nil {
-		return err
+		return watched.explain(err)
 	}
 	if last.index == 0 {
 		// The server has a term but no log. Put the snapshot at index 1, in place of the bootstrap entry, so that the leader
@@ -142,7 +145,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		last = entryID{1, 1}
 	}
 	if err := checkRecovered(stable, snaps, last); err != nil {
-		return err
+		return watched.explain(err)
 	}
 	if err := raiseTerm(stable, last.term); err != nil {
 		return err
@@ -295,7 +298,7 @@ func replay(fsm FSM, logs LogStore, snaps SnapshotStore, logger hclog.Logger) (e
 // applyCommands reads the log entries lo to hi and applies the commands among them to fsm.
 func applyCommands(fsm FSM, logs LogStore, lo, hi uint64) error {
 	for lo <= hi {
-		entries, err := readEntries(logs, lo, int(hi-lo)+1, maxBatchBytes)
+		entries, err := readEntries(logs, lo, int(min(hi-lo+1, math.MaxInt32)), maxBatchBytes)
 		if err != nil {
 			return err
 		}
@@ -324,8 +327,8 @@ func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error
 	lacking, _ := loadUnrestored(stable) // ignore the error: a store that rejects the key lists no unrestored snapshots
 	list, _, _ = lacking.inForce(list, 0)
 	if newest := historyFromSnapshots(snaps, list, lacking).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
-		return fmt.Errorf("snapshot %s can't be used, and this server has no other copy of its data: the log ends at %d; "+
-			"to recover without that data, remove the snapshot from the snapshot store", newest.ID, last.index)
+		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+
+			"to recover without that data, remove the snapshot from the snapshot store", newest.ID, errOnlyCopy, last.index)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -67,6 +68,9 @@ func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*Sna
 	return usable, refused, isVoid
 }
 
+// errBaseRemoved means that the store does not list the snapshot that the log continues.
+var errBaseRemoved = errors.New("the snapshot store has removed snapshot")
+
 // checkRefused handles a node that would start from a snapshot that the FSM has refused. It returns an error if that
 // snapshot conflicts with entries that were appended to the log after the refusal.
 func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
@@ -83,8 +87,8 @@ func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
 			return err
 		}
 		if at, err := getLog(logs, meta.Index); last.Term > meta.Term && (err != nil || at.Term != meta.Term) {
-			return fmt.Errorf("the snapshot store has removed snapshot %s, which the log continues, and kept %s, which the FSM has "+
-				"refused and which lacks entry %v; let the store retain more snapshots, and %s", u.base, meta.ID, idOf(last), remedy)
+			return fmt.Errorf("%w %s, which the log continues, and kept %s, which the FSM has "+
+				"refused and which lacks entry %v; let the store retain more snapshots, and %s", errBaseRemoved, u.base, meta.ID, idOf(last), remedy)
 		}
 	}
 	return nil

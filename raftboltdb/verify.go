@@ -23,16 +23,17 @@ import (
 // verify returns an error if a file is not an intact database.
 func verify(f *os.File) error {
 	name, err := f.Name(), verifyPages(f)
-	switch {
-	case err == nil || errors.Is(err, bolterrors.ErrVersionMismatch):
+	if err == nil || errors.Is(err, bolterrors.ErrVersionMismatch) {
 		return err
-	case vfs.IsBroken(err):
-		return fmt.Errorf("raftboltdb: the disk can't read %s: %w; if the error persists, %s", name, err, remedy)
 	}
 	return damaged(name, err)
 }
 
+// damaged explains the error of a failed verification, which is damage unless a read has failed.
 func damaged(path string, err error) error {
+	if vfs.IsUnreadable(err) {
+		return fmt.Errorf("raftboltdb: the disk can't read %s: %w; %s", path, err, vfs.UnreadableAdvice(err))
+	}
 	return fmt.Errorf("raftboltdb: %s is damaged: %w; %s", path, err, remedy)
 }
 
@@ -79,7 +80,9 @@ func verifyPages(f io.ReaderAt) error {
 		return err
 	}
 	end := newest.end
-	if _, err := f.ReadAt(make([]byte, 1), int64(end)*size-1); err != nil {
+	if _, err := f.ReadAt(make([]byte, 1), int64(end)*size-1); vfs.IsUnreadable(err) {
+		return err
+	} else if err != nil {
 		return fmt.Errorf("the file is shorter than its %d pages: %w", end, err)
 	}
 	p := &pages{f: f, size: size, end: end, seen: make([]bool, end)}

@@ -32,8 +32,8 @@ func verify(path string) error {
 }
 
 func damaged(path string, err error) error {
-	if vfs.IsBroken(err) {
-		return fmt.Errorf("raftmdb: %s can't be read: %w; if the error persists, %s", path, err, remedy)
+	if vfs.IsUnreadable(err) {
+		return fmt.Errorf("raftmdb: %s can't be read: %w; %s", path, err, vfs.UnreadableAdvice(err))
 	}
 	return fmt.Errorf("raftmdb: %s is damaged: %w; %s", path, err, remedy)
 }
