@@ -198,7 +198,7 @@ func (n mainLoop) prepareWait() {
 		enough = n.leading.enoughProposals()
 	}
 	n.proposals.wakeAt(enough)
-	n.readers.gather(n.leading != nil && n.leading.reads.underWay()) // new reads wait for the next heartbeat round
+	n.readers.gather(n.leading != nil && n.leading.reads.underWay() && !n.leading.mayOverlap()) // new reads wait for the next round
 	n.armTimer(n.now, n.nextDeadline())
 	n.busy.Wait()
 }

@@ -13,8 +13,9 @@ import (
 	"google.golang.org/grpc/resolver"
 )
 
-// maxIdle is how many idle connections are kept for each server.
-const maxIdle = 3
+// maxIdle is how many idle connections are kept for each server. A distant follower uses one for
+// its commands and four for its reads.
+const maxIdle = 5
 
 // maxUnused is how long an idle connection is kept. Without this limit, connections to a server that has left the cluster
 // would stay open forever.

@@ -70,9 +70,9 @@ func (h *Host) InUse() Use {
 	defer h.mu.Unlock()
 	u := Use{Proposals: h.Proposals.Used(), Cache: h.Cache.Used(), Applying: h.Applying.Used()}
 	for _, d := range h.destinations {
-		u.Current += d.Current.inFlight()
-		u.CatchUp += d.CatchUp.inFlight()
-		u.Snapshots += d.Snapshots.inFlight()
+		u.Current += d.Current.InFlight()
+		u.CatchUp += d.CatchUp.InFlight()
+		u.Snapshots += d.Snapshots.InFlight()
 	}
 	return u
 }

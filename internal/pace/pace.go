@@ -23,8 +23,14 @@ import (
 // When fsync is a small part of the latency, batches are pipelined: the leader starts one when its disk is idle
 // and there are at least as many queued proposals as uncommitted entries.
 //
+// When the network dominates the latency, the leader spreads its batches evenly over the round trip.
+//
 // A lone proposal is never delayed in order to fill a batch. It waits only for the proposals before it.
 type Pace struct {
+	// Network is the round trip to the nearest majority, without any disk. The caller leaves it at 0
+	// unless that majority is distant and takes many requests at a time.
+	Network time.Duration
+
 	flush time.Duration // how long the last batch took on this node's disk
 	span  time.Duration // how long the last batch took to be committed
 
@@ -40,6 +46,11 @@ const (
 	// A write counts as disk-bound if its commit latency is at most slowFlushes times the duration of a local fsync. The
 	// factor is this high because a commit takes about five fsync times when seven servers share one disk.
 	slowFlushes = 6
+
+	// Up to batchesPerTrip batches are spread over a round trip, at least minSpacing apart. Closer
+	// batches would cost many messages and save little time.
+	batchesPerTrip = 32
+	minSpacing     = 600 * time.Microsecond
 
 	minHold = time.Millisecond // the resolution of timers
 	maxSkip = 127
@@ -84,14 +95,24 @@ func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 }
 
 // diskBound reports whether fsync dominates the commit latency.
-func (p *Pace) diskBound() bool { return slowFlushes*p.flush >= p.span }
+func (p *Pace) diskBound() bool { return slowFlushes*p.flush >= p.span && !p.networkBound() }
+
+// networkBound reports whether the network dominates the commit latency. A commit that takes two
+// round trips has waited in some queue, which more batches would lengthen.
+func (p *Pace) networkBound() bool {
+	return p.Network > 0 && 2*p.flush <= p.Network && p.span <= 2*p.Network
+}
 
 // Written sets how long the leader's next batch may wait for the previous one to commit. took is the time that the local
 // disk needed to store the previous batch, uncommitted is the number of uncommitted entries, and waiting is the number of
 // queued proposals.
 func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting int) {
 	p.flush, p.hold = took, time.Time{}
-	if uncommitted > 1 || waiting > 0 {
+	switch {
+	case p.networkBound():
+		spacing := max(p.Network/batchesPerTrip, minSpacing, 2*took) // the disk stays idle half of the time
+		p.hold = now.Add(spacing - took)
+	case uncommitted > 1 || waiting > 0:
 		p.hold = now.Add(max((slowFlushes-1)*took, minHold))
 	}
 }

@@ -16,7 +16,7 @@ type groupPipeline struct {
 	mu           sync.Mutex
 	changed      sync.Cond  // signaled when a call is done, or the pipeline has ended
 	sent         []*Call    // the calls that are not completed yet
-	unanswered   int        // the number of calls in sent, plus the slots that Reserve has granted for further calls
+	unanswered   int        // the number of calls in sent that are not extra, plus the slots that Reserve has granted for further calls
 	link         *groupLink // the connection of the latest request; nil before the first
 	isCompleting bool       // a goroutine is running the method complete
 	err          error      // the error that ended the pipeline
@@ -77,10 +77,13 @@ func (p *groupPipeline) TrySend(c *Call) bool {
 	traits := p.group.net.protocol.Describe(c.Request)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.err != nil || p.unanswered == p.group.net.inFlight || traits.isBulk() || p.link == nil || p.link.isBulk || isClosed(p.link.dead) {
+	isFull := !c.IsExtra && p.unanswered == p.group.net.inFlight
+	if p.err != nil || isFull || traits.isBulk() || p.link == nil || p.link.isBulk || isClosed(p.link.dead) {
 		return false
 	}
-	p.unanswered++
+	if !c.IsExtra {
+		p.unanswered++
+	}
 	p.send(c, traits.Class)
 	return true
 }
@@ -112,7 +115,9 @@ func (p *groupPipeline) complete() {
 	for len(p.sent) > 0 && p.sent[0].shared.isDone.Load() {
 		c := p.sent[0]
 		p.sent = slices.Delete(p.sent, 0, 1)
-		p.unanswered--
+		if !c.IsExtra {
+			p.unanswered--
+		}
 		if !c.shared.isAnswered {
 			p.fail(c.shared.err)
 		}

@@ -14,6 +14,7 @@ type conn struct {
 	peer     *conn
 	in       *path // the path on which the connection receives bytes
 	incoming []packet
+	freeAt   time.Time // the time at which the incoming bytes will have been sent at the connection's own rate
 	deadline time.Time // the deadline of reads
 	isClosed bool
 	alarm    *time.Timer   // wakes the reader
@@ -111,7 +112,12 @@ func (c *conn) expect(data []byte) {
 		leaves = leaves.Add(max(time.Until(p.freeAt), 0) + time.Duration(len(data))*time.Second/time.Duration(p.rate))
 		p.freeAt = leaves
 	}
-	if c.incoming = append(c.incoming, packet{data, leaves.Add(Latency)}); len(c.incoming) == 1 {
+	n := c.port.network
+	if n.connRate > 0 {
+		leaves = leaves.Add(max(c.freeAt.Sub(leaves), 0) + time.Duration(len(data))*time.Second/time.Duration(n.connRate))
+		c.freeAt = leaves
+	}
+	if c.incoming = append(c.incoming, packet{data, leaves.Add(n.latency)}); len(c.incoming) == 1 {
 		c.setAlarm()
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Latency is how long bytes take from one address to another.
+// Latency is how long bytes take from one address to another, unless SetLatency changes it.
 const Latency = 2 * time.Millisecond
 
 // Network connects the ports of simulated processes. Several faults may be in force at the same time.
@@ -22,6 +22,9 @@ type Network struct {
 	ports map[string]*Port
 	paths map[[2]string]*path
 	conns map[*conn]struct{}
+
+	latency  time.Duration
+	connRate int // bytes a second for each direction of each connection; 0 is unlimited
 }
 
 // path is one direction between two addresses.
@@ -33,7 +36,7 @@ type path struct {
 
 // New returns a network without faults.
 func New() *Network {
-	return &Network{ports: map[string]*Port{}, paths: map[[2]string]*path{}, conns: map[*conn]struct{}{}}
+	return &Network{ports: map[string]*Port{}, paths: map[[2]string]*path{}, conns: map[*conn]struct{}{}, latency: Latency}
 }
 
 func (n *Network) path(from, to string) *path {
@@ -69,6 +72,21 @@ func (n *Network) SetRate(from, to string, rate int) {
 	defer n.mu.Unlock()
 	p := n.path(from, to)
 	p.rate, p.freeAt = rate, time.Time{}
+}
+
+// SetLatency sets how long later writes take from any address to another.
+func (n *Network) SetLatency(d time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.latency = d
+}
+
+// SetConnRate limits each direction of each connection to rate bytes per second. Unlike with SetRate,
+// a busy connection does not delay the others. A rate of 0 removes the limit for later writes.
+func (n *Network) SetConnRate(rate int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.connRate = rate
 }
 
 // Port is the raft.StreamLayer of one process.
@@ -107,7 +125,10 @@ func (p *Port) Accept() (net.Conn, error) {
 // Dial connects to an address, which takes one round trip. While either direction is cut, Dial retries every second.
 func (p *Port) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	deadline := time.Now().Add(timeout)
-	for wait := 2 * Latency; wait > 0; wait = min(time.Second, time.Until(deadline)) {
+	p.network.mu.Lock()
+	roundTrip := 2 * p.network.latency
+	p.network.mu.Unlock()
+	for wait := roundTrip; wait > 0; wait = min(time.Second, time.Until(deadline)) {
 		select {
 		case <-time.After(wait):
 		case <-p.closed:
