@@ -94,6 +94,9 @@ func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 	return at
 }
 
+// Span returns how long the last batch took to be committed.
+func (p *Pace) Span() time.Duration { return p.span }
+
 // diskBound reports whether fsync dominates the commit latency.
 func (p *Pace) diskBound() bool { return slowFlushes*p.flush >= p.span && !p.networkBound() }
 
