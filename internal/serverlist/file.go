@@ -142,16 +142,32 @@ func offsetOf(err error, unknown int64) int64 {
 	}
 }
 
-// explainSyntax adds a likely cause to the error for a file that is not a JSON array. offset is the position just after
-// the syntax error.
+// explainSyntax adds a likely cause to the error for a file that is not a JSON array. offset is the position of the
+// syntax error, which lies before, inside or after the offending character, depending on Go's version.
 func explainSyntax(err error, text []byte, offset int64, form string) error {
 	if !errors.As(err, new(*json.SyntaxError)) {
 		return fmt.Errorf("the file must be an array of servers, and each server must be %s: %w", form, err)
 	}
-	if r, _ := utf8.DecodeRune(text[max(offset-1, 0):]); r >= utf8.RuneSelf {
+	if at, r := firstStrayCharacter(text); at >= 0 && at <= offset {
 		return fmt.Errorf("%w: the file contains the non-ASCII character %#U; use plain quotes and spaces", err, r)
 	}
 	return err
+}
+
+// firstStrayCharacter returns the first non-ASCII character outside of the strings of a JSON text,
+// and its offset. The offset is -1 if there is no such character.
+func firstStrayCharacter(text []byte) (offset int64, r rune) {
+	inString, isEscaped := false, false
+	for at, r := range string(text) {
+		switch {
+		case r >= utf8.RuneSelf && (!inString || isEscaped):
+			return int64(at), r
+		case r == '"' && !isEscaped:
+			inString = !inString
+		}
+		isEscaped = r == '\\' && !isEscaped
+	}
+	return -1, 0
 }
 
 // explain adds to err the unknown keys in a server's JSON object, since one of them may be a typo.
