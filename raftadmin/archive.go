@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/archive"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file verifies backup archives for raftctl inspect, backup and restore.
@@ -28,12 +29,14 @@ func isArchive(path string) bool {
 }
 
 // inspectArchive verifies a backup and prints its metadata, or the damage found. It reports whether the backup
-// is intact.
-func (c *command) inspectArchive(path string) (isWhole bool) {
+// is intact, or returns an error if the backup can't be read.
+func (c *command) inspectArchive(path string) (isWhole bool, err error) {
 	meta, err := readArchive(path)
-	if err != nil {
+	if vfs.IsUnreadable(err) {
+		return false, explainUnreadable(err)
+	} else if err != nil {
 		printLine(c.out, "%s IS DAMAGED: %v", path, err)
-		return false
+		return false, nil
 	}
 	printLine(c.out, "%s is a whole backup, up to entry %d, of term %d: %d bytes.", path, meta.Index, meta.Term, meta.Size)
 	if !meta.Time.IsZero() {
@@ -49,7 +52,7 @@ func (c *command) inspectArchive(path string) (isWhole bool) {
 	for _, s := range meta.Configuration.Servers {
 		printLine(c.out, "member  %s  %s  %v", s.ID, s.Address, s.Suffrage)
 	}
-	return true
+	return true, nil
 }
 
 // backupMeta is the content of a backup's meta.json.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/hashiwal"
 	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file distinguishes lost or damaged files from files that a service keeps in its own format. If raftctl reports a
@@ -46,7 +47,7 @@ func (s *stored) explainMissingLog() error {
 		case name == snapshotsName, name == snapshotsName+layout.ReserveSuffix, name == "lost+found":
 		case name == layout.OwnMarkName, strings.HasSuffix(name, boltSuffix+layout.ReserveSuffix), err == nil && hasOnlyLogLeftovers(inside):
 			hasTrace = true
-		case errors.Is(err, fs.ErrPermission):
+		case vfs.IsUnreadable(err):
 			return err
 		case err != nil || len(inside) > 0:
 			others = append(others, name)

@@ -1,9 +1,9 @@
 package raftadmin
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/sharedlog"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file lets inspect and recover work on the directory of a raftgroups.Host.
@@ -25,12 +26,12 @@ func isHostDir(dir string) bool {
 func findGroup(dir, group string) (stored, error) {
 	switch {
 	case !isHostDir(dir):
-		return stored{}, fmt.Errorf("-group needs the directory of a host, but %s is not a host's directory", dir)
+		return stored{}, cmp.Or(checkReadable(dir), fmt.Errorf("-group needs the directory of a host, but %s is not a host's directory", dir))
 	case group == "":
 		return stored{}, fmt.Errorf("%s belongs to a host of many groups: choose one with -group NAME", dir)
 	}
 	s := stored{log: layout.SharedLog(dir), group: group}
-	if own := layout.GroupDir(dir, group); exists(filepath.Join(own, snapshotsName)) {
+	if own := layout.GroupDir(dir, group); mayExist(filepath.Join(own, snapshotsName)) {
 		s.snapshots = own
 	}
 	return s, nil
@@ -111,7 +112,7 @@ func confirmHost(dir string) (host *inspection, groups []*inspection, err error)
 func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 	host = new(inspection)
 	log, err := sharedlog.Open(layout.SharedLog(dir), sharedlog.Options{ReadOnly: true})
-	if errors.Is(err, fs.ErrPermission) {
+	if vfs.IsUnreadable(err) {
 		return nil, nil, err
 	}
 	if err != nil {

@@ -99,7 +99,9 @@ func (j *archiveJob) checkGroup(group, path string) (meta backupMeta, err error)
 	if g == nil {
 		return meta, errors.New("no host that answers has this group: create the group, then restore it")
 	}
-	if meta, err = readArchive(path); err != nil {
+	if meta, err = readArchive(path); vfs.IsUnreadable(err) {
+		return meta, explainUnreadable(err)
+	} else if err != nil {
 		return meta, fmt.Errorf("%s is damaged: %w", path, err)
 	}
 	if inJSON := string([]rune(group)); meta.Group != "" && meta.Group != inJSON {

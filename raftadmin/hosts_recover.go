@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/sharedlog"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file implements raftctl recover for all Raft groups on a set of hosts. Each group is recovered like a single
@@ -57,7 +59,7 @@ func readCopies(dirs []string) (map[string][]recovery, error) {
 	copies := map[string][]recovery{}
 	for _, dir := range dirs {
 		if !isHostDir(dir) {
-			return nil, lineErrorf("%s is not the directory of a host: name only directories of hosts", dir)
+			return nil, cmp.Or(explainUnreadable(checkReadable(dir)), lineErrorf("%s is not the directory of a host: name only directories of hosts", dir))
 		}
 		host, groups, err := confirmHost(dir)
 		if err != nil {
@@ -176,7 +178,9 @@ func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 			continue
 		}
 		log, err := sharedlog.Open(layout.SharedLog(r.path), sharedlog.Options{})
-		if err != nil {
+		if vfs.IsUnreadable(err) {
+			return fmt.Errorf("nothing was changed: %w", explainUnreadable(err))
+		} else if err != nil {
 			return fmt.Errorf("nothing was changed: if a host is still running on %s, stop that host: %w", r.path, err)
 		}
 		logs[r.path] = log

@@ -50,7 +50,7 @@ var errNotChecked = errors.New("not checked in full")
 // prints the log.
 func (c *command) inspectOne(path string, opts *options, entries bool) (isWhole bool, err error) {
 	if isArchive(path) {
-		return c.inspectArchive(path), nil
+		return c.inspectArchive(path)
 	}
 	if opts.group == "" && !entries && isHostDir(path) {
 		if err := opts.checkAllGroups(); err != nil {
@@ -84,10 +84,10 @@ func (l *inspection) write(w io.Writer, path string) error {
 		fmt.Fprintf(&b, "%s is whole.\n", path)
 	}
 	for _, p := range l.problems {
-		fmt.Fprintf(&b, "- %s\n", p)
+		printLine(&b, "- %s", p)
 	}
 	for _, part := range l.unchecked {
-		fmt.Fprintf(&b, "- not checked: %s\n", part)
+		printLine(&b, "- not checked: %s", part)
 	}
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	line := func(name, format string, args ...any) { fmt.Fprintln(t, cells(name, fmt.Sprintf(format, args...))) }

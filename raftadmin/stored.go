@@ -72,7 +72,7 @@ func findStored(path, group string) (s stored, err error) {
 
 // storedIn returns the paths for a server whose directory is home. The caller fills in the log.
 func storedIn(home string) stored {
-	if exists(filepath.Join(home, snapshotsName)) {
+	if mayExist(filepath.Join(home, snapshotsName)) {
 		return stored{home: home, snapshots: home}
 	}
 	return stored{home: home}
@@ -86,6 +86,11 @@ func findInDir(dir string) (s stored, err error) {
 	for _, home := range layout.Homes(dir) {
 		if logs := withoutCopies(layout.LogsIn(home)); len(logs) > 0 {
 			return storedWith(home, logs)
+		}
+	}
+	for _, home := range layout.Homes(dir) {
+		if err := checkReadable(home); err != nil {
+			return s, err
 		}
 	}
 	for _, home := range layout.Homes(dir) {

@@ -1,15 +1,16 @@
 package raftadmin
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
 )
 
@@ -32,6 +33,7 @@ type inspection struct {
 	notes    []string             // findings that are unusual but harmless
 	changed  bool                 // a running server changed the log while it was being read, so the findings are unreliable
 	problems []string             // findings of damage
+	failure  error                // the first read that failed without showing damage; see vfs.IsUnreadable
 
 	// unchecked says which parts of the server's files were not found or not understood, and why. Those parts may well be
 	// intact.
@@ -60,16 +62,20 @@ type inspection struct {
 func verify(path, group string) (*inspection, error) {
 	s, err := findStored(path, group)
 	if err != nil {
-		return nil, err
+		return nil, explainUnreadable(err)
 	}
 	l, err := confirm(func() (*inspection, error) {
 		l := &inspection{stored: s}
 		return l, l.read(l.readLog)
 	})
-	if err == nil && l.isDamaged() && l.isChecked() {
-		l.unsalvageable = l.planSalvage()
+	if err != nil || !l.isDamaged() || !l.isChecked() {
+		return l, err
 	}
-	return l, err
+	l.unsalvageable = l.planSalvage()
+	if err := cmp.Or(l.failure, l.unsalvageable); vfs.IsUnreadable(err) {
+		return nil, explainUnreadable(err)
+	}
+	return l, nil
 }
 
 // confirm repeats an inspection of a server's files until it finds no problem, or finds the same problem twice in a row.
@@ -81,7 +87,7 @@ func confirm(read func() (*inspection, error)) (*inspection, error) {
 	for range attempts {
 		l, err := read()
 		if err != nil {
-			return nil, err
+			return nil, explainUnreadable(err)
 		}
 		if l.changed {
 			continue
@@ -102,8 +108,13 @@ func (l *inspection) notChecked(format string, args ...any) {
 	l.unchecked = append(l.unchecked, fmt.Sprintf(format, args...))
 }
 
+// problem records a finding of damage, unless the finding wraps the error of a failed read.
 func (l *inspection) problem(format string, args ...any) {
 	err := fmt.Errorf(format, args...)
+	if vfs.IsUnreadable(err) {
+		l.failure = cmp.Or(l.failure, err)
+		return
+	}
 	l.changed = l.changed || errors.Is(err, wal.ErrChanged)
 	l.problems = append(l.problems, err.Error())
 }
@@ -116,7 +127,7 @@ func (l *inspection) problem(format string, args ...any) {
 func (l *inspection) read(openLog func() (logStore, error)) error {
 	store, logErr := openLog()
 	switch {
-	case errors.Is(logErr, errInUse), errors.Is(logErr, errNoGroup), errors.Is(logErr, fs.ErrPermission):
+	case errors.Is(logErr, errInUse), errors.Is(logErr, errNoGroup), vfs.IsUnreadable(logErr):
 		return logErr
 	case isUnknownLog(logErr):
 		l.notChecked("the log: %v", logErr)
@@ -139,15 +150,15 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	if l.keepsValuesElsewhere() {
 		l.notChecked("term and vote: %s contains neither, so the service seems to keep them in a separate store", l.log)
 	}
-	if l.isDamaged() {
-		return nil
+	if l.isDamaged() || l.failure != nil {
+		return l.failure
 	}
 	_, trans := raft.NewInmemTransport("")
 	defer trans.Close()
 	if l.plan, err = raft.PlanRecovery(store, store, snaps, trans); err != nil && !l.isPart && l.isChecked() {
 		l.problem("%w", err)
 	}
-	return nil
+	return l.failure
 }
 
 // checkSnapshots opens every snapshot, which verifies its checksum.
@@ -162,7 +173,7 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 	}
 	for _, name := range names {
 		meta, state, err := snaps.Open(name)
-		if errors.Is(err, fs.ErrPermission) {
+		if vfs.IsUnreadable(err) {
 			return err
 		}
 		if err != nil && !l.isFileSnapshot(name) {
@@ -254,6 +265,9 @@ func (l *inspection) checkLog(store raft.LogStore) {
 		case errors.Is(err, raft.ErrLogNotFound):
 			missing.add(i, nil)
 			continue
+		case vfs.IsUnreadable(err):
+			l.problem("entry %d can't be read: %w", i, err)
+			return
 		case err != nil:
 			damaged.add(i, err)
 			continue
@@ -271,7 +285,7 @@ func (l *inspection) checkLog(store raft.LogStore) {
 	}
 	switch {
 	case damaged.count == 0:
-	case errors.Is(damaged.err, fs.ErrPermission), isUnknownLog(damaged.err), before.Index == 0 && l.mayHaveOtherEncoding():
+	case isUnknownLog(damaged.err), before.Index == 0 && l.mayHaveOtherEncoding():
 		l.notChecked("the log: %s can't be read: %v", &damaged, damaged.err)
 	default:
 		l.problem("%s can't be read: %w", &damaged, damaged.err)

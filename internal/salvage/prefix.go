@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // Store holds a log and stable values.
@@ -19,27 +20,36 @@ type Prefix struct {
 	source      Store
 	first, last uint64 // both 0 if no entry follows the snapshot
 	term        uint64 // the term of the last entry, or of the snapshot
+	failure     error  // the failed read, if any, that has hidden the end of the prefix
 }
 
 // IntactPrefix returns a view of source with the intact, consecutive entries that follow snapshot. If there is no
-// snapshot, pass one whose Index and Term are 0.
+// snapshot, pass one whose Index and Term are 0. If a read fails without showing damage, the view's
+// FirstIndex and LastIndex return that error, because the entry may be intact.
 func IntactPrefix(source Store, snapshot raft.SnapshotMeta) *Prefix {
 	p := &Prefix{source: source, term: snapshot.Term}
 	var e raft.Log
-	if source.GetLog(snapshot.Index, &e) == nil && e.Term != snapshot.Term { // the log conflicts with the snapshot, so its entries are obsolete
+	read := func(index uint64) bool {
+		err := source.GetLog(index, &e)
+		if vfs.IsUnreadable(err) {
+			p.failure = err
+		}
+		return err == nil
+	}
+	if read(snapshot.Index) && e.Term != snapshot.Term { // the log conflicts with the snapshot, so its entries are obsolete
 		return p
 	}
-	for i := snapshot.Index + 1; source.GetLog(i, &e) == nil && e.Term >= p.term; i++ {
+	for i := snapshot.Index + 1; read(i) && e.Term >= p.term; i++ {
 		p.first, p.last, p.term = snapshot.Index+1, i, e.Term
 	}
 	return p
 }
 
 // FirstIndex returns the index after the snapshot, or 0 if that entry is not intact.
-func (p *Prefix) FirstIndex() (uint64, error) { return p.first, nil }
+func (p *Prefix) FirstIndex() (uint64, error) { return p.first, p.failure }
 
 // LastIndex returns the index of the last intact entry of the prefix, or 0 if no entry follows the snapshot.
-func (p *Prefix) LastIndex() (uint64, error) { return p.last, nil }
+func (p *Prefix) LastIndex() (uint64, error) { return p.last, p.failure }
 
 // GetLog reads an entry of the prefix.
 func (p *Prefix) GetLog(index uint64, e *raft.Log) error {

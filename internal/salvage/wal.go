@@ -6,13 +6,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/internal/wal"
 )
 
@@ -63,7 +63,7 @@ func ReadWAL(dir string) (*WAL, error) {
 			continue
 		}
 		g := &segment{name: filepath.Join(dir, f.Name())}
-		if err := w.load(g); errors.Is(err, fs.ErrPermission) { // after any other error, use the bytes that could be read
+		if err := w.load(g); vfs.IsUnreadable(err) {
 			return nil, err
 		}
 		h, ok := wal.ParseHeader(w.content, walMagic)
@@ -83,8 +83,10 @@ func ReadWAL(dir string) (*WAL, error) {
 
 func (w *WAL) load(g *segment) (err error) {
 	if w.loaded != g {
-		w.content, err = os.ReadFile(g.name)
-		w.loaded = g
+		w.loaded = nil
+		if w.content, err = os.ReadFile(g.name); err == nil {
+			w.loaded = g
+		}
 	}
 	return err
 }
@@ -206,8 +208,11 @@ func (w *WAL) GetLog(index uint64, e *raft.Log) error {
 		return errDamaged
 	}
 	p := w.entries[i]
-	if err := w.load(p.segment); p.at > len(w.content) {
-		return errors.Join(errDamaged, err)
+	if err := w.load(p.segment); err != nil {
+		return err
+	}
+	if p.at > len(w.content) {
+		return errDamaged
 	}
 	return p.segment.decode(w.content[p.at:], index, e)
 }

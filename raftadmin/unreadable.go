@@ -1,0 +1,62 @@
+package raftadmin
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file keeps raftctl from taking files that it can't read for damaged or missing ones. An
+// operator would delete those, and a recovery would leave out their entries.
+
+// explainUnreadable adds advice to the error of a failed read, unless a store has done that. It
+// returns any other error unchanged.
+func explainUnreadable(err error) error {
+	if advice := vfs.UnreadableAdvice(err); vfs.IsUnreadable(err) && !strings.Contains(err.Error(), advice) {
+		return fmt.Errorf("%w; %s", err, advice)
+	}
+	return err
+}
+
+// mayExist reports whether a path exists, or is hidden by an error such as a missing permission.
+func mayExist(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil || vfs.IsUnreadable(err)
+}
+
+// checkReadable returns an error if a directory, or a file or directory directly in it, can't be
+// read. A search for the log skips those, so its failure proves nothing unless this check passes.
+func checkReadable(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if !vfs.IsUnreadable(err) && e.Name() != "lost+found" {
+			err = readBeginning(filepath.Join(dir, e.Name()))
+		}
+	}
+	if vfs.IsUnreadable(err) {
+		return err
+	}
+	return nil
+}
+
+// readBeginning lists a directory, or reads the first byte of a regular file.
+func readBeginning(path string) error {
+	info, err := os.Stat(path)
+	switch {
+	case err == nil && info.IsDir():
+		_, err = os.ReadDir(path)
+		return err
+	case err != nil || !info.Mode().IsRegular():
+		return err
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = f.Read(make([]byte, 1))
+	return err
+}
