@@ -18,7 +18,7 @@ import (
 // instead of waiting.
 const longElection = time.Minute
 
-const recoveryAdvice = "stop all servers, and run `raftctl recover DIR...`, which finds the most complete log."
+var recoveryAdvice = withCommands("stop all servers, and run `raftctl recover DIR...`, which finds the most complete log.")
 
 // advise returns sentences that tell the operator what to do about the members, the most urgent first.
 func (v *view) advise(servers []Server, q quorum) (advice []string) {
@@ -50,7 +50,7 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		case s.Level == Bad && s.Status == nil && isAboutDates(s.Error):
 			advice = append(advice, adviseHandshake(s.ID, explainDates(s.Error)))
 		case s.Level == Bad && s.Status == nil && v.leader != nil: // the leader can't reach the server either
-			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good: `raftctl remove %s %s`", s.ID, operands(s.ID), quote(v.leader.Address)))
+			advice = append(advice, fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), quote(v.leader.Address)))
 		case s.Level == Bad && s.Status != nil && s.Restart:
 			advice = append(advice, fmt.Sprintf("Check %s: %s. You can stop this server without interrupting writes.", s.ID, s.State))
 		case s.Level == Warning && (!s.active || s.Staging):
@@ -71,7 +71,7 @@ func adviseDisputes(servers []Server) (advice []string) {
 	for _, s := range servers {
 		if s.isDisputing() {
 			advice = append(advice, fmt.Sprintf("%[1]s may have the last copy of acknowledged writes: stop it and copy its directory, then choose. "+
-				"To keep those writes and lose all later ones, stop all servers, run `raftctl recover -yes DIR` on the directory of %[1]s alone, "+
+				withCommands("To keep those writes and lose all later ones, stop all servers, run `raftctl recover -yes DIR` on the directory of %[1]s alone, ")+
 				"and start the others on new directories only. "+
 				"To keep the later ones, remove %[1]s and add it again on a new directory.", s.ID))
 		}
@@ -81,7 +81,7 @@ func adviseDisputes(servers []Server) (advice []string) {
 
 // adviseForeignMember returns advice on replacing a member whose address is now used by a server of another cluster.
 func (v *view) adviseForeignMember(s *Server) string {
-	advice := fmt.Sprintf("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`",
+	advice := fmt.Sprintf(withCommands("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`"),
 		s.ID, operands(s.ID), quote(v.latest.Leader.Address))
 	if v.foreignAt(s.Address) != nil { // adviseOtherCluster gives the advice on the other cluster's server
 		return advice
@@ -96,9 +96,7 @@ var suggestedCommand = regexp.MustCompile("`raftctl \\w+")
 func (r *Report) addFlags(flags string) { insertFlags(r.Advice, flags) }
 
 func insertFlags(advice []string, flags string) {
-	for i, a := range advice {
-		advice[i] = suggestedCommand.ReplaceAllStringFunc(a, func(command string) string { return command + flags })
-	}
+	editCommands(advice, suggestedCommand, func(parts []string) string { return parts[0] + flags })
 }
 
 // adviseSpace returns advice on every server that is short of disk space.
@@ -203,7 +201,7 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 		return append(advice, datesAdvice)
 	}
 	return append(advice, "Check that this is a member's Raft address, not its address for clients. If it is, ask another member.",
-		"Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs.")
+		withCommands("Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs."))
 }
 
 // adviseNonmembers returns advice on the servers that were removed from the cluster but are still running.

@@ -116,7 +116,7 @@ func (c *raftClient) withLeader(g *groupVerdict, use func(backupcall.Caller) err
 	}
 	leader := r.leader()
 	if leader == nil {
-		return noEffect{fmt.Errorf("no leader can be reached. %s", r.explain())}
+		return noEffect{r.explain("no leader can be reached")}
 	}
 	patient, err := dialRaft(&opts, pieceTimeout)
 	if err != nil {

@@ -129,12 +129,7 @@ func (c *httpClient) adviseByURL(advice []string) {
 	for _, u := range c.named {
 		urls += " " + quote(u)
 	}
-	for i, a := range advice {
-		advice[i] = suggestedChange.ReplaceAllStringFunc(a, func(command string) string {
-			parts := suggestedChange.FindStringSubmatch(command)
-			return parts[1] + flags + parts[2] + urls + "`"
-		})
-	}
+	editCommands(advice, suggestedChange, func(parts []string) string { return parts[1] + flags + parts[2] + urls + "`" })
 }
 
 // answersIn extracts the servers' answers from the reports of several handlers. No single handler can tell whether all

@@ -3,7 +3,6 @@ package raftadmin
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net"
 	"sync"
 	"time"
@@ -73,7 +72,7 @@ func (c *raftClient) report(time.Duration) (Report, error) {
 func (c *raftClient) apply(ctx context.Context, r *Report, op operation) error {
 	switch leader := r.leader(); {
 	case leader == nil:
-		return fmt.Errorf("no leader can be reached. %s", r.explain())
+		return r.explain("no leader can be reached")
 	case op.kind == opAdd:
 		return raft.AskToAdd(ctx, c.trans, leader.Address, op.id, op.address)
 	case op.kind == opRemove:

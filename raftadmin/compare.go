@@ -53,7 +53,7 @@ func (c *command) compare(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if r.leader() == nil {
-		return 2, fmt.Errorf("no leader can be reached. %s", r.explain())
+		return 2, r.explain("no leader can be reached")
 	}
 	result, err := client.compare(r, nil, *timeout)
 	if err != nil {

@@ -316,6 +316,7 @@ func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	if len(unwell) > 0 {
 		r.Summary += " " + subject(unwell, "needs", "need") + " attention."
 	}
+	finishAdvice(r.Advice)
 }
 
 // group returns the group with the given name, or nil.

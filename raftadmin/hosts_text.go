@@ -76,17 +76,17 @@ func (r *hostsReport) advise() (advice []string) {
 		case h.Disk == nil && h.hasBadDates:
 			advice = append(advice, adviseHandshake(h.ID, h.Error))
 		case h.Disk == nil:
-			advice = append(advice, fmt.Sprintf("Start %s again. If it is gone for good, replace it, or remove it: `raftctl remove %s %s`", h.ID, operands(h.ID), address))
+			advice = append(advice, fmt.Sprintf(withCommands("Start %s again. If it is gone for good, replace it, or remove it: `raftctl remove %s %s`"), h.ID, operands(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
 			advice = append(advice, spaceAdvice(h.ID, h.Disk.Space))
 		case len(h.damaged) > 0:
 			advice = append(advice, fmt.Sprintf("Have the service on %s call Host.Remove and then Host.Join for each damaged group, such as %s, or replace the disk.", h.ID, quote(h.damaged[0])))
 		case h.Draining:
-			advice = append(advice, fmt.Sprintf("To let %s lead again: `raftctl drain -undo %s %s`", h.ID, operands(h.ID), address))
+			advice = append(advice, fmt.Sprintf(withCommands("To let %s lead again: `raftctl drain -undo %s %s`"), h.ID, operands(h.ID), address))
 		}
 	}
 	if troubles := r.troubles(); len(troubles) > 0 {
-		advice = append(advice, fmt.Sprintf("For the advice on one group: `raftctl status -group %s %s`", quote(troubles[0].groups[0]), r.addressOf(troubles[0].groups[0], address)))
+		advice = append(advice, fmt.Sprintf(withCommands("For the advice on one group: `raftctl status -group %s %s`"), quote(troubles[0].groups[0]), r.addressOf(troubles[0].groups[0], address)))
 	}
 	return advice
 }

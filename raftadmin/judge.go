@@ -52,9 +52,10 @@ var slowWrite = 100 * time.Millisecond
 
 // judge builds a report from the servers' answers. While there is a leader, a server counts as dead only if the
 // leader can't reach it either: a server that is behind a firewall or runs an older version may work perfectly.
-func judge(answers []answer, now time.Time) Report {
+func judge(answers []answer, now time.Time) (r Report) {
 	v := newView(answers, now)
-	r := Report{At: now, Cluster: v.cluster}
+	r = Report{At: now, Cluster: v.cluster}
+	defer func() { finishAdvice(r.Advice) }()
 	if v.latest == nil {
 		r.Health, r.Summary = Stopped, "It is not known whether writes work: no server reports its status."
 		r.Advice = adviseWithoutStatus(answers)

@@ -1,6 +1,8 @@
 package raftadmin
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"regexp"
 	"slices"
@@ -94,21 +96,32 @@ func adviseHandshake(id raft.ServerID, reason string) string {
 	return fmt.Sprintf("%s runs, but %s. %s", id, reason, datesAdvice)
 }
 
-// datesError matches the error of package x509 for a certificate that has expired or is not valid yet. It matches text,
-// because an error loses its type when it passes through gRPC or another server.
-var datesError = regexp.MustCompile(`certificate has expired or is not yet valid: current time \S+ is (after|before) ([\dTZ:+-]+)`)
+// These are the texts of the errors for a certificate that has expired or is not valid yet. Texts
+// are compared because an error loses its type when it passes through gRPC or another server. They
+// come from the standard library, which may reword them.
+var (
+	wrongDates   = x509.CertificateInvalidError{Reason: x509.Expired}.Error()
+	expiredAlert = tls.AlertError(45).Error() // certificate_expired in RFC 8446
+)
+
+// violatedDate matches the detail that may follow wrongDates.
+var violatedDate = regexp.MustCompile(`^current time \S+ is (after|before) ([\dTZ:+-]+)`)
 
 func isAboutDates(text string) bool { return explainDates(text) != "" }
 
 // explainDates rewords a handshake error about a certificate that has expired or is not valid yet. It returns "" for any
 // other error.
 func explainDates(text string) string {
-	if strings.Contains(text, "remote error: tls: expired certificate") {
+	if strings.Contains(text, expiredAlert) {
 		return "it rejects the caller's certificate as expired"
 	}
-	m := datesError.FindStringSubmatch(text)
-	if m == nil {
+	_, detail, found := strings.Cut(text, wrongDates)
+	if !found {
 		return ""
+	}
+	m := violatedDate.FindStringSubmatch(detail)
+	if m == nil {
+		return "its certificate has expired or is not valid yet"
 	}
 	date := m[2]
 	if t, err := time.Parse(time.RFC3339, date); err == nil {

@@ -124,7 +124,7 @@ func parse(f *flag.FlagSet, args []string) error {
 	const dashed = "If this is an ID or a path, put -- before the first argument"
 	if err := f.Parse(args); err == flag.ErrHelp {
 		return &helpRequest{f}
-	} else if err != nil && strings.Contains(err.Error(), "not defined") {
+	} else if err != nil && hasUnknownFlag(f, args) {
 		return fmt.Errorf("%w. %s -h lists the flags. %s", err, f.Name(), dashed)
 	} else if err != nil {
 		return err
@@ -136,4 +136,12 @@ func parse(f *flag.FlagSet, args []string) error {
 		return fmt.Errorf("flags come first: put %s before %s. %s", quote(f.Arg(i)), quote(f.Arg(0)), dashed)
 	}
 	return nil
+}
+
+// hasUnknownFlag reports whether an argument looks like a flag that f does not define.
+func hasUnknownFlag(f *flag.FlagSet, args []string) bool {
+	return slices.ContainsFunc(args, func(arg string) bool {
+		name, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+		return strings.HasPrefix(arg, "-") && name != "" && f.Lookup(name) == nil
+	})
 }

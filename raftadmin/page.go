@@ -63,12 +63,6 @@ type row struct {
 	Version string // empty if the service uses no versions
 }
 
-// phrase is a piece of one line of advice: either prose or a command.
-type phrase struct {
-	Text      string
-	IsCommand bool
-}
-
 func newPage(r Report) page {
 	p := page{Report: r, Facts: r.facts()}
 	leader, usesVersions := r.leader(), r.usesVersions()
@@ -94,23 +88,6 @@ func newPage(r Report) page {
 	}
 	p.Advice = phrasesOf(r.Advice)
 	return p
-}
-
-// backquoted matches a command in backquotes within advice. The \B at both ends keeps a backquote inside a server's ID
-// from starting or ending a match.
-var backquoted = regexp.MustCompile("\\B`[^`\\s][^`]*`\\B")
-
-// phrasesOf splits each line of advice into prose and commands.
-func phrasesOf(advice []string) (lines [][]phrase) {
-	for _, a := range advice {
-		var phrases []phrase
-		done := 0
-		for _, at := range backquoted.FindAllStringIndex(a, -1) {
-			phrases, done = append(phrases, phrase{a[done:at[0]], false}, phrase{a[at[0]+1 : at[1]-1], true}), at[1]
-		}
-		lines = append(lines, append(phrases, phrase{a[done:], false}))
-	}
-	return lines
 }
 
 func (h *Handler) page(w http.ResponseWriter, r *http.Request) {

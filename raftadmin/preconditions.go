@@ -25,7 +25,7 @@ func (r *Report) checkMember(id raft.ServerID) error {
 		return nil
 	}
 	if len(r.Servers) == 0 {
-		return fmt.Errorf("no server has reported the cluster's members. %s", r.explain())
+		return r.explain("no server has reported the cluster's members")
 	}
 	var ids []string
 	for _, s := range r.Servers {

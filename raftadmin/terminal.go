@@ -28,9 +28,42 @@ func (t terminal) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// indented returns the text of an error with all lines but the first indented, so that no part of the error looks like a
-// line of raftctl's own output.
-func indented(err error) string { return strings.ReplaceAll(printable.Text(err.Error()), "\n", "\n  ") }
+// indented returns the escaped text of an error, with all lines but the first indented.
+func indented(err error) string { return strings.Join(linesOf(err), "\n  ") }
+
+// linesOf splits the text of an error where errors.Join has put a newline. It escapes any other
+// newline, which may come from a service, so that no quoted text looks like a line of raftctl.
+func linesOf(err error) []string {
+	var wrapped []error
+	switch err := err.(type) {
+	case interface{ Unwrap() []error }:
+		wrapped = err.Unwrap()
+	case interface{ Unwrap() error }:
+		wrapped = []error{err.Unwrap()}
+	}
+	lines, rest := []string{""}, err.Error()
+	add := func(more ...string) {
+		lines[len(lines)-1] += more[0]
+		lines = append(lines, more[1:]...)
+	}
+	for i, inner := range wrapped {
+		if inner == nil {
+			continue
+		}
+		before, after, found := strings.Cut(rest, inner.Error())
+		if !found {
+			break
+		}
+		if rest = after; i > 0 && before == "\n" {
+			add("", "")
+		} else {
+			add(printable.Line(before))
+		}
+		add(linesOf(inner)...)
+	}
+	add(printable.Line(rest))
+	return lines
+}
 
 // cells escapes the texts and joins them with tabs, as one row for a tabwriter.
 func cells(texts ...string) string {

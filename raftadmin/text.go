@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -55,21 +56,32 @@ func writeAdvice(b *strings.Builder, advice []string) {
 	if len(advice) > 0 {
 		fmt.Fprintln(b)
 	}
-	for _, line := range phrasesOf(advice) {
-		for _, p := range line {
-			b.WriteString(printable.Line(p.Text))
-		}
-		fmt.Fprintln(b)
+	for _, line := range plainAdvice(advice) {
+		fmt.Fprintln(b, line)
 	}
 }
 
-// explain describes the cluster's condition. The text is used in the error message of a command that needs a leader. If
-// no server has reported its status, explain appends the report's advice, which says why each request failed.
-func (r *Report) explain() string {
-	var b strings.Builder
-	b.WriteString(printable.Line(strings.TrimSpace(r.Summary + " " + r.Leader)))
-	if len(r.Servers) == 0 {
-		writeAdvice(&b, r.Advice)
+// plainAdvice returns the lines of advice without markup, and with control characters escaped.
+func plainAdvice(advice []string) (lines []string) {
+	for _, phrases := range phrasesOf(advice) {
+		line := ""
+		for _, p := range phrases {
+			line += printable.Line(p.Text)
+		}
+		lines = append(lines, line)
 	}
-	return strings.TrimSpace(b.String())
+	return lines
+}
+
+// explain returns the error of a command that needs a leader: the reason, and the cluster's
+// condition. If no server has reported its status, the error includes the report's advice, which
+// says why each request failed.
+func (r *Report) explain(reason string) error {
+	lines := []error{lineErrorf("%s. %s", reason, strings.TrimSpace(r.Summary+" "+r.Leader))}
+	if len(r.Servers) == 0 {
+		for _, line := range plainAdvice(r.Advice) {
+			lines = append(lines, errors.New(line))
+		}
+	}
+	return errors.Join(lines...)
 }

@@ -1,0 +1,66 @@
+package raftadmin
+
+import (
+	"crypto/rand"
+	"regexp"
+	"strings"
+)
+
+// This file distinguishes the commands in advice from the texts that advice quotes, such as IDs
+// and errors. Those texts come from a service or its users, and may contain backquotes too.
+//
+// In a report's advice, a command is in backquotes, and any other backquote follows a backslash.
+// While the advice is being built, commandMark takes the place of a command's backquotes.
+
+// commandMark is random and never leaves the process, so no quoted text can contain it.
+var commandMark = rand.Text()
+
+// withCommands declares that the backquotes in a literal enclose commands. A command's arguments
+// must come from the function quote.
+func withCommands(literal string) string { return strings.ReplaceAll(literal, "`", commandMark) }
+
+// finishAdvice gives newly built advice the form that it has in a report.
+func finishAdvice(advice []string) {
+	finished := strings.NewReplacer("`", escapedBackquote, commandMark, "`")
+	for i, line := range advice {
+		advice[i] = finished.Replace(line)
+	}
+}
+
+const escapedBackquote = "\\`"
+
+// markup matches an escaped backquote, or a command in backquotes. Earlier releases escape nothing;
+// in their advice, the \B keeps a backquote inside a server's ID from starting or ending a command.
+var markup = regexp.MustCompile(regexp.QuoteMeta(escapedBackquote) + "|\\B`[^`\\s][^`]*`\\B")
+
+// editCommands replaces each match of pattern in the commands of finished advice with the result
+// of edit, which gets the submatches. The pattern sees a command with its backquotes.
+func editCommands(advice []string, pattern *regexp.Regexp, edit func(parts []string) string) {
+	for i, line := range advice {
+		advice[i] = markup.ReplaceAllStringFunc(line, func(command string) string {
+			return pattern.ReplaceAllStringFunc(command, func(match string) string { return edit(pattern.FindStringSubmatch(match)) })
+		})
+	}
+}
+
+// phrase is a piece of one line of advice: either prose or a command.
+type phrase struct {
+	Text      string
+	IsCommand bool
+}
+
+// phrasesOf splits each line of finished advice into prose and commands.
+func phrasesOf(advice []string) (lines [][]phrase) {
+	prose := func(text string) phrase { return phrase{Text: strings.ReplaceAll(text, escapedBackquote, "`")} }
+	for _, line := range advice {
+		var phrases []phrase
+		done := 0
+		for _, at := range markup.FindAllStringIndex(line, -1) {
+			if line[at[0]:at[1]] != escapedBackquote {
+				phrases, done = append(phrases, prose(line[done:at[0]]), phrase{line[at[0]+1 : at[1]-1], true}), at[1]
+			}
+		}
+		lines = append(lines, append(phrases, prose(line[done:])))
+	}
+	return lines
+}
