@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 
 	"github.com/hashicorp/raft/internal/layout"
@@ -27,7 +28,7 @@ const (
 // archiveName returns the name of a group's file in a backup. The group's name is escaped in the same way as in the name
 // of the group's directory on a host.
 func archiveName(group string) string {
-	return filepath.Base(layout.GroupDir("", group)) + archiveSuffix
+	return layout.EscapeGroup(group, runtime.GOOS == "windows") + archiveSuffix
 }
 
 func (j *archiveJob) backUpHosts(ctx context.Context) error {
@@ -124,7 +125,7 @@ func archivesIn(dir string) (map[string]string, error) {
 			continue
 		}
 		group, err := url.PathUnescape(escaped)
-		if err != nil || archiveName(group) != e.Name() {
+		if err != nil || escaped != layout.EscapeGroup(group, false) && escaped != layout.EscapeGroup(group, true) { // The backup may come from another system.
 			return nil, fmt.Errorf("%s is not a file name that raftctl backup writes: move the file out of %s", e.Name(), dir)
 		}
 		archives[group] = filepath.Join(dir, e.Name())

@@ -53,8 +53,12 @@ type Options struct {
 // Close. Every call also fails after a disk error, because the contents of the disk are unknown until the file is
 // reopened.
 type BoltStore struct {
+	// db changes only in reopen, which holds both writing and replacing. Other code holds either.
+	db        *bbolt.DB
+	replacing sync.RWMutex
+
 	// Immutable.
-	db       *bbolt.DB
+	options  bbolt.Options
 	path     string
 	pageSize int
 	newTime  bool
@@ -107,7 +111,7 @@ func New(options Options) (*BoltStore, error) {
 	}
 	db.AllocSize = growStep
 	s := &BoltStore{
-		db: db, path: options.Path, pageSize: db.Info().PageSize, newTime: options.MsgpackUseNewTimeFormat,
+		db: db, options: *bolt, path: options.Path, pageSize: db.Info().PageSize, newTime: options.MsgpackUseNewTimeFormat,
 		reusesPages: !vfs.SpaceOf(options.Path).CopiesOnWrite,
 		reserve:     reserve.New(vfs.OS{FilePerm: fileMode}, options.Path+reserved, reserveSize),
 	}
@@ -167,9 +171,11 @@ var syncDir = vfs.OS{}.SyncDir
 // Close waits for all transactions and closes the file. It first writes a checksum of the term, the vote and the log
 // indexes, so that the next New can detect damage to them; see the package documentation.
 func (s *BoltStore) Close() error {
-	if !s.db.IsReadOnly() {
+	if !s.options.ReadOnly {
 		_ = s.seal() // the data is complete even if this checksum can't be written
 	}
+	s.writing.Lock()
+	defer s.writing.Unlock()
 	return s.db.Close()
 }
 
@@ -187,7 +193,11 @@ func (s *BoltStore) Sync() error {
 }
 
 // Stats returns bbolt's statistics.
-func (s *BoltStore) Stats() bbolt.Stats { return s.db.Stats() }
+func (s *BoltStore) Stats() bbolt.Stats {
+	s.replacing.RLock()
+	defer s.replacing.RUnlock()
+	return s.db.Stats()
+}
 
 // Set stores a value under a key. An empty key is an error.
 func (s *BoltStore) Set(k, v []byte) error {

@@ -46,7 +46,7 @@ func (s *BoltStore) RunMetrics(ctx context.Context, interval time.Duration) {
 	defer tick.Stop()
 	var r statsReport
 	for {
-		r.emit(s.db.Stats())
+		r.emit(s.Stats())
 		select {
 		case <-ctx.Done():
 			return

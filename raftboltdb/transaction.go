@@ -1,6 +1,7 @@
 package raftboltdb
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -91,14 +92,6 @@ func (s *BoltStore) transact(do func(*bbolt.Tx) error) error {
 	return s.judge(err)
 }
 
-// view calls do in a read transaction.
-func (s *BoltStore) view(do func(*bbolt.Tx) error) error {
-	if failure := s.failure.Load(); failure != nil {
-		return *failure
-	}
-	return usable(s.db.View(func(tx *bbolt.Tx) error { return s.guard(tx, do) }))
-}
-
 // fail marks the store as unusable and returns the error that every call gets from now on.
 func (s *BoltStore) fail(err error) error {
 	err = fmt.Errorf("raftboltdb: %s cannot be used until it is opened again, because the state of the disk is unknown after this error: %w", s.path, vfs.Broken(err))
@@ -116,15 +109,27 @@ func (s *BoltStore) judge(err error) error {
 	case errors.As(err, &file) && file.Op == "write" && isFull(err):
 		return err
 	case strings.HasPrefix(text, "mmap allocate error: "):
+		if full := s.fullErrorIn(text); full != nil {
+			return cmp.Or(s.reopen(), full)
+		}
 		return err // nothing was written yet; the function usable handles the errors that follow a failed mmap
 	case strings.HasPrefix(text, "file resize error: "):
-		for _, number := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG} {
-			if strings.HasSuffix(text, ": "+number.Error()) {
-				return &fs.PathError{Op: "truncate", Path: s.path, Err: number}
-			}
+		if full := s.fullErrorIn(text); full != nil {
+			return full
 		}
 	}
 	return s.fail(err)
+}
+
+// fullErrorIn restores the error of enlarging the file from the end of an error's text. It returns
+// nil unless [isFull] is true for that error.
+func (s *BoltStore) fullErrorIn(text string) error {
+	for _, number := range append(vfs.FullErrors(), syscall.EFBIG) {
+		if strings.HasSuffix(text, ": "+number.Error()) {
+			return &fs.PathError{Op: "truncate", Path: s.path, Err: number}
+		}
+	}
+	return nil
 }
 
 // isFull reports whether a write failed because of a full disk, a quota or the limit on file size.

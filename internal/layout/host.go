@@ -2,7 +2,10 @@ package layout
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
+	"regexp"
+	"runtime"
 	"strings"
 )
 
@@ -18,19 +21,38 @@ const MaxGroupName = 80
 // SharedLog returns the path, within a host's directory, of the write-ahead log that all its Raft groups share.
 func SharedLog(dir string) string { return filepath.Join(dir, "shared") }
 
-// GroupDir returns the path, within a host's directory, under which one Raft group keeps its snapshots. Bytes of the
-// name other than a-z, 0-9, '-' and '_' are written as %xx. This keeps the path inside dir, and keeps different names
-// distinct even on a file system that ignores case.
+// GroupDir returns the path, within a host's directory, under which one Raft group keeps its
+// snapshots; see [EscapeGroup]. Newer versions of Windows allow some names of devices, so a
+// directory with such a name is used if it exists.
 func GroupDir(dir, name string) string {
+	plain := filepath.Join(dir, "groups", EscapeGroup(name, false))
+	if runtime.GOOS != "windows" || !deviceName.MatchString(name) {
+		return plain
+	}
+	if info, err := os.Stat(plain); err == nil && info.IsDir() {
+		return plain
+	}
+	return filepath.Join(dir, "groups", EscapeGroup(name, true))
+}
+
+// deviceName matches the names that Windows reserves in every directory, as far as they need no
+// other escape.
+var deviceName = regexp.MustCompile(`^(con|prn|aux|nul|com[0-9]|lpt[0-9])$`)
+
+// EscapeGroup turns a group's name into a file name. Bytes other than a-z, 0-9, '-' and '_' are
+// written as %xx. This keeps a path inside its directory, and keeps different names distinct even
+// on a file system that ignores case. For Windows, the first byte of a device's name is escaped too.
+func EscapeGroup(name string, isForWindows bool) string {
+	isReserved := isForWindows && deviceName.MatchString(name)
 	var escaped strings.Builder
-	for _, c := range []byte(name) {
-		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '-' || c == '_' {
+	for i, c := range []byte(name) {
+		if isPlain := 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '-' || c == '_'; isPlain && !(isReserved && i == 0) {
 			escaped.WriteByte(c)
 		} else {
 			fmt.Fprintf(&escaped, "%%%02x", c)
 		}
 	}
-	return filepath.Join(dir, "groups", escaped.String())
+	return escaped.String()
 }
 
 // GroupSnapshots returns the directory that holds the snapshots, given the result of [GroupDir].

@@ -19,6 +19,9 @@ func IsFull(err error) bool {
 	return errors.As(err, &number) && slices.Contains(fullErrors, number) && !IsBroken(err)
 }
 
+// FullErrors returns the errnos for which [IsFull] is true.
+func FullErrors() []syscall.Errno { return slices.Clone(fullErrors) }
+
 // NameInodes adds an explanation to err if creating a file or a directory has failed because no inodes are left. The
 // explanation is needed because the operating system returns the same error as for a lack of disk space.
 func NameInodes(err error) error {

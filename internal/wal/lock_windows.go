@@ -9,14 +9,15 @@ import (
 // sharingViolation is ERROR_SHARING_VIOLATION: the file is open elsewhere.
 const sharingViolation = syscall.Errno(32)
 
-// lock takes an exclusive lock on a file by opening it without sharing. That excludes other processes and other callers
-// in this process. If the lock is already held, the error wraps errLocked.
+// lock takes an exclusive lock on a file by opening it for writing, shared only with readers. That excludes other
+// processes and other callers in this process, but lets a program copy the directory. If the lock is already held, the error
+// wraps errLocked.
 func lock(name string, errLocked error) (unlock func() error, err error) {
 	path, err := syscall.UTF16PtrFromString(name)
 	if err != nil {
 		return nil, err
 	}
-	h, err := syscall.CreateFile(path, syscall.GENERIC_READ|syscall.GENERIC_WRITE, 0, nil,
+	h, err := syscall.CreateFile(path, syscall.GENERIC_READ|syscall.GENERIC_WRITE, syscall.FILE_SHARE_READ, nil,
 		syscall.OPEN_ALWAYS, syscall.FILE_ATTRIBUTE_NORMAL, 0)
 	if err == sharingViolation {
 		return nil, fmt.Errorf("%w: %s", errLocked, name)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"math"
 	"slices"
 )
 
@@ -104,6 +105,9 @@ func (r *scanner) record() (Head, []byte, error) {
 	h, err := ParseHead(b[:], r.g.Salt, r.g.End)
 	if err != nil || h.Size() > r.g.written-r.g.End {
 		return Head{}, nil, ErrTorn
+	}
+	if h.Size() > math.MaxInt {
+		return Head{}, nil, fmt.Errorf("a record of %d bytes is too large for a 32-bit process", h.Size())
 	}
 	n := int(h.Size() - HeadSize)
 	r.body = slices.Grow(r.body[:0], n)[:n]
