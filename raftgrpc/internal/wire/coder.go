@@ -19,7 +19,7 @@ type coder struct {
 	// For reading.
 	in     []byte // unread rest of the message
 	err    error
-	budget int // how many more bytes of memory decoding may allocate
+	budget int64 // how many more bytes of memory decoding may allocate
 	room   entryRoom
 
 	// The current input field.
@@ -104,7 +104,7 @@ func (c *coder) has(number protowire.Number, kind protowire.Type) bool {
 // allocate subtracts bytes from the memory that decoding may still use. If too little is left, it fails the
 // decoding and returns false.
 func (c *coder) allocate(bytes int) bool {
-	c.budget -= bytes
+	c.budget -= int64(bytes)
 	return c.budget >= 0 || c.fail(errInflated)
 }
 

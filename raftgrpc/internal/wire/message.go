@@ -84,7 +84,7 @@ func (m *Message[T]) decode(b []byte) error {
 	m.Length = len(b)
 	c := coders.Get().(*coder)
 	defer c.free()
-	*c = coder{mode: reading, in: b, budget: memoryPerByte*len(b) + memoryAhead}
+	*c = coder{mode: reading, in: b, budget: memoryPerByte*int64(len(b)) + memoryAhead}
 	for c.next() {
 		m.kind.visit(c, m.Body)
 	}
