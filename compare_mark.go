@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/again"
 	"github.com/hashicorp/raft/internal/compare"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
@@ -37,6 +39,8 @@ type comparisons struct {
 	// Owned by the main loop.
 	keepsMark bool          // the StableStore accepts the key that records a diverged state
 	repeats   again.Backoff // the pause between comparisons, which grows while servers keep asking for more
+	isProven  bool          // the state has been compared since the start, and since the last restored snapshot
+	missed    error         // why the last comparison left this server out; nil if it did not
 }
 
 // judgement is the message by which the leader tells the members the result of a comparison.
@@ -100,6 +104,38 @@ func (c *comparisons) endTurn() {
 
 func (s *shared) isDiverged() bool { return s.comparisons.mark.Load() != nil }
 
+// conditions returns the conditions that comparisons have found a server to be in.
+func (c *comparisons) conditions(n *node) health.Conditions {
+	members := n.configs.latest().config
+	awaits := !c.isProven && (c.missed != nil || n.fsm.digests.IsUnjudged()) && len(members.Servers) > 1 && n.compareInterval(n.conf()) > 0
+	return health.If(awaits, health.Uncompared) | health.If(n.isDiverged(), health.Diverged) |
+		health.If(c.last.Load().differ(members), health.StatesDiffer)
+}
+
+// differ reports whether the comparison found different states among the given members, and no
+// majority for one of them.
+func (c *Comparison) differ(members Configuration) bool {
+	if c == nil || len(c.Equal) < 2 || len(c.Diverged) > 0 {
+		return false
+	}
+	states := 0
+	for _, set := range c.Equal {
+		if slices.ContainsFunc(members.Servers, func(s Server) bool { return slices.Contains(set, s.ID) }) {
+			states++
+		}
+	}
+	return states > 1
+}
+
+// compareInterval returns the time between automatic comparisons, or a negative time if this server
+// starts none.
+func (s *shared) compareInterval(conf *Config) time.Duration {
+	if s.fsm.digests == nil {
+		return -1
+	}
+	return cmp.Or(conf.CompareInterval, defaultCompareInterval)
+}
+
 // errDiverged is the reason why a server with a diverged state makes no backup and sends no snapshot.
 var errDiverged = errors.New("this server's state differs from that of a majority of the voters")
 
@@ -143,6 +179,9 @@ func (c *comparisons) handleVerdict(n *node, e verdictEvent) {
 	if len(e.Equal) > 1 {
 		n.logger.Error("the states of the servers differ", "index", e.Index, "equal", fmt.Sprint(e.Equal), "diverged", fmt.Sprint(e.Diverged))
 	}
+	if isOwn {
+		c.noteOwn(n, e.Missing[n.localID])
+	}
 	switch {
 	case !isOwn || !e.HasMajority || len(e.Equal) == 0:
 	case slices.Contains(e.Diverged, n.localID):
@@ -151,6 +190,17 @@ func (c *comparisons) handleVerdict(n *node, e verdictEvent) {
 		c.setMark(n, nil)
 	}
 	n.writer.whenHardSynced(func(err error) { e.stored <- err })
+}
+
+// noteOwn records whether a comparison has used this server's digest. missing is the reason why it
+// has not, or "". A digest of another scheme can never be compared, so nothing waits for that.
+func (c *comparisons) noteOwn(n *node, missing string) {
+	if missing == "" || compare.IsOtherScheme(missing) {
+		c.isProven, c.missed = true, nil
+		return
+	}
+	c.missed = errors.New(missing)
+	n.logger.Warn("a comparison of states has left this server out", "error", c.missed)
 }
 
 // setMark records the comparison that has found this server's state diverged, or clears the record if by is nil.
@@ -172,10 +222,7 @@ func (c *comparisons) setMark(n *node, by *Comparison) {
 // dueAfter returns how long after the last comparison the next automatic one is due, or the longest possible duration
 // if none is needed.
 func (c *comparisons) dueAfter(l *leadership) time.Duration {
-	interval := l.conf().CompareInterval
-	if interval == 0 {
-		interval = defaultCompareInterval
-	}
+	interval := l.compareInterval(l.conf())
 	asks := func(p *peer) bool {
 		return p.state&StateUnjudged != 0 && !c.hasStaleRequest(p) && !p.silent && !p.isReplaying && p.progress.Match >= l.start
 	}

@@ -97,7 +97,7 @@ func (n *node) suspectLeader(from ServerID) {
 		environment: &n.environment, candidacy: n, election: e,
 		leader: n.leader, term: n.hard.term, since: n.now, bound: n.promised.until,
 		addresses: addressesOf(n.leader, n.configs.latest().config, n.localAddr), poll: n.newCampaign(true), wait: firstQuestionWait,
-		loyal: map[ServerID]bool{}, hasDrawbacks: n.writer.drawbacks(c, n.now) != 0 || n.work.broken || n.isDiverged(),
+		loyal: map[ServerID]bool{}, hasDrawbacks: n.letsOthersGoFirst(),
 	}
 	e.failureDetector.ask()
 }

@@ -32,6 +32,7 @@ type status struct {
 	storeErr  error     // why the log store is out of use, or why the node has stopped
 	removed   bool      // this server has learned that it was removed from the cluster
 	space     *Space    // the server's disk space; nil if unknown
+	findings  *findings // the server's conditions
 }
 
 // publish makes the current protocol state visible to other goroutines.
@@ -63,6 +64,8 @@ func (n *node) publish() {
 		s.storeErr = n.log.damage
 	}
 	s.removed = n.addressBook.removal.index > 0 && n.addressBook.isRemoved()
+	n.examine(false)
+	s.findings = n.self.findings
 	n.contact.set(n.election.heard)
 	s.latest = n.configs.latest()
 	p := &n.published
@@ -152,7 +155,7 @@ func (s *status) same(o *status) bool {
 	return s.state == o.state && s.term == o.term && s.leader == o.leader && s.told == o.told &&
 		s.last == o.last && s.durable == o.durable && s.commit == o.commit && s.confirmed == o.confirmed && s.snap == o.snap &&
 		s.pending == o.pending && s.writing.Equal(o.writing) && s.writeTime == o.writeTime && s.readLease.Equal(o.readLease) &&
-		s.storeErr == o.storeErr && s.removed == o.removed && s.space == o.space && s.lastWrite == o.lastWrite
+		s.storeErr == o.storeErr && s.removed == o.removed && s.space == o.space && s.lastWrite == o.lastWrite && s.findings == o.findings
 }
 
 func (s *shared) status() *status {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -81,6 +82,11 @@ type Verdict[ID cmp.Ordered] struct {
 	HasMajority bool
 }
 
+const otherScheme = "the server's digest has the scheme"
+
+// IsOtherScheme reports whether a reason in Verdict.Missing is that the member has another scheme.
+func IsOtherScheme(missing string) bool { return strings.HasPrefix(missing, otherScheme) }
+
 // Judge groups the members by their digests, and determines which members have diverged. Only digests of the same
 // scheme can be compared, so Judge uses the scheme that most voters have.
 func Judge[ID cmp.Ordered](answers map[ID]Answer, voters []ID) (v Verdict[ID]) {
@@ -117,7 +123,7 @@ func Judge[ID cmp.Ordered](answers map[ID]Answer, voters []ID) (v Verdict[ID]) {
 		return v
 	}
 	for _, id := range slices.Concat(schemes[1:]...) {
-		v.Missing[id] = fmt.Sprintf("the server's digest has the scheme %q, but the compared digests have %q", answers[id].Scheme, answers[schemes[0][0]].Scheme)
+		v.Missing[id] = fmt.Sprintf(otherScheme+" %q, but the compared digests have %q", answers[id].Scheme, answers[schemes[0][0]].Scheme)
 	}
 	v.Equal = split(schemes[0], func(a Answer) string { return string(a.Sum) })
 	if v.HasMajority = votes(v.Equal[0]) > len(voters)/2; v.HasMajority {

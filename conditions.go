@@ -1,0 +1,228 @@
+package raft
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft/internal/failurelog"
+	"github.com/hashicorp/raft/internal/health"
+)
+
+// This file finds a server's own conditions, and keeps them for Status and the log. Package
+// internal/health has the list of conditions, and the abilities that each takes away.
+
+// selfCheck holds what a server records only in order to know its conditions.
+type selfCheck struct {
+	findings      *findings
+	replayTo      uint64 // the first commit index that a leader has confirmed since the start; 0 before
+	fsmLag        health.Lag
+	compactionErr error          // why the last compaction failed; nil if it succeeded
+	lasting       failurelog.Log // rate-limits the log line about the unlogged conditions
+}
+
+// conditions returns the conditions that this server is in, as far as its main loop knows.
+func (n *node) conditions() health.Conditions {
+	return n.diskConditions() | n.fsmConditions() | n.memberConditions() | n.comparisons.conditions(n) |
+		health.If(n.forks.dispute != nil, health.Disputing) |
+		health.If(n.versions.lacked.Load() > n.versions.own, health.TooOld)
+}
+
+func (n *node) diskConditions() health.Conditions {
+	return conditionsIn(n.writer.drawbacks(n.conf(), n.now)|n.space.capabilities()) |
+		health.If(n.writer.times.usual > health.SlowWrite, health.DiskSlow) |
+		health.If(n.writer.hangs(&n.environment), health.DiskHangs) |
+		health.If(n.storeOutage != nil, health.DiskFails) |
+		health.If(n.log.damage != nil || !n.work.unreadable.IsZero(), health.LogUnreadable) |
+		health.If(n.snapshotFailure() != nil, health.SnapshotsFail)
+}
+
+func (n *node) fsmConditions() health.Conditions {
+	w, applied := &n.work, n.applied()
+	return health.If(n.isReplaying(applied), health.Replaying) |
+		health.If(n.self.fsmLag.IsLate(), health.FSMLags) |
+		health.If(n.note.hungFSM.Lasts() && applied == w.watch.applied, health.FSMHangs) |
+		health.If(w.broken, health.NoState)
+}
+
+// isReplaying reports whether the FSM is restoring a snapshot, or has not yet applied the entries
+// that were committed when this server started. Until a leader has said which entries those are,
+// the whole log counts.
+func (n *node) isReplaying(applied uint64) bool {
+	switch {
+	case n.work.restore != nil:
+		return true
+	case n.self.replayTo > 0:
+		return applied < min(n.self.replayTo, n.log.last.index)
+	default:
+		follows := n.leading == nil && n.leader != (serverRef{})
+		return n.log.last.index > bootstrapEntries && (applied < n.commit || follows && applied < n.log.last.index)
+	}
+}
+
+func (n *node) memberConditions() (c health.Conditions) {
+	latest := n.configs.latest()
+	self, _ := latest.config.find(n.localID)
+	switch {
+	case n.state == Shutdown:
+		return health.Down
+	case n.addressBook.removal.index > 0 && n.addressBook.isRemoved():
+		return health.Removed
+	case n.leader == (serverRef{}):
+		c = health.NoLeader
+	}
+	return c | health.If(self.Suffrage == Staging, health.Staging) |
+		health.If(n.work.lost != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(latest.index), health.LostLog) |
+		health.If(n.note.lateAnswers.Recurring(n.now) != nil, health.SlowNetwork) |
+		health.If(n.stranger() != nil, health.Stranger)
+}
+
+// stranger returns why this server keeps refusing another, or nil if it refuses none.
+func (n *node) stranger() error {
+	return cmp.Or(n.cluster.refusals.Recurring(n.now), n.addressBook.doubles.Recurring(n.now), n.addressBook.strangers.Recurring(n.now))
+}
+
+// snapshotFailure returns the lasting reason why snapshots do not shorten the log, or nil. Failed
+// snapshots are forgotten after a while if no snapshot is due, because nothing would try again.
+func (n *node) snapshotFailure() error {
+	t := &n.taking
+	switch at, err := n.note.failedSnapshots.Repeated(); {
+	case t.busy && n.now.Sub(t.since) > snapshotWarnAfter:
+		return errSnapshotHangs
+	case err == nil, errors.Is(err, errTentative), errors.Is(err, errBrokenFSM):
+	case n.now.Sub(at) < snapshotWarnAfter, n.log.hasGrownBy(n.conf().SnapshotThreshold):
+		return err
+	}
+	return n.self.compactionErr
+}
+
+var errSnapshotHangs = fmt.Errorf("a snapshot has been running for more than %v", snapshotWarnAfter)
+
+// cause returns the error behind one of this server's conditions, or nil if there is none.
+func (n *node) cause(c health.Conditions) error {
+	switch {
+	case c == health.Down:
+		return n.failure
+	case c == health.Disputing:
+		return n.forks.dispute
+	case c == health.DiskFails:
+		return n.storeOutage.err
+	case c == health.TooOld:
+		return errTooOld(n.localID, n.versions.own, n.versions.lacked.Load())
+	case c == health.NoState:
+		return n.work.cause
+	case c == health.LogUnreadable && n.log.damage != nil:
+		return n.log.damage
+	case c == health.LostLog && n.work.lost != nil:
+		return n.work.lost
+	case c == health.SnapshotsFail:
+		return n.snapshotFailure()
+	case c == health.SlowNetwork:
+		return n.note.lateAnswers.Recurring(n.now)
+	case c == health.Stranger:
+		return n.stranger()
+	case c == health.Uncompared:
+		return n.comparisons.missed
+	default:
+		return nil
+	}
+}
+
+// findings is an immutable record of a server's conditions, with the start and the cause of each.
+// The nil record is that of a healthy server.
+type findings struct {
+	conditions health.Conditions
+	each       map[health.Conditions]failure
+}
+
+func (f *findings) set() health.Conditions {
+	if f == nil {
+		return 0
+	}
+	return f.conditions
+}
+
+// with returns the record that follows f when the server is in the given conditions.
+func (f *findings) with(conditions health.Conditions, now time.Time, cause func(health.Conditions) error) *findings {
+	if conditions == 0 {
+		return nil
+	}
+	next := &findings{conditions, map[health.Conditions]failure{}}
+	for c := range conditions.Each() {
+		since := now
+		if f.set().Has(c) {
+			since = f.each[c].at
+		}
+		next.each[c] = failure{cause(c), since}
+	}
+	return next
+}
+
+// problems returns the findings in the form that Status reports.
+func (f *findings) problems(of ServerID, now time.Time) (all []Problem) {
+	for c := range f.set().Each() {
+		p := Problem{Server: of, Condition: c.String(), Lasted: Duration{now.Sub(f.each[c].at)}}
+		if err := f.each[c].err; err != nil {
+			p.Error = err.Error()
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// examine updates the record of this server's conditions. The causes are read again only if the
+// conditions have changed or isDue is set, so that an ordinary step allocates nothing.
+func (n *node) examine(isDue bool) {
+	s := &n.self
+	if s.replayTo == 0 {
+		s.replayTo = n.forwarding.commit
+		if l := n.leading; l != nil && l.commit >= l.start {
+			s.replayTo = l.commit
+		}
+	}
+	if n.work.restore != nil {
+		n.comparisons.isProven = false
+	}
+	s.fsmLag.Observe(n.now, n.applied(), min(n.commit, n.log.durable))
+	if c := n.conditions() &^ health.Preferences; isDue || c != s.findings.set() {
+		s.findings = s.findings.with(c, n.now, n.cause)
+	}
+}
+
+// unlogged are the conditions that no event announces with a log line of its own.
+const unlogged = health.DiskSlow | health.CannotForward | health.FSMLags | health.Replaying | health.NoMajority
+
+// checkConditions runs with the gauges. It refreshes the causes of this server's conditions, logs
+// the conditions that last, and tests the way to the leader.
+func (n *node) checkConditions() {
+	n.examine(true)
+	var lasting health.Conditions
+	for c := range (n.self.findings.set() & unlogged).Each() {
+		lasting |= health.If(n.now.Sub(n.self.findings.each[c].at) >= failurelog.Lasting, c)
+	}
+	if lasting == 0 {
+		n.self.lasting.Over(n.now, n.logger.Info, "this server's lasting problem is over")
+	} else {
+		n.self.lasting.Failed(n.now, n.logger.Warn, "this server has a lasting problem", "conditions", lasting.String(),
+			"hint", "raftctl status says what to do")
+	}
+}
+
+// conditionsIn returns the conditions that the flags of a heartbeat response stand for. The flag
+// Replays does not say why entries wait for the FSM.
+func conditionsIn(flags Capabilities) health.Conditions {
+	return health.If(flags&AvoidsLeadership != 0, health.AvoidsLeadership) |
+		health.If(flags&DiskStalls != 0, health.DiskStalled) |
+		health.If(flags&DiskLow != 0, health.DiskLow) |
+		health.If(flags&DiskFull != 0, health.DiskFull) |
+		health.If(flags&Replays != 0, health.Replaying) |
+		health.If(flags&StateDiverged != 0, health.Diverged) |
+		health.If(flags&StateUnjudged != 0, health.Uncompared)
+}
+
+// letsOthersGoFirst reports whether this server would lead badly, and so delays its campaign (R25).
+// Lack of space causes no delay, because the disks of a cluster tend to fill together.
+func (n *node) letsOthersGoFirst() bool {
+	return !(n.conditions() &^ (health.DiskLow | health.DiskFull)).Allow(health.Lead) && len(n.otherVoters()) > 0
+}
