@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
+	"github.com/hashicorp/raft/internal/pemfile"
 )
 
 // This file checks the servers' TLS certificates. An expired certificate does not break open connections, so it causes
@@ -74,6 +75,8 @@ func adviseCertificate(id raft.ServerID, c raft.Certificate) []string {
 	switch {
 	case c.Error != "":
 		return []string{fmt.Sprintf("Replace the certificate of %s before it restarts or loses a connection: %s.", id, c.Error)}
+	case strings.Contains(c.Warning, pemfile.Unusable):
+		return []string{fmt.Sprintf("Correct the certificate files of %s: %s.", id, c.Warning)}
 	case c.Warning != "":
 		return []string{fmt.Sprintf("Renew the certificate of %s: %s.", id, c.Warning)}
 	default:

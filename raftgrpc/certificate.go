@@ -13,7 +13,7 @@ import (
 
 // WithCertificateWatch tells the transport which certificate its gRPC credentials use, since gRPC does not reveal that.
 // [raft.Status] then warns before the certificate expires, and raftctl advises against restarting a server whose
-// certificate would keep it from reconnecting. Only source.Config and the file names in source are used, so the result of
+// certificate would keep it from reconnecting. Only Config, Skipped and the file names of source are used, so the result of
 // raftnode.TLSFiles can be passed. The option does not enable TLS on any connection.
 func WithCertificateWatch(source *raft.TransportTLS) grpc.DialOption {
 	return option{set: func(s *settings) { s.watched = source }}
@@ -30,6 +30,7 @@ var errNoConfig = errors.New("WithCertificateWatch needs a Config that returns t
 func (t *Transport) watchCertificate(source raft.TransportTLS) {
 	t.certificate = &attest.Watch{
 		Files: attest.Files{Certificate: source.CertificateFile, Authority: source.AuthorityFile}, Logger: t.logger,
+		Skipped: source.Skipped,
 		Config: func() (config *tls.Config, err error) {
 			if source.Config != nil {
 				config, err = source.Config()

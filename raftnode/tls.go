@@ -5,34 +5,47 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/handwritten"
+	"github.com/hashicorp/raft/internal/pemfile"
 )
 
 // TLSFiles returns a server's TLS settings, read from two PEM files. The first file holds the server's key and its
 // certificate, which has the server's ID as a DNS name. The second file holds the certificate of the CA that has signed
 // the certificates of all servers. Both files are read again for every new connection, and every few seconds. Replace a
 // file atomically, for example by a rename, so that the server never reads a half-written file.
+//
+// A byte-order mark, an indent and CRLF do no harm. A certificate that can't be used is skipped;
+// the server logs its line, and shows it in [raft.Certificate].Warning.
 func TLSFiles(certificate, authority string) *raft.TransportTLS {
-	return &raft.TransportTLS{CertificateFile: certificate, AuthorityFile: authority, Config: func() (*tls.Config, error) {
-		pem, err := handwritten.ReadFile(certificate)
+	var skipped atomic.Pointer[[]string]
+	skipped.Store(new([]string))
+	config := func() (*tls.Config, error) {
+		own, err := pemfile.Read(certificate)
 		if err != nil {
 			return nil, err
 		}
-		own, err := tls.X509KeyPair(pem, pem)
+		pair, err := own.KeyPair()
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", certificate, err)
-		}
-		if pem, err = handwritten.ReadFile(authority); err != nil {
 			return nil, err
 		}
-		roots := x509.NewCertPool()
-		if !roots.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s contains no PEM certificate", authority)
+		trusted, err := pemfile.Read(authority)
+		if err != nil {
+			return nil, err
 		}
-		return &tls.Config{Certificates: []tls.Certificate{own}, RootCAs: roots}, nil
-	}}
+		roots, err := trusted.Pool()
+		if err != nil {
+			return nil, err
+		}
+		all := slices.Compact(slices.Concat(own.Skipped, trusted.Skipped))
+		skipped.Store(&all)
+		return &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: roots}, nil
+	}
+	return &raft.TransportTLS{
+		CertificateFile: certificate, AuthorityFile: authority, Config: config,
+		Skipped: func() []string { return slices.Clone(*skipped.Load()) },
+	}
 }
 
 // checkUsages returns an error unless a certificate is valid for both TLS clients and TLS servers, since each

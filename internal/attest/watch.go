@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,6 +43,7 @@ type Checker[ID, C any] interface {
 type Watch struct {
 	Config    func() (*tls.Config, error)
 	Files     Files
+	Skipped   func() []string                  // describes the certificates that Config has left out; may be nil
 	ServerIDs func(*x509.Certificate) []string // nil if certificates need not name their servers
 	Logger    hclog.Logger
 	Spawn     func(func()) bool // starts a goroutine, unless the transport is closed
@@ -57,6 +60,7 @@ type reading struct {
 	loadErr     error        // why the configuration could not be read
 	certificate *Certificate // the last certificate that could be read; nil if there is none
 	servers     []string
+	skipped     []string    // the result of Watch.Skipped
 	logged      hclog.Level // the level of the last log line about the certificate; NoLevel while all is well
 
 	// distrust is why a peer with the same TLS configuration would reject the certificate (see checkBothEnds), or nil. The
@@ -76,6 +80,7 @@ func (w *Watch) Read() error {
 	config, err := w.Config()
 	if r.loadErr = err; err == nil {
 		r.loadErr = w.examine(&r, config)
+		w.noteSkipped(&r)
 	}
 	r.at = time.Now()
 	if r.certificate != nil {
@@ -96,6 +101,20 @@ func (w *Watch) examine(r *reading, config *tls.Config) error {
 		r.servers = w.ServerIDs(c.presented[0])
 	}
 	return nil
+}
+
+// noteSkipped records the certificates that the configuration lacks, and logs each of them once.
+func (w *Watch) noteSkipped(r *reading) {
+	if w.Skipped == nil {
+		return
+	}
+	before := r.skipped
+	r.skipped = w.Skipped()
+	for _, reason := range r.skipped {
+		if !slices.Contains(before, reason) {
+			w.Logger.Warn("ignoring a TLS certificate that can't be used", "reason", reason)
+		}
+	}
 }
 
 // report emits the gauge of the certificate's remaining time, and logs when the certificate nears expiry, becomes
@@ -163,7 +182,12 @@ func (w *Watch) State(id string, patience time.Duration) *State {
 	if w.ServerIDs == nil {
 		id = ""
 	}
-	return w.last.Load().state(id)
+	r := w.last.Load()
+	s := r.state(id)
+	if len(r.skipped) > 0 {
+		s.Warning = strings.TrimSuffix(strings.Join(r.skipped, "; ")+"; "+s.Warning, "; ")
+	}
+	return s
 }
 
 // awaitReading waits until the certificate has been loaded by a read that began after this call. A read that is already in
