@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // A testCase is one workload together with the entrants that run it. An entrant is a library with a choice of store and
@@ -22,6 +23,9 @@ func (c testCase) name() string { return strings.TrimSuffix(c.table+"/"+c.column
 type workload struct {
 	name                                                      string
 	nodes, processes, groups, clients, writers, size, entries int
+
+	rate, state             int
+	delay, snapshots, least time.Duration
 }
 
 // An entrant is one competitor in a benchmark: a program in peers/ with a choice of store, transport and method of
@@ -45,8 +49,9 @@ func (c testCase) measurement(e entrant) measurement {
 		{"store", e.store}, {"transport", e.transport}, {"method", e.method},
 		{"nodes", w.nodes}, {"processes", w.processes}, {"groups", w.groups}, {"clients", w.clients},
 		{"writers", w.writers}, {"size", w.size}, {"entries", w.entries},
+		{"rate", w.rate}, {"delay", w.delay}, {"state", w.state}, {"snapshots", w.snapshots}, {"least", w.least},
 	} {
-		if f.value != "" && f.value != 0 {
+		if f.value != "" && f.value != 0 && f.value != time.Duration(0) {
 			args += fmt.Sprintf(" -%s %v", f.name, f.value)
 		}
 	}
@@ -80,7 +85,7 @@ const (
 // peers/limit, that program is the first entrant, because the tables show each result as a ratio to the first entrant's
 // result.
 func allCases() []testCase {
-	return slices.Concat(writeCases(), readCases(), taskCases(), groupCases())
+	return slices.Concat(writeCases(), readCases(), arrivalCases(), taskCases(), groupCases())
 }
 
 // writeCases returns the cases in which clients write to a single cluster.
@@ -131,6 +136,20 @@ func readCases() []testCase {
 	return all
 }
 
+// arrivalCases returns the cases in which clients arrive at a fixed rate: between distant nodes, and beside snapshots.
+func arrivalCases() []testCase {
+	var all []testCase
+	for _, rate := range []int{1000, 10_000} {
+		w := workload{name: "write", processes: 3, rate: rate, delay: 15 * time.Millisecond}
+		all = append(all, testCase{"distance", fmt.Sprintf("r%d", rate), w, []entrant{limit, upstreamBolt, upstreamWAL, tan, etcd, oursWAL}})
+	}
+	without := workload{name: "write", processes: 3, rate: 2000, state: 256 * mib, least: 30 * time.Second}
+	with := without
+	with.snapshots = 10 * time.Second
+	entrants := []entrant{upstreamBolt, upstreamWAL, oursBolt, oursWAL}
+	return append(all, testCase{"snapshots", "without", without, entrants}, testCase{"snapshots", "with", with, entrants})
+}
+
 // taskCases returns the cases without clients: recoveries from failures, and an idle cluster.
 func taskCases() []testCase {
 	entrants := []entrant{upstreamBolt, oursBolt, oursWAL}
@@ -166,6 +185,7 @@ func groupCases() []testCase {
 func (w workload) shortened() workload {
 	w.entries /= 100
 	w.groups = min(w.groups, 10)
+	w.rate, w.state, w.snapshots, w.least = w.rate/10, w.state/256, w.snapshots/100, w.least/100
 	if w.name == "snapshot" {
 		w.size /= 64
 	}

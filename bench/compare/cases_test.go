@@ -22,7 +22,7 @@ func TestCasesAreDistinct(t *testing.T) {
 func TestLimitIsTheReference(t *testing.T) {
 	for _, c := range allCases() {
 		w := c.load
-		want := (w.name == "write" || w.name == "read") && w.nodes == 0 && w.entries == 0 && w.writers == 0
+		want := (w.name == "write" || w.name == "read") && w.nodes == 0 && w.entries == 0 && w.writers == 0 && w.state == 0
 		if got := c.entrants[0] == limit; got != want {
 			t.Errorf("%s has the entrants %v; the limit should be the first: %t", c.name(), c.entrants, want)
 		}
@@ -86,7 +86,7 @@ func TestShortened(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range cases {
-		if c.load.entries > 10_000 || c.load.size > 4*mib || c.load.groups > 10 {
+		if c.load.entries > 10_000 || max(c.load.size, c.load.state) > 4*mib || c.load.groups > 10 {
 			t.Errorf("%s still has the large workload %+v", c.name(), c.load)
 		}
 	}

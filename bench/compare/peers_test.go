@@ -29,6 +29,8 @@ var commonTests = []peerTest{
 	{"-store mem -clients 64", "rate p50 p99 p999 max cpu allocs bytes rss", 0},
 	{"-store bolt -processes 3 -entries 5000", "rate p50 p99 p999 max cpu allocs bytes rss flushes perflush", 4},
 	{"-store raft-wal -nodes 5 -entries 5000", "rate flushes perflush", 3},
+	{"-store mem -processes 3 -rate 100 -delay 2ms", "p50 p999 max", 0},
+	{"-store bolt -processes 3 -rate 100 -state 100000 -snapshots 50ms", "p999 max snapshots", 0},
 	{"-workload read -writers 2 -processes 3 -clients 64", "rate p50 writes", 0},
 	{"-workload idle -processes 3", "goroutines rss data", 0},
 	{"-workload restart -entries 10000", "seconds open rss", 0},
@@ -47,6 +49,7 @@ var peerTests = map[string][]peerTest{
 		{"-workload catchup -entries 10000 -store wal", "seconds rss", 0},
 		{"-workload snapshot -size 3000000 -store wal", "seconds rss", 0},
 		{"-workload write -groups 4 -store shared -processes 3", "rate cpu flushes", 2},
+		{"-workload write -groups 4 -store shared -processes 3 -leaders", "rate allocs", 0},
 		{"-workload kill -groups 4 -store shared -processes 3", "seconds p50", 0},
 	}, commonTests...),
 }

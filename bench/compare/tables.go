@@ -14,11 +14,24 @@ type metric struct{ key, heading string }
 // mainMetrics lists the metrics that can serve as a case's main result. The first one that the case reports is used.
 var mainMetrics = []metric{{"rate", "operations a second"}, {"seconds", "seconds"}, {"cpu", "µs of CPU a second"}}
 
+// mainMetrics returns the metrics that can serve as the workload's main result. If the rate is fixed, that is a latency.
+func (w workload) mainMetrics() []metric {
+	switch {
+	case w.rate == 0:
+		return mainMetrics
+	case w.state > 0:
+		return []metric{{"p999", "µs of latency at the 99.9th percentile"}}
+	default:
+		return []metric{{"p50", "µs of latency at the median"}}
+	}
+}
+
 // detailMetrics lists the columns of the table of details.
 var detailMetrics = []metric{
 	{"writes", "Writes a second"},
 	{"p50", "p50, µs"},
 	{"p99", "p99, µs"},
+	{"p999", "p99.9, µs"},
 	{"max", "Longest, µs"},
 	{"cpu", "CPU, µs"},
 	{"allocs", "Allocations"},
@@ -26,6 +39,7 @@ var detailMetrics = []metric{
 	{"data", "Data, MiB"},
 	{"flushes", "Flushes"},
 	{"goroutines", "Goroutines"},
+	{"snapshots", "Snapshots"},
 }
 
 // writeList prints the names of the cases and their entrants.
@@ -83,7 +97,7 @@ func byTable(cases []testCase) [][]testCase {
 
 // mainMetric returns the metric that a table shows as the main result of its cases, or false if no run has succeeded.
 func mainMetric(cases []testCase, res *results) (metric, bool) {
-	for _, m := range mainMetrics {
+	for _, m := range cases[0].load.mainMetrics() {
 		for _, c := range cases {
 			if len(reference(c, res, m)) > 0 {
 				return m, true
@@ -137,6 +151,12 @@ func resultTable(cases []testCase, res *results, m metric) table {
 func (c testCase) heading() string {
 	if c.column == "" {
 		return c.table
+	}
+	switch {
+	case c.load.state > 0:
+		return c.column + " snapshots"
+	case c.load.rate > 0:
+		return withCommas(c.column[1:]) + " a second"
 	}
 	noun := map[byte]string{'c': "client", 'g': "group", 'n': "node"}[c.column[0]]
 	if c.column[1:] != "1" {

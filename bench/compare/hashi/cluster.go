@@ -45,14 +45,18 @@ func specs(f load.Flags) ([]spec, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i, addr := range addresses {
+	for i, listen := range addresses {
+		addr, err := f.Reach(listen)
+		if err != nil {
+			return nil, err
+		}
 		p.Servers = append(p.Servers, raft.Server{ID: raft.ServerID(fmt.Sprintf("n%d", i+1)), Address: raft.ServerAddress(addr)})
 	}
 	var all []spec
-	for _, s := range p.Servers {
+	for i, s := range p.Servers {
 		all = append(all, spec{
 			Server: s, Dir: filepath.Join(f.Dir, string(s.ID)), Store: f.Store, Method: f.Method, Seed: p,
-			Transport: f.Transport, Flush: f.Flush, Memory: f.Memory,
+			Transport: f.Transport, Flush: f.Flush, Memory: f.Memory, Listen: addresses[i], State: f.State, Snapshots: f.Snapshots,
 		})
 	}
 	return all, nil
@@ -81,8 +85,8 @@ func startCluster(lib Library, f load.Flags) (*cluster, error) {
 	if f.Processes != 1 && f.Processes != f.Nodes {
 		return nil, fmt.Errorf("%d nodes in %d processes: %w", f.Nodes, f.Processes, load.ErrUnsupported)
 	}
-	if f.Transport != "" && f.Processes != 1 {
-		return nil, fmt.Errorf("transport %q between processes: %w", f.Transport, load.ErrUnsupported)
+	if f.Transport != "" && (f.Processes != 1 || f.Delay > 0) {
+		return nil, fmt.Errorf("transport %q between processes or with -delay: %w", f.Transport, load.ErrUnsupported)
 	}
 	c, err := newCluster(lib, f)
 	if err != nil {

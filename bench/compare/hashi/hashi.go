@@ -1,6 +1,6 @@
 // Package hashi measures a library that has the API of hashicorp/raft. The same source is built against hashicorp/raft
 // v1.8.0 and against this repository, and [Library] holds the differences. Nodes use the default configuration, except
-// that they take no snapshots.
+// that they take snapshots only with -snapshots (snapshots.go).
 //
 // Nodes communicate by TCP over the loopback interface. By default they all run in one process. With -processes, each
 // node has its own process (remote.go). A workload that needs a long log or a large snapshot writes that data directly
@@ -8,7 +8,9 @@
 package hashi
 
 import (
+	"cmp"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -37,8 +39,13 @@ type Library struct {
 // Transports other than TCP are used only when all servers run in one process.
 type OpenTransport func(raft.Server, hclog.Logger) (trans raft.Transport, closing func() error, err error)
 
-func openTCP(s raft.Server, logger hclog.Logger) (raft.Transport, func() error, error) {
-	trans, err := raft.NewTCPTransportWithLogger(string(s.Address), nil, 3, 10*time.Second, logger)
+// openTCP opens a plain TCP transport, which listens behind the node's relay if there is one.
+func (n spec) openTCP(s raft.Server, logger hclog.Logger) (raft.Transport, func() error, error) {
+	advertise, err := net.ResolveTCPAddr("tcp", string(s.Address))
+	if err != nil {
+		return nil, nil, err
+	}
+	trans, err := raft.NewTCPTransportWithLogger(cmp.Or(n.Listen, string(s.Address)), advertise, 3, 10*time.Second, logger)
 	if err != nil {
 		return nil, nil, err
 	}

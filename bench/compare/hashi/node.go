@@ -23,6 +23,9 @@ type spec struct {
 	Transport string
 	Flush     time.Duration // Each flush is delayed by this long.
 	Memory    int
+	Listen    string        // The node listens here, which differs from Server.Address if it has a relay.
+	State     int           // A snapshot has this many bytes more than the machine's state. If State is 0, the node can take none.
+	Snapshots time.Duration // The node takes a snapshot at this interval, unless it is 0.
 }
 
 // A node is a server in this process. It can be started again after it was stopped.
@@ -41,6 +44,7 @@ type node struct {
 	trans   raft.Transport
 	closing func() error // This function closes the transport.
 	raft    *raft.Raft
+	taker   *snapshotter // This field is nil if the node takes no snapshots.
 }
 
 func newNode(lib Library, s spec) (*node, error) {
@@ -53,7 +57,7 @@ func newNode(lib Library, s spec) (*node, error) {
 	}
 	connect, ok := lib.Transports[s.Transport]
 	if s.Transport == "" {
-		connect, ok = openTCP, true
+		connect, ok = s.openTCP, true
 	}
 	if !ok {
 		return nil, fmt.Errorf("transport %q: %w", s.Transport, load.ErrUnsupported)
@@ -92,9 +96,16 @@ func (n *node) start() (err error) {
 		n.configure(conf)
 	}
 	n.machine = load.NewMachine()
-	n.raft, err = raft.NewRaft(conf, NewFSM(n.machine), n.store, n.store, n.snaps, n.trans)
+	fsm := NewFSM(n.machine)
+	if n.State > 0 {
+		fsm = newLargeFSM(n.machine, n.State)
+	}
+	n.raft, err = raft.NewRaft(conf, fsm, n.store, n.store, n.snaps, n.trans)
 	if err != nil {
 		return fmt.Errorf("starting node %s: %w", n.Server.ID, err)
+	}
+	if n.Snapshots > 0 {
+		n.taker = n.startSnapshots()
 	}
 	return nil
 }
@@ -128,7 +139,7 @@ func (n *node) stop() error {
 	if n.raft == nil {
 		return nil
 	}
-	err := errors.Join(n.raft.Shutdown().Error(), n.closing(), n.store.Close())
+	err := errors.Join(n.taker.stop(), n.raft.Shutdown().Error(), n.closing(), n.store.Close())
 	n.raft = nil
 	return err
 }

@@ -3,6 +3,7 @@ package hashi
 import (
 	"encoding/json"
 	"fmt"
+	"log"
 	"os"
 
 	"github.com/hashicorp/raft"
@@ -94,6 +95,11 @@ func serveRemote(lib Library) {
 	for {
 		var q question
 		if questions.Decode(&q) != nil {
+			if s.node != nil {
+				if err := s.node.taker.stop(); err != nil {
+					log.Fatal(err)
+				}
+			}
 			return
 		}
 		a, err := s.answer(q)

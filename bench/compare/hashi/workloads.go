@@ -44,5 +44,11 @@ func withCluster(lib Library, f load.Flags, workload func(*cluster) (load.Metric
 		return nil, err
 	}
 	m, err := workload(c)
-	return m, errors.Join(err, c.stop())
+	if err := errors.Join(err, c.stop()); err != nil {
+		return nil, err
+	}
+	if taker := c.nodes[0].taker; taker != nil {
+		m["snapshots"] = float64(taker.taken)
+	}
+	return m, nil
 }

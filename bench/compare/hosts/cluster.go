@@ -22,12 +22,21 @@ type cluster struct {
 
 // start opens all hosts, and then starts all groups on them.
 func (c *cluster) start(open Open, f load.Flags) error {
-	addresses, err := load.FreeAddresses(f.Nodes)
+	listens, err := load.FreeAddresses(f.Nodes)
 	if err != nil {
 		return err
 	}
+	addresses := make([]string, f.Nodes)
+	for i, listen := range listens {
+		if addresses[i], err = f.Reach(listen); err != nil {
+			return err
+		}
+	}
 	for i := range f.Nodes {
-		spec := Spec{Index: i, Addresses: addresses, Dir: filepath.Join(f.Dir, strconv.Itoa(i)), Store: f.Store, Groups: c.groups}
+		spec := Spec{
+			Index: i, Addresses: addresses, Listen: listens[i], Dir: filepath.Join(f.Dir, strconv.Itoa(i)), Store: f.Store,
+			Groups: c.groups, Watched: f.Leaders,
+		}
 		var m member
 		if i == 0 || f.Processes == 1 {
 			m, err = openLocal(open, spec)

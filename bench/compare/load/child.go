@@ -30,20 +30,21 @@ func StartChild(args ...string) (*Child, error) {
 	if IsChild() {
 		return nil, errors.New("a child process tried to start a child of its own; main must check load.IsChild first")
 	}
-	c, err := startChild(args)
+	c, err := startChild(childEnv, args)
 	if err != nil {
 		return nil, fmt.Errorf("starting a process: %w", err)
 	}
 	return c, nil
 }
 
-func startChild(args []string) (*Child, error) {
+// startChild starts this program again, with the environment variable role set.
+func startChild(role string, args []string) (*Child, error) {
 	name, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
 	cmd := exec.Command(name, args...)
-	cmd.Env = append(os.Environ(), childEnv+"=1")
+	cmd.Env = append(os.Environ(), role+"=1")
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {

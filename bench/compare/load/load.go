@@ -56,6 +56,7 @@ func (r Report) WithProcess() (Report, error) {
 // Options describe the load and its duration.
 type Options struct {
 	Clients int           // This many clients call at the same time.
+	Rate    int           // If Rate is not 0, this many clients arrive each second instead, and each calls once.
 	Writers int           // In Read, this many additional goroutines write.
 	Size    int           // A command has this many bytes, at least 8.
 	Time    time.Duration // The measurement takes this long. A warm-up of Time/5 precedes it.
@@ -75,6 +76,8 @@ type Options struct {
 //	flushes              flushes per operation, on all nodes together
 //	perflush             commands per flush of one node
 //	writes               writes per second by Options.Writers
+//
+// With Options.Rate, latency counts from the planned arrival.
 //
 // [Task] reports seconds and rss. [Idle] reports cpu in µs per second, goroutines, rss and data.
 type Metrics map[string]float64

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A loop is one run under closed-loop load: each client starts its next operation when its previous one has returned.
+// A loop is one run under load. The loop is closed: each client starts its next operation when its previous one has
+// returned. With Options.Rate it is open: clients arrive on schedule, whatever the others wait for.
 type loop struct {
 	options Options
 	usage   func() (Usage, error)
@@ -37,13 +38,17 @@ func (l *loop) run() (Metrics, error) {
 	}
 	l.failed = make(chan error, 1)
 	var clients sync.WaitGroup
-	for i := range l.options.Clients {
-		clients.Go(func() { l.client(i, l.op, &l.ops) })
+	if l.options.Rate > 0 {
+		clients.Go(func() { l.arrive(&clients) })
+	} else {
+		for i := range l.options.Clients {
+			clients.Go(func() { l.client(i, l.op, &l.ops) })
+		}
 	}
 	for i := range l.options.Writers {
 		clients.Go(func() { l.client(i, l.beside, &l.extra) })
 	}
-	m, err := l.measure()
+	span, err := l.measure()
 	l.phase.Store(over)
 	clients.Wait()
 	if err != nil {
@@ -53,7 +58,7 @@ func (l *loop) run() (Metrics, error) {
 	case err := <-l.failed: // An operation failed after the measured time.
 		return nil, err
 	default:
-		return m, nil
+		return l.metrics(span), nil
 	}
 }
 
@@ -74,10 +79,7 @@ func (l *loop) client(i int, op func(int) error, latencies *histogram) {
 	last := time.Duration(0)
 	for l.phase.Load() != over {
 		if err := op(i); err != nil {
-			select {
-			case l.failed <- fmt.Errorf("client %d: %w", i, err):
-			default: // Another client has already failed.
-			}
+			l.fail(i, err)
 			return
 		}
 		now := time.Since(start)
@@ -88,13 +90,41 @@ func (l *loop) client(i int, op func(int) error, latencies *histogram) {
 	}
 }
 
+// arrive starts clients at a fixed rate until the loop is over. A client that arrives within the measured
+// time counts, however late it starts or ends.
+func (l *loop) arrive(clients *sync.WaitGroup) {
+	start := time.Now()
+	for i := 0; ; i++ {
+		planned := start.Add(time.Duration(i) * time.Second / time.Duration(l.options.Rate))
+		time.Sleep(time.Until(planned))
+		phase := l.phase.Load()
+		if phase == over {
+			return
+		}
+		clients.Go(func() {
+			if err := l.op(i); err != nil {
+				l.fail(i, err)
+			} else if phase == measuring {
+				l.ops.record(time.Since(planned))
+			}
+		})
+	}
+}
+
+func (l *loop) fail(client int, err error) {
+	select {
+	case l.failed <- fmt.Errorf("client %d: %w", client, err):
+	default: // Another client has already failed.
+	}
+}
+
 // measure waits until the warm-up is over, and then measures the clients' operations. If no operation finishes within
 // Options.Time, the measurement is extended until one does.
-func (l *loop) measure() (Metrics, error) {
+func (l *loop) measure() (span, error) {
 	if err := l.wait(l.options.Time / 5); err != nil {
-		return nil, err
+		return span{}, err
 	}
-	span, err := measure(l.options, l.usage, func() error {
+	return measure(l.options, l.usage, func() error {
 		l.phase.Store(measuring)
 		defer l.phase.Store(over)
 		err := l.wait(l.options.Time)
@@ -103,10 +133,6 @@ func (l *loop) measure() (Metrics, error) {
 		}
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return l.metrics(span), nil
 }
 
 // measured reports whether the clients, and the writers if there are any, have finished an operation.

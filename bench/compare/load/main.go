@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"log"
 	"os"
 	"time"
 )
@@ -25,16 +26,24 @@ type Flags struct {
 	Transport string
 	Flush     time.Duration
 	Memory    int
+	Rate      int
+	Delay     time.Duration
+	State     int
+	Snapshots time.Duration
+	Leaders   bool
 	Time      time.Duration
+	Least     time.Duration
 	Dir       string
 
 	CPUProfile, MemProfile string
+
+	relays *Child // This process runs the relays for Reach. It is nil without a Delay.
 }
 
 // Options returns the flags that describe the load.
 func (f Flags) Options() Options {
 	return Options{
-		Clients: f.Clients, Writers: f.Writers, Size: f.Size, Time: f.Time,
+		Clients: f.Clients, Writers: f.Writers, Rate: f.Rate, Size: f.Size, Time: max(f.Time, f.Least),
 		CPUProfile: f.CPUProfile, MemProfile: f.MemProfile,
 	}
 }
@@ -49,6 +58,12 @@ const Unsupported = 3
 // Main runs the workload that the command line names, prints its metrics as one JSON
 // object, and exits. A failure is described on standard error.
 func Main(workloads map[string]func(Flags) (Metrics, error)) {
+	if os.Getenv(relayEnv) != "" {
+		if err := serveRelays(); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr, workloads))
 }
 
@@ -81,10 +96,19 @@ func measureWorkload(f Flags, workloads map[string]func(Flags) (Metrics, error))
 	if f.Dir == "" {
 		return nil, errors.New("-dir is missing; pass an empty directory for the files of the cluster")
 	}
+	if f.Rate < 0 || f.Delay < 0 || f.State < 0 || f.Snapshots < 0 {
+		return nil, errors.New("-rate, -delay, -state and -snapshots must not be negative")
+	}
+	if f.Snapshots > 0 && f.State == 0 {
+		return nil, errors.New("-snapshots needs -state, the size of a snapshot")
+	}
+	if f.Workload != "write" && (f.Delay > 0 || f.State > 0) {
+		return nil, fmt.Errorf("-delay and -state with a workload other than write: %w", ErrUnsupported)
+	}
 	if f.MemProfile != "" {
 		withoutMemProfile()
 	}
-	return workload(f)
+	return withRelays(f, workload)
 }
 
 // parse parses a command line, and prints any error to stderr.
@@ -106,10 +130,20 @@ func parse(args []string, stderr io.Writer) (Flags, error) {
 	set.DurationVar(&f.Flush, "flush", 0, "delay to add to each flush; only for the peers ours and upstream")
 	set.IntVar(&f.Memory, "memory", 0, "MiB of extra memory for each node to hold; only for the peers ours and upstream")
 	set.DurationVar(&f.Time, "time", 5*time.Second, "measured time; the warm-up takes another fifth of it")
+	set.DurationVar(&f.Least, "least", 0, "shortest measured time, whatever -time says")
+	set.IntVar(&f.Rate, "rate", 0, "number of clients that arrive each second, whatever the others wait for; replaces -clients")
+	set.DurationVar(&f.Delay, "delay", 0, "delay to add to each direction between the nodes")
+	set.IntVar(&f.State, "state", 0, "size of each node's state in bytes; only for the peers ours and upstream")
+	set.DurationVar(&f.Snapshots, "snapshots", 0, "interval at which each node takes a snapshot of -state; 0 takes none")
+	set.BoolVar(&f.Leaders, "leaders", false, "print each change of leader and its reason, and go on writing; only for the peer ours with -groups")
 	set.StringVar(&f.Dir, "dir", "", "`directory` for the files of the cluster; must be empty")
 	set.StringVar(&f.CPUProfile, "cpuprofile", "", "`file` for a CPU profile of the measured time")
 	set.StringVar(&f.MemProfile, "memprofile", "", "`file` for a profile of the allocations in the measured time")
+	set.Usage = func() {} // The list of flags would push an error out of the output that the comparison shows.
 	err := set.Parse(args)
+	if errors.Is(err, flag.ErrHelp) {
+		set.PrintDefaults()
+	}
 	if err == nil && set.NArg() > 0 {
 		err = fmt.Errorf("unexpected argument %q: a peer takes only flags", set.Arg(0))
 		fmt.Fprintln(stderr, err)

@@ -39,7 +39,7 @@ type host struct {
 func id(n int) uint64 { return uint64(n) + 1 }
 
 func open(spec hosts.Spec) (hosts.Host, error) {
-	conf := config.NodeHostConfig{NodeHostDir: spec.Dir, RaftAddress: spec.Addresses[spec.Index], RTTMillisecond: 100}
+	conf := config.NodeHostConfig{NodeHostDir: spec.Dir, RaftAddress: spec.Addresses[spec.Index], ListenAddress: spec.Listen, RTTMillisecond: 100}
 	switch spec.Store {
 	case "pebble":
 	case "tan":

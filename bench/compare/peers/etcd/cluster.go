@@ -17,11 +17,15 @@ type cluster struct {
 	remotes []*remote
 }
 
-// newCluster starts a cluster with its files in dir, and returns when the cluster has a leader. If distributed is true,
-// each follower runs in its own process.
-func newCluster(dir string, members int, distributed bool) (*cluster, error) {
+// newCluster starts the cluster that f describes, and returns when the cluster has a leader.
+func newCluster(f load.Flags) (*cluster, error) {
 	c := new(cluster)
-	addresses, err := c.make(dir, uint64(members), distributed)
+	addresses, err := c.make(f.Dir, uint64(f.Nodes), f.Processes > 1)
+	for id, listen := range addresses {
+		if err == nil {
+			addresses[id], err = f.Reach(listen)
+		}
+	}
 	if err == nil {
 		err = c.start(addresses)
 	}

@@ -48,7 +48,7 @@ func TestLog(t *testing.T) {
 	for _, members := range []int{1, 3} {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
 			dir := t.TempDir()
-			c, err := newCluster(dir, members, false)
+			c, err := newCluster(load.Flags{Dir: dir, Nodes: members})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -87,7 +87,7 @@ func replay(t *testing.T, dir string, id uint64) load.State {
 
 // After the leader is deposed, both waiting and later proposals fail with errDeposed.
 func TestDeposed(t *testing.T) {
-	c, err := newCluster(t.TempDir(), 3, false)
+	c, err := newCluster(load.Flags{Dir: t.TempDir(), Nodes: 3})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,15 +20,18 @@ type cluster struct {
 }
 
 // start starts the followers, in this process or in children, and then the leader.
-func (c *cluster) start(s spec, processes int) error {
+func (c *cluster) start(f load.Flags) error {
+	s := newSpec(f)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
 	defer listener.Close()
-	s.Leader = listener.Addr().String()
+	if s.Leader, err = f.Reach(listener.Addr().String()); err != nil {
+		return err
+	}
 	startFollower := c.startChild
-	if processes == 1 {
+	if f.Processes == 1 {
 		startFollower = c.startGoroutine
 		// A follower occupies one of the GOMAXPROCS slots even while it blocks in the kernel, so add a slot for each
 		// follower.

@@ -57,7 +57,7 @@ func startCluster(t *testing.T, processes int) *cluster {
 	t.Helper()
 	c := new(cluster)
 	t.Cleanup(func() { _ = c.stop() }) // The error is ignored, because stop fails if the test has broken a disk.
-	if err := c.start(newSpec(load.Flags{Clients: 1, Size: 16, Dir: t.TempDir()}), processes); err != nil {
+	if err := c.start(load.Flags{Clients: 1, Size: 16, Dir: t.TempDir(), Processes: processes}); err != nil {
 		t.Fatal(err)
 	}
 	return c

@@ -28,19 +28,26 @@ func main() {
 	load.Main(map[string]func(load.Flags) (load.Metrics, error){"write": measure, "read": measure})
 }
 
+// loneRate is the highest rate at which clients arrive, whatever -rate says. Each client then has a flush
+// to itself and waits for no other, which is the limit of latency.
+const loneRate = 47
+
 // measure runs the workload "write" or "read". It ignores -store and -method.
 func measure(f load.Flags) (_ load.Metrics, err error) {
 	switch {
 	case f.Nodes != 3 || f.Processes != 1 && f.Processes != 3:
 		return nil, fmt.Errorf("%d nodes in %d processes: %w", f.Nodes, f.Processes, load.ErrUnsupported)
-	case f.Transport != "" || f.Entries != 0 || f.Writers != 0 || f.Flush != 0 || f.Memory != 0:
-		return nil, fmt.Errorf("-transport, -entries, -writers, -flush and -memory: %w", load.ErrUnsupported)
+	case f.Transport != "" || f.Entries != 0 || f.Writers != 0 || f.Flush != 0 || f.Memory != 0 || f.State != 0:
+		return nil, fmt.Errorf("-transport, -entries, -writers, -flush, -memory and -state: %w", load.ErrUnsupported)
 	case f.Clients < 1 || f.Size < 0 || f.Groups < 0:
 		return nil, errors.New("-clients must be positive, and -size and -groups must not be negative")
 	}
+	if f.Rate > 0 {
+		f.Rate, f.Clients = min(f.Rate, loneRate), 1
+	}
 	c := new(cluster)
 	defer func() { err = errors.Join(err, c.stop()) }()
-	if err := c.start(newSpec(f), f.Processes); err != nil {
+	if err := c.start(f); err != nil {
 		return nil, err
 	}
 	if f.Workload == "read" {
