@@ -57,7 +57,7 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 		return RecoveryPlan{}, fmt.Errorf("failed to read current term: %w", err)
 	}
 	watched := &watchedSnapshots{SnapshotStore: snaps}
-	meta, err := newestSnapshot(snapshotsInForce{watched, stable}, logger, false)
+	meta, err := newestSnapshot(snapshotsInForce{watched, stable, logs}, logger, false)
 	if err != nil {
 		return RecoveryPlan{}, err
 	}
@@ -135,7 +135,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
 	watched := &watchedSnapshots{SnapshotStore: snaps}
-	last, err := replay(fsm, logs, snapshotsInForce{watched, stable}, own.logger())
+	last, err := replay(fsm, logs, snapshotsInForce{watched, stable, logs}, own.logger())
 	if err != nil {
 		return watched.explain(err)
 	}
@@ -150,7 +150,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if err := raiseTerm(stable, last.term); err != nil {
 		return err
 	}
-	snapshot, err := writeRecovered(fsm, snaps, trans, last, configuration)
+	snapshot, err := writeRecovered(fsm, stable, snaps, trans, last, configuration)
 	if err != nil {
 		return err
 	}
@@ -372,7 +372,7 @@ func jumpTerm(stable StableStore, last uint64) error {
 
 // writeRecovered stores a snapshot of fsm that ends at last and carries the new configuration. It returns the
 // snapshot's ID.
-func writeRecovered(fsm FSM, snaps SnapshotStore, trans Transport, last entryID, configuration Configuration) (snapshot string, err error) {
+func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Transport, last entryID, configuration Configuration) (snapshot string, err error) {
 	state, err := fsm.Snapshot()
 	if err := checkReturned(state, err, "FSM.Snapshot"); err != nil {
 		return "", fmt.Errorf("failed to snapshot FSM: %w", err)
@@ -382,12 +382,14 @@ func writeRecovered(fsm FSM, snaps SnapshotStore, trans Transport, last entryID,
 	if err != nil {
 		return "", err
 	}
-	if err := state.Persist(sink); err != nil {
-		return "", errors.Join(fmt.Errorf("failed to persist snapshot: %w", err), sink.Cancel())
+	disown := func(snapshot string) { recordPersist(stable, failedLine(last, snapshot), true) }
+	if err := persistTo(sink, state, snaps, last, disown); err != nil {
+		return "", err
 	}
 	if err := sink.Close(); err != nil {
 		return "", fmt.Errorf("failed to finalize snapshot: %w", err)
 	}
+	recordPersist(stable, failedLine(last, sink.ID()), false) // the store may have used the ID of a failed attempt again
 	return sink.ID(), nil
 }
 

@@ -17,6 +17,8 @@ type snapshotRetry struct {
 	needsSnapshot bool          // the peer needs a snapshot even if its log is complete, because its FSM has no usable state or its history has forked
 	offerAt       time.Time     // the earliest time to interrupt replication and send a snapshot, if needsSnapshot is set
 	awaitsNewer   bool          // the peer has refused a snapshot, and this leader is taking another
+	restores      bool          // the peer's last heartbeat response had the flag Restores
+	hasRestored   bool          // a response has had that flag, and the leader has not probed the peer since
 }
 
 // These constants bound the backoff after a failed transfer. A slow transfer lengthens the pause further.
@@ -43,6 +45,27 @@ func (l *leadership) pauseSnapshots(p *peer, failed *outgoingSnapshot, err error
 	}
 }
 
+// awaitsRestore reports whether a peer's restore holds the next transfer back. A restore may
+// outlast any timeout of the transport. Log compaction pauses meanwhile, or the peer would need a
+// newer snapshot each time, and would never catch up. After the restore, a probe shows whether it
+// has succeeded. The leader stops waiting for a peer that has been silent for partLifetime.
+func (l *leadership) awaitsRestore(p *peer) bool {
+	switch isAlive := l.now.Sub(p.contact) < partLifetime; {
+	case isAlive && p.restores:
+		p.pinned = true
+	case isAlive && p.hasRestored:
+		p.hasRestored = false
+		p.progress.Restart(l.log.last.index)
+	default:
+		if p.pinned {
+			p.pinned = false
+			l.compactLog()
+		}
+		return false
+	}
+	return true
+}
+
 // retrySnapshots handles a heartbeat response. If the peer is reachable again or has disk space again, the backoff for
 // failed snapshot transfers ends. If the peer asks for a snapshot and an attempt is due, a transfer starts. The peer
 // gets entries between the attempts, since the majority may depend on it.
@@ -51,6 +74,8 @@ func (l *leadership) retrySnapshots(p *peer, resp *AppendEntriesResponse) {
 		p.wasted.Reset()
 		p.retryAt, p.offerAt = time.Time{}, time.Time{}
 	}
+	p.restores = resp.Capabilities&Restores != 0
+	p.hasRestored = p.hasRestored || p.restores
 	p.needsSnapshot = resp.NoRetryBackoff
 	if p.needsSnapshot && p.progress.State != progress.Installing && !l.now.Before(p.offerAt) {
 		p.offerAt = l.now.Add(l.conf().HeartbeatTimeout)

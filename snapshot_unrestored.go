@@ -19,7 +19,7 @@ import (
 // another ID. A snapshot whose sink is being closed has no final ID yet, and is recorded under its closingID.
 type unrestored struct {
 	base      string    // the ID of the log's base snapshot, or empty
-	snapshots []string  // the IDs of snapshots that are not restored yet, or were refused
+	snapshots []string  // the IDs of snapshots that are not restored yet, or were refused, and each failedLine
 	marks     forkMarks // what the node knows about a forked history (R39); kept here so that it is written atomically with base
 }
 
@@ -96,17 +96,26 @@ func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
 
 // snapshotsInForce wraps the SnapshotStore of a stopped server. It lists only the snapshots that the server could start from.
 type snapshotsInForce struct {
-	SnapshotStore
+	*watchedSnapshots
 	stable StableStore // may be nil
+	logs   LogStore    // nil for an FSM that keeps its state, which also starts from an unfinished snapshot
 }
 
 func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 	listed, err := listSnapshots(s.SnapshotStore)
-	if err == nil && s.stable != nil {
+	if err != nil {
+		return nil, err
+	}
+	unfinished := unfinishedSnapshots{store: s.SnapshotStore}
+	if s.stable != nil {
 		lacking, _ := loadUnrestored(s.stable) // a store that rejects this key has no such record
+		unfinished.load(lacking, listed)
 		listed, _, _ = lacking.inForce(listed, 0)
 	}
-	return listed, err
+	if s.logs != nil {
+		listed = unfinished.withoutNeedless(listed, s.logs)
+	}
+	return listed, nil
 }
 
 // save writes the list of unrestored snapshots to the StableStore, with one ID per line.
@@ -157,7 +166,7 @@ func (n *node) noteUnrestored(old, id string) {
 		snapshots = append(snapshots, id)
 	}
 	n.unrestored = snapshots[max(0, len(snapshots)-maxUnrestored):]
-	n.writer.setUnrestored(unrestored{n.base, n.unrestored, n.forks.marks})
+	n.writer.setUnrestored(unrestored{n.base, slices.Concat(n.unrestored, n.fsm.unfinished.lines()), n.forks.marks})
 }
 
 // snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which makes it

@@ -1,0 +1,50 @@
+package snapdir
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"strings"
+)
+
+// This file marks a snapshot whose sink was closed while the FSM's Persist was still running. Such
+// a snapshot is durable and listed, but Persist may yet fail. The mark is an empty file that
+// becomes durable together with the snapshot, so the next start finds it after a crash.
+
+const unfinishedName = "unfinished"
+
+// FinishMarked is like Finish, but the snapshot is marked until Confirm is called.
+func (s *Sink) FinishMarked() error {
+	s.isMarked = true
+	return s.Finish()
+}
+
+func (s *Sink) writeMark() error {
+	f, err := s.store.create(filepath.Join(s.tmp, unfinishedName))
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// Confirm durably removes the mark of FinishMarked.
+func (s *Sink) Confirm() error {
+	dir := strings.TrimSuffix(s.tmp, tmpSuffix)
+	err := s.store.fs.Remove(filepath.Join(dir, unfinishedName))
+	if err == nil {
+		err = s.store.fs.SyncDir(dir)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // a newer snapshot has replaced this one
+	}
+	return err
+}
+
+// IsMarked reports whether the snapshot with this ID has the mark of FinishMarked.
+func (s *Store) IsMarked(id string) bool {
+	f, err := s.fs.Open(filepath.Join(s.Dir, id, unfinishedName))
+	if err == nil {
+		_ = f.Close() // nothing was written, so the error does not matter
+	}
+	return err == nil
+}
