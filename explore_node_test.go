@@ -13,7 +13,9 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/overload"
 	"github.com/hashicorp/raft/internal/pace"
+	"github.com/hashicorp/raft/internal/pauses"
 )
 
 // This file runs individual nodes for TestExplore. The code passes one event to a node, determines the node's resulting
@@ -498,9 +500,9 @@ type walker struct {
 // immaterial lists the types that the walker skips, because they affect no decision that a node makes during a search.
 // These types deal with time, monitoring, optimizations, the test harness, or request forwarding, which no search uses.
 var immaterial = func() map[reflect.Type]bool {
-	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true}
+	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true, reflect.TypeFor[pauses.Log](): true}
 	for _, v := range []interface{}{
-		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmWatch{},
+		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmWatch{}, overload.Limit{}, quota{},
 		&notes{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
 		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, published{}, comparisons{}, forwarding{}, goneBytes(0),
 	} {

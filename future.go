@@ -91,6 +91,7 @@ type logFuture struct {
 	response interface{}
 
 	claim       atomic.Uint32  // who owns a command from Propose, see propose.go; 0 for other calls
+	isQueued    bool           // the future is among the items of a proposalQueue, whose lock guards this field
 	forwardedIn *receivedBatch // the forwarded batch that contains the command; nil for a local call
 }
 

@@ -52,6 +52,7 @@ func TestLeaseLooksTwice(t *testing.T) {
 		do("beat", "n1")
 		s.run(nil)
 		s.now = s.now.Add(2 * time.Second) // The process pauses while n2's answer waits in the socket.
+		n1.raft.leading.stalls.Close()     // The leader does not notice, as with a short pause near the end of its lease.
 		if n1.step(timeoutEvent{}); n1.raft.state != Leader {
 			t.Fatalf("the leader stepped down at its first lease check after pause %d, although answers were waiting", pause+1)
 		}

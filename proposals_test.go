@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft/internal/budget"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -372,5 +373,25 @@ func TestLeaderBoundsWhatItHolds(t *testing.T) {
 				t.Errorf("the leader holds %d MiB", held>>20)
 			}
 		})
+	}
+}
+
+// A withdrawn proposal leaves the queue at once, wherever it is, and frees its share of the budget.
+func TestProposalQueueFreesWithdrawnProposals(t *testing.T) {
+	var pool budget.Pool
+	pool.Resize(1 << 20)
+	q := newTestQueue()
+	q.share.Pool = &pool
+	all := map[string]*logFuture{}
+	for _, name := range []string{"a", "b", "c", "d", "e"} {
+		all[name] = proposal(name, 100)
+		q.put(all[name], 0)
+	}
+	q.take(1, 1)
+	for _, name := range []string{"a", "d", "d", "b"} {
+		q.remove(all[name])
+	}
+	if used, left := pool.Used(), proposalNames(q.take(1, 1000)); used != 200 || left != "c e" {
+		t.Errorf("the queue holds %q, and is charged %d bytes", left, used)
 	}
 }

@@ -327,6 +327,11 @@ func (s *stage) duration(text string) time.Duration {
 
 func (s *stage) wait(args []string) {
 	const pace = 50 * time.Millisecond
+	for _, n := range s.nodes { // The script decides which timers fire, so an overdue one is no stall.
+		if n.raft != nil && n.raft.leading != nil {
+			n.raft.leading.stalls.Close()
+		}
+	}
 	end := s.now.Add(s.duration(args[0]))
 	for len(args) > 1 && !s.now.Add(pace).After(end) {
 		s.now = s.now.Add(pace)

@@ -120,6 +120,14 @@ func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting i
 	}
 }
 
+// Hurry shortens the wait of the next batch as far as timers allow, because callers are blocked until
+// that batch is written.
+func (p *Pace) Hurry(now time.Time) {
+	if soon := now.Add(minHold); soon.Before(p.hold) {
+		p.hold = soon
+	}
+}
+
 // Committed decides, after n proposals have committed, whether the leader delays its next batch so that their
 // clients can propose again. took is the commit latency of the last proposal, uncommitted the number of entries
 // still uncommitted, and waiting the number of queued proposals.
