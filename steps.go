@@ -183,8 +183,8 @@ func (n mainLoop) serveMailbox() {
 func (n mainLoop) stepNow(e any) {
 	now, role := time.Now(), n.state
 	n.busy.Waited(now)
-	n.callCounts.emit()
 	n.step(e, now)
+	n.callCounts.flush(n.shared)
 	n.prepareWait()
 	if n.state != role {
 		n.summon() // wake the node's own goroutine, so that it enters the loop of the new role

@@ -1,8 +1,6 @@
 package compat
 
 import (
-	"context"
-	"errors"
 	"testing"
 	"time"
 
@@ -46,7 +44,7 @@ func (s blockingSink) IncrCounterWithLabels(name []string, n float32, labels []m
 	s.InmemSink.IncrCounterWithLabels(name, n, labels)
 }
 
-// A blocked metrics sink stops a node, but not the node's callers. Each call is counted once the sink resumes.
+// A sink that blocks on counters holds up no caller. Each call is counted once the sink resumes.
 func TestMetricsSinkBlocksNoCaller(t *testing.T) {
 	svc := newService(t, 1, stores["raft-boltdb"])
 	svc.start(t)
@@ -58,10 +56,8 @@ func TestMetricsSinkBlocksNoCaller(t *testing.T) {
 	}
 	defer metrics.NewGlobal(conf, new(metrics.BlackholeSink))
 	futures := []raft.Future{r.Apply([]byte("y"), 0), r.Barrier(0), r.VerifyLeader()}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-	defer cancel()
-	if _, _, err := r.Propose(ctx, []byte("z")); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Propose returned %v, want the error of its context", err)
+	if _, _, err := r.Propose(t.Context(), []byte("z")); err != nil {
+		t.Error(err)
 	}
 	close(sink.release)
 	for _, f := range futures {
