@@ -1,0 +1,57 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"log"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/raftstate"
+)
+
+func main() {
+	dir := flag.String("dir", "data", "the server's `directory`")
+	web := flag.String("http", "127.0.0.1:8001", "the `address` of the service")
+	addr := flag.String("raft", "", "the `address` for the other servers; those of all of them are the arguments")
+	flag.Parse()
+	replica, err := machine.Open(raftnode.Config{Dir: *dir, Advertise: *addr, Join: flag.Args()})
+	if err != nil {
+		log.Fatal(err)
+	}
+	stopping, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	server := &http.Server{Addr: *web, Handler: routes(stopping, replica, os.Getenv("LOCKS_ADMIN_TOKEN")), ReadHeaderTimeout: callTimeout}
+	served := make(chan error, 1)
+	go func() { served <- server.ListenAndServe() }()
+	go report(stopping, replica)
+	select {
+	case <-stopping.Done():
+	case <-replica.Node.Done():
+	case err = <-served:
+	}
+	stop()
+	ctx, cancel := context.WithTimeout(context.Background(), 4*callTimeout)
+	defer cancel()
+	if err := errors.Join(err, replica.Node.Err(), server.Shutdown(ctx), replica.Node.Shutdown(ctx)); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// report is a job that only the leader runs. A deposed leader may run it once more, so an effect
+// that must happen exactly once belongs in a command.
+func report(ctx context.Context, replica *raftstate.Replica[State]) {
+	for ; ctx.Err() == nil; time.Sleep(10 * time.Second) {
+		if replica.Node.State() != raft.Leader {
+			continue
+		}
+		if s, err := replica.Read(ctx); err == nil && replica.Node.State() == raft.Leader {
+			log.Printf("%d locks are held", s.Leases.Len())
+		}
+	}
+}

@@ -1,0 +1,157 @@
+package raftstate
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftonce"
+)
+
+// Call applies a command to the service's state, and returns its result. It works on every server,
+// and blocks until this server has applied the command or ctx is done. It retries across lost
+// answers and changes of the leader, and the command still takes effect only once.
+//
+// If the command returns an error, Call's error has the same text, and matches [ErrRejected] and
+// the errors of [NewRejection] that the command's error wraps.
+//
+// An error that matches [raft.ErrNoEffect] means that the command has changed nothing, and never
+// will. Every rejection matches it, and so do these errors:
+//
+//   - the command is of a new version, and a server is still old or silent ([raft.ErrOldVersion]);
+//   - the command has panicked in the trial that Call runs on a copy of the local state;
+//   - the command's type was not passed to [New];
+//   - the errors that [raft.Raft.Propose] lists as having no effect.
+//
+// After any other error the command has taken effect once or not at all, and may still take effect.
+// That happens if ctx ends, this server stops, or a backup is restored during the call. To retry
+// safely after such an error, use [CallOnce].
+func Call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R]) (R, error) {
+	return call(ctx, r, command, envelope{})
+}
+
+// maxKeySize limits the key of CallOnce, which usually comes from a client.
+const maxKeySize = 1024
+
+// CallOnce is like [Call], for a request that the service's own client may repeat, on any server.
+// The client chooses a unique key of 1 to 1,024 bytes. For the time keep after the first call with
+// that key, an equal command gets the first call's result or rejection, and is not applied again.
+// A different command is rejected with [ErrKeyReused]. After a rejection, a client therefore needs a
+// new key to try again.
+//
+// The key and the outcome take memory until a timer removes them; see [Tx.After] for its precision.
+// The restore of a backup forgets later keys, along with the effects of their commands. An error
+// that matches [raft.ErrNoEffect] says nothing about other calls with the key.
+func CallOnce[S, R any](ctx context.Context, r *Replica[S], key string, keep time.Duration, command Command[S, R]) (result R, err error) {
+	switch {
+	case key == "" || len(key) > maxKeySize:
+		return result, notProposedError{fmt.Errorf("raftstate: the key of CallOnce has %d bytes, and needs 1 to %d", len(key), maxKeySize)}
+	case keep <= 0:
+		return result, notProposedError{fmt.Errorf("raftstate: CallOnce cannot keep a key for %v: pass the time for which clients retry", keep)}
+	}
+	return call(ctx, r, command, envelope{Key: key, Keep: keep})
+}
+
+func call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], env envelope) (result R, err error) {
+	t, err := r.fsm.machine.typeOf(command)
+	if err != nil {
+		return result, notProposedError{err}
+	}
+	input := copyAny(t.input, reflect.ValueOf(command))
+	if err := r.prepare(ctx, t, input, env.Key); err != nil {
+		return result, notProposedError{err}
+	}
+	answer, err := r.propose(ctx, t.encode(input), env)
+	if err != nil {
+		return result, err
+	}
+	if answer.Rejected {
+		return result, &rejection{answer.Reason.Names, answer.Reason.Text}
+	}
+	if err := decode([]byte(answer.Value), t.result, valueAt(&result)); err != nil {
+		return *new(R), fmt.Errorf("raftstate: the command %q was applied, but its recorded result is unreadable: %w", t.name, err)
+	}
+	return result, nil
+}
+
+// prepare checks that all servers can apply a command.
+func (r *Replica[S]) prepare(ctx context.Context, t *commandType, input reflect.Value, key string) error {
+	// A call that begins on an outdated state can be refused. If the refusal is lost as well, the
+	// caller never learns the outcome. So a server that may lag catches up first.
+	if r.caller.mayLag() {
+		if _, err := r.Node.ReadIndex(ctx); err != nil {
+			return err
+		}
+	}
+	if err := r.Node.RequireVersion(ctx, t.version); err != nil {
+		return err
+	}
+	return r.try(ctx, t, input, key)
+}
+
+// try runs a command on a copy of the local state, and fails if the command panics. That keeps most
+// commands out of the log that would halt all servers, or that would never return. It cannot catch
+// all, because other commands may be applied first.
+func (r *Replica[S]) try(ctx context.Context, t *commandType, input reflect.Value, key string) error {
+	if r.tryOnce(t, input, key) == nil {
+		return nil
+	}
+	if _, err := r.Node.ReadIndex(ctx); err != nil { // The panic may be due to an outdated state.
+		return err
+	}
+	if failure := r.tryOnce(t, input, key); failure != nil {
+		r.fsm.logger.Error("a command has panicked in its trial, and was not proposed", "error", failure, "stack", string(failure.stack))
+		return failure
+	}
+	return nil
+}
+
+func (r *Replica[S]) tryOnce(t *commandType, input reflect.Value, key string) *panicError {
+	img := &r.fsm.current.Load().image
+	if img.Keys.tree.Get(key) != nil {
+		return nil // The command will not run again.
+	}
+	_, failure := r.fsm.machine.run(img, t, copyAny(t.input, input), img.Index+1, time.Now())
+	return failure
+}
+
+// propose proposes a call's entry until its outcome is known.
+func (r *Replica[S]) propose(ctx context.Context, body []byte, env envelope) (answer *outcome, err error) {
+	r.caller.begin(&env)
+	defer func() { r.caller.end(&env, answer != nil) }()
+	for {
+		env.At = r.fsm.current.Load().Index
+		node := countingNode{Node: r.Node}
+		response, _, err := raftonce.Propose(ctx, &node, r.fsm.machine.frame(body, env))
+		if err != nil {
+			return nil, err
+		}
+		if answer, ok := response.(*outcome); ok {
+			return answer, nil
+		}
+		if node.proposals > 1 {
+			return nil, fmt.Errorf("raftstate: the outcome of the call is unknown: an answer was lost, and %v", response)
+		}
+		// The call's only entry was refused, so the call can begin anew on the state after that entry.
+	}
+}
+
+// A countingNode counts the proposals that raftonce.Propose makes.
+type countingNode struct {
+	raftonce.Node
+	proposals int
+}
+
+func (n *countingNode) Propose(ctx context.Context, data []byte) (any, uint64, error) {
+	n.proposals++
+	return n.Node.Propose(ctx, data)
+}
+
+// A notProposedError is the error of a call that has ended before its command was proposed.
+type notProposedError struct{ cause error }
+
+func (e notProposedError) Error() string { return e.cause.Error() }
+
+func (e notProposedError) Unwrap() []error { return []error{e.cause, raft.ErrNoEffect} }

@@ -1,0 +1,58 @@
+package raftstate
+
+import (
+	"crypto/rand"
+	"sync"
+	"time"
+)
+
+// A caller is a Replica's own side of its session (sessions.go). It numbers the calls, and knows
+// which have returned.
+type caller struct {
+	name string
+
+	mu         sync.Mutex
+	next       uint64              // The number of the next call.
+	done       uint64              // All calls with lower numbers have returned.
+	returned   map[uint64]struct{} // The calls above done that have returned.
+	answeredAt time.Time           // The last time at which a call got its outcome.
+}
+
+// currentFor is how long an answered call counts as evidence that the local state is current.
+const currentFor = 10 * time.Second
+
+func newCaller() *caller {
+	return &caller{name: rand.Text()[:16], returned: map[uint64]struct{}{}} // The name has 80 bits.
+}
+
+// begin gives a call its place in the session. The call must be ended.
+func (c *caller) begin(call *envelope) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	call.From, call.Seq, call.Done = c.name, c.next, c.done
+	c.next++
+}
+
+// end notes that a call has returned, so that later calls let the servers drop its outcome.
+func (c *caller) end(call *envelope, isAnswered bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if isAnswered {
+		c.answeredAt = time.Now()
+	}
+	c.returned[call.Seq] = struct{}{}
+	for {
+		if _, ok := c.returned[c.done]; !ok {
+			return
+		}
+		delete(c.returned, c.done)
+		c.done++
+	}
+}
+
+// mayLag reports whether the local state may be far behind, as it is after a start or a partition.
+func (c *caller) mayLag() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Since(c.answeredAt) > currentFor
+}

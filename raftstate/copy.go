@@ -1,0 +1,68 @@
+package raftstate
+
+import (
+	"math"
+	"reflect"
+	"time"
+)
+
+// copyOf returns a copy of v, whose type has the codec c.
+func copyOf[T any](c *codec, v T) T {
+	if c.isFlat {
+		return v
+	}
+	copied := new(T) // The address of v would move v to the heap for flat types too.
+	*copied = v
+	c.detach(valueAt(copied))
+	return *copied
+}
+
+// copyAny returns an addressable copy of v, whose dynamic type has the codec c.
+func copyAny(c *codec, v reflect.Value) reflect.Value {
+	copied := reflect.New(c.typ).Elem()
+	copied.Set(v)
+	c.detach(copied)
+	return copied
+}
+
+// detach turns an assigned value into a copy. It replaces all memory that the original could
+// change, and drops all that the encoding lacks: time zones, monotonic clock readings, the bits of
+// a NaN, and spare capacity.
+func (c *codec) detach(v reflect.Value) {
+	if c.isFlat {
+		return
+	}
+	switch c.kind {
+	case floatKind:
+		if math.IsNaN(v.Float()) {
+			v.SetFloat(math.NaN())
+		}
+	case timeKind:
+		t := asTime(v)
+		*t = t.UTC()
+	case structKind:
+		for _, f := range c.fields {
+			f.detach(v.Field(f.index))
+		}
+	case sliceKind:
+		if v.Len() == 0 {
+			v.SetZero()
+			return
+		}
+		fresh := reflect.MakeSlice(c.typ, v.Len(), v.Len())
+		reflect.Copy(fresh, v)
+		v.Set(fresh)
+		fallthrough
+	case arrayKind:
+		for i := 0; !c.elem.isFlat && i < v.Len(); i++ {
+			c.elem.detach(v.Index(i))
+		}
+	}
+}
+
+// valueAt returns *p in the addressable form that codecs need.
+func valueAt[T any](p *T) reflect.Value { return reflect.ValueOf(p).Elem() }
+
+func asTime(v reflect.Value) *time.Time { return v.Addr().Interface().(*time.Time) }
+
+func asMap(v reflect.Value) anyMap { return v.Addr().Interface().(anyMap) }

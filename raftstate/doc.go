@@ -1,0 +1,39 @@
+// Package raftstate replicates a Go value, so that a service consists of its business logic.
+//
+// A service declares a type for its state and a type for each [Command], and passes them to [New].
+// [Machine.Open] starts a server. On any server, [Call] applies a command once, [Replica.Read]
+// returns the current state, and [Replica.Wait] waits for a change. A command is a transaction, and
+// can set a timer with [Tx.After]. The package does the encoding, locking, snapshots, digests and
+// retries. Package [github.com/hashicorp/raft/raftstate/statetest] tests a service.
+//
+// The state must fit in memory. For a state in a database, implement [raft.DurableFSM] instead.
+//
+// # Values
+//
+// States, commands and results consist of booleans, strings, floats, integers of a fixed size,
+// [time.Time], and of arrays, slices, [Map]s and structs of these. All fields must be exported. New
+// refuses pointers, Go maps, interfaces, recursive types, int and uint, because these would let
+// servers differ. The state starts as its zero value.
+//
+// Values are copied whenever they enter or leave the state, and a copy is exactly the value that a
+// snapshot would restore: times are in UTC, and empty slices are nil. Slices are copied at each
+// access, so keep anything that grows in a Map, whose copies cost nothing. Tags and methods for
+// package encoding/json have no effect on the stored form.
+//
+// # Determinism
+//
+// Every server runs every command, and must get the same result. A command may use only its own
+// fields, the state and its [Tx]: no clock, random number, global variable, or range over a Go map.
+// Floating-point arithmetic can differ between types of CPU, so count money in integers.
+//
+// # Upgrades
+//
+// Old and new binaries apply the same log. So a released command keeps its name, its fields and its
+// behaviour for ever. To change a service, add commands in a further argument of New. Call refuses
+// these until every server has been upgraded.
+//
+// The state and the results may gain fields, which only new commands may set. No field may be
+// removed or change its type. To rename a field, give it the tag `raftstate:"OldName"`.
+//
+// Package statetest checks these rules. A server that meets an unknown command or field halts.
+package raftstate

@@ -1,0 +1,202 @@
+package raftstate
+
+import (
+	"encoding/base64"
+	"fmt"
+	"io"
+	"math"
+	"reflect"
+	"strconv"
+	"time"
+	"unicode/utf8"
+)
+
+// This file writes values as canonical JSON: equal values have equal bytes, on every platform and
+// in every release. docs/formats.md specifies the bytes, which must never change.
+
+// An encoder appends values to its buffer.
+type encoder struct {
+	buf []byte
+	dst io.Writer // If dst is set, it receives the buffer whenever that is full.
+	err error     // The first error of dst.
+
+	omitsReasons bool // The output is for a digest.
+}
+
+// flushSize is the number of bytes that an encoder collects for one write.
+const flushSize = 64 << 10
+
+// flush writes the buffer to dst, and returns the first error of any write.
+func (e *encoder) flush() error {
+	if e.err == nil {
+		_, e.err = e.dst.Write(e.buf)
+	}
+	e.buf = e.buf[:0]
+	return e.err
+}
+
+// item begins item i of a list or object. It returns false once a write has failed.
+func (e *encoder) item(i int) bool {
+	if e.dst != nil && len(e.buf) >= flushSize {
+		e.err = e.flush()
+	}
+	if i > 0 {
+		e.byte(',')
+	}
+	return e.err == nil
+}
+
+func (e *encoder) byte(b byte) { e.buf = append(e.buf, b) }
+
+// value encodes v, which must be addressable.
+func (e *encoder) value(c *codec, v reflect.Value) {
+	switch c.kind {
+	case boolKind:
+		e.buf = strconv.AppendBool(e.buf, v.Bool())
+	case intKind:
+		e.buf = strconv.AppendInt(e.buf, v.Int(), 10)
+	case uintKind:
+		e.buf = strconv.AppendUint(e.buf, v.Uint(), 10)
+	case floatKind:
+		e.buf = appendFloat(e.buf, v.Float())
+	case stringKind:
+		e.buf = appendString(e.buf, v.String())
+	case timeKind:
+		e.buf = appendTime(e.buf, *asTime(v))
+	case sliceKind, arrayKind:
+		e.list(c, v)
+	case mapKind:
+		asMap(v).encode(e, c)
+	case structKind:
+		e.fields(c, v)
+	}
+}
+
+func (e *encoder) list(c *codec, v reflect.Value) {
+	if c.holdsBytes() {
+		e.byte('"')
+		e.buf = base64.StdEncoding.AppendEncode(e.buf, v.Bytes())
+		e.byte('"')
+		return
+	}
+	e.byte('[')
+	for i := 0; i < v.Len() && e.item(i); i++ {
+		e.value(c.elem, v.Index(i))
+	}
+	e.byte(']')
+}
+
+// fields encodes a struct. It omits zero fields, so that a new field changes no bytes until a
+// command sets it.
+func (e *encoder) fields(c *codec, v reflect.Value) {
+	e.byte('{')
+	written := 0
+	for _, f := range c.fields {
+		part := v.Field(f.index)
+		if f.isZero(part) || e.omitsReasons && f.typ == reflect.TypeFor[reason]() {
+			continue
+		}
+		e.item(written)
+		e.buf = append(e.buf, f.label...)
+		e.value(f.codec, part)
+		written++
+	}
+	e.byte('}')
+}
+
+// key encodes a key of a Map, with its colon.
+func (e *encoder) key(c *codec, v reflect.Value) {
+	if c.kind == stringKind {
+		e.value(c, v)
+	} else {
+		e.byte('"')
+		e.value(c, v)
+		e.byte('"')
+	}
+	e.byte(':')
+}
+
+// isZero reports whether the copy of v is the zero value.
+func (c *codec) isZero(v reflect.Value) bool {
+	switch c.kind {
+	case floatKind:
+		return math.Float64bits(v.Float()) == 0 // A program can tell -0 from 0.
+	case timeKind:
+		return asTime(v).IsZero()
+	case sliceKind:
+		return v.Len() == 0
+	case mapKind:
+		return asMap(v).Len() == 0
+	case arrayKind:
+		for i := range v.Len() {
+			if !c.elem.isZero(v.Index(i)) {
+				return false
+			}
+		}
+		return true
+	case structKind:
+		for _, f := range c.fields {
+			if !f.isZero(v.Field(f.index)) {
+				return false
+			}
+		}
+		return true
+	default:
+		return v.IsZero()
+	}
+}
+
+// appendFloat rounds to 17 digits, which identify any float. The shortest form is not used, because
+// a release of Go could choose other digits for it.
+func appendFloat(b []byte, f float64) []byte {
+	switch {
+	case math.IsNaN(f):
+		return append(b, `"NaN"`...)
+	case math.IsInf(f, 1):
+		return append(b, `"+Inf"`...)
+	case math.IsInf(f, -1):
+		return append(b, `"-Inf"`...)
+	}
+	return strconv.AppendFloat(b, f, 'g', 17, 64)
+}
+
+// RFC 3339 covers the years 0 to 9999. These are its bounds in seconds since 1970.
+const (
+	firstDatedSecond = -62167219200
+	lastDatedSecond  = 253402300799
+)
+
+func appendTime(b []byte, t time.Time) []byte {
+	if seconds := t.Unix(); seconds < firstDatedSecond || seconds > lastDatedSecond {
+		return fmt.Appendf(b, "[%d,%d]", seconds, t.Nanosecond())
+	}
+	return append(t.UTC().AppendFormat(append(b, '"'), time.RFC3339Nano), '"')
+}
+
+// appendString writes a byte that is not part of valid UTF-8 as \udcXX. That is a lone surrogate,
+// which no valid text contains, so different strings stay different.
+func appendString(b []byte, s string) []byte {
+	b = append(b, '"')
+	copied := 0
+	for i := 0; i < len(s); i++ {
+		c := s[i]
+		if c >= ' ' && c < utf8.RuneSelf && c != '"' && c != '\\' {
+			continue
+		}
+		if _, size := utf8.DecodeRuneInString(s[i:]); size > 1 {
+			i += size - 1
+			continue
+		}
+		b, copied = append(b, s[copied:i]...), i+1
+		const hex = "0123456789abcdef"
+		switch {
+		case c >= utf8.RuneSelf:
+			b = append(b, '\\', 'u', 'd', 'c', hex[c>>4], hex[c&15])
+		case c < ' ':
+			b = append(b, '\\', 'u', '0', '0', hex[c>>4], hex[c&15])
+		default:
+			b = append(b, '\\', c)
+		}
+	}
+	return append(append(b, s[copied:]...), '"')
+}

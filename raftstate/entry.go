@@ -1,0 +1,89 @@
+package raftstate
+
+import (
+	"reflect"
+	"time"
+)
+
+// This file has the format of log entries, which must never change:
+//
+//	["service","command",input,envelope]
+//
+// The command's name and its input are the entry's body.
+
+// An envelope says who has proposed an entry: a call, or else a timer.
+type envelope struct {
+	From string // The session of the calling Replica.
+	Seq  uint64 // The number of the call in its session.
+	Done uint64 // All calls of the session with lower numbers have returned.
+	At   uint64 // The last command that the Replica had applied when the call began.
+
+	Key  string // The key of CallOnce.
+	Keep time.Duration
+
+	Timer string // The timer's name in the image.
+	Set   uint64 // The index of the entry that has set the timer.
+}
+
+// An entry is a decoded log entry.
+type entry struct {
+	envelope
+	command *commandType
+	input   reflect.Value
+	body    []byte
+}
+
+var (
+	envelopeCodec = codecFor[envelope]()
+
+	// forgetKey is the built-in command that ends the time for which CallOnce keeps a key. Its name
+	// is empty, and its input is the key.
+	forgetKey = &commandType{input: codecFor[string]()}
+)
+
+// entryPrefix returns the bytes that come before the body in each entry of a service.
+func entryPrefix(service string) []byte { return append(appendString([]byte{'['}, service), ',') }
+
+// encode returns the body of an entry for the command. The input must be addressable.
+func (t *commandType) encode(input reflect.Value) []byte {
+	e := encoder{buf: appendString(make([]byte, 0, 128), t.name)}
+	e.byte(',')
+	e.value(t.input, input)
+	return e.buf
+}
+
+// frame returns the entry with the given body and envelope.
+func (c *catalog) frame(body []byte, env envelope) []byte {
+	const envelopeSize = 80 // The size is typical, and only saves allocations.
+	e := encoder{buf: make([]byte, 0, len(c.prefix)+len(body)+envelopeSize)}
+	e.buf = append(append(e.buf, c.prefix...), body...)
+	e.byte(',')
+	e.value(envelopeCodec, valueAt(&env))
+	e.byte(']')
+	return e.buf
+}
+
+// parse decodes an entry that begins with the service's prefix.
+func (c *catalog) parse(data []byte) (*entry, error) {
+	data = data[len(c.prefix):]
+	d, e := decoder{scanner{unread: data}}, new(entry)
+	name := d.quoted()
+	if e.command = c.byName[string(name)]; len(name) == 0 {
+		e.command = forgetKey
+	}
+	if e.command == nil {
+		d.fail("this binary has no command %.40q: run a binary that has it", name)
+		return nil, d.err
+	}
+	d.expect(',')
+	e.input = reflect.New(e.command.input.typ).Elem()
+	d.value(e.command.input, e.input)
+	e.body = data[:len(data)-len(d.unread)]
+	d.expect(',')
+	d.value(envelopeCodec, valueAt(&e.envelope))
+	d.expect(']')
+	if e.command == forgetKey && e.Timer == "" {
+		d.fail("the command has no name")
+	}
+	return e, d.end()
+}

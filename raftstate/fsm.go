@@ -1,0 +1,116 @@
+package raftstate
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"strings"
+	"sync/atomic"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/hashicorp/raft"
+)
+
+// An fsm is one server's [raft.ComparableFSM]. It publishes a new image after each entry.
+type fsm[S any] struct {
+	machine  *Machine[S]
+	logger   hclog.Logger
+	current  atomic.Pointer[view[S]]
+	alarms   *alarms
+	watchers watchers
+}
+
+// A view is a published image.
+type view[S any] struct {
+	image[S]
+	restores uint64 // The number of snapshots that the fsm had restored by then.
+}
+
+func newFSM[S any](m *Machine[S], logger hclog.Logger) *fsm[S] {
+	f := &fsm[S]{machine: m, logger: logger, alarms: newAlarms()}
+	f.current.Store(new(view[S]))
+	return f
+}
+
+func (f *fsm[S]) Apply(l *raft.Log) any {
+	if !bytes.HasPrefix(l.Data, f.machine.prefix) {
+		return f.applyForeign(l)
+	}
+	e, err := f.machine.parse(l.Data)
+	if err != nil {
+		return raft.Halt(fmt.Errorf("raftstate: %w", err))
+	}
+	next := *f.current.Load()
+	s := step[S]{machine: f.machine, image: &next.image, entry: e, index: l.Index, time: l.AppendedAt}
+	response, failure := s.apply()
+	if failure != nil {
+		f.logger.Error("a committed command has panicked", "index", l.Index, "error", failure, "stack", string(failure.stack),
+			"hint", "start a binary that mends the panic; it continues with this command")
+		return raft.Halt(failure)
+	}
+	if result, ok := response.(*outcome); ok && result.Rejected && e.Timer != "" {
+		f.logger.Warn("the command of a timer was rejected", "index", l.Index, "timer", strings.TrimPrefix(e.Timer, afterPrefix),
+			"command", e.command.name, "error", result.Reason.Text)
+	}
+	f.current.Store(&next)
+	f.alarms.change(s.timers)
+	f.watchers.notify()
+	return response
+}
+
+// applyForeign handles an entry that this package has not written for this service. If no entry of
+// the service came before, the log belongs to another state machine, and a snapshot of the empty
+// state would destroy that data. Later on, a stray proposal must not stop the service.
+func (f *fsm[S]) applyForeign(l *raft.Log) any {
+	err := fmt.Errorf("raftstate: the entry is not of the service %q, but begins with %#.40q", f.machine.service, l.Data)
+	if f.current.Load().Index == 0 {
+		return raft.Halt(fmt.Errorf("%w: use a directory and a cluster of this service", err))
+	}
+	f.logger.Warn("ignoring an entry that is not of this service", "index", l.Index, "error", err)
+	return err
+}
+
+func (f *fsm[S]) Snapshot() (raft.FSMSnapshot, error) {
+	v := f.current.Load()
+	return raft.SnapshotFunc(func(w io.Writer) error { return f.machine.writeImage(w, &v.image, false) }), nil
+}
+
+func (f *fsm[S]) Digest() (scheme string, sum func(context.Context) ([]byte, error)) {
+	v := f.current.Load()
+	return format, func(ctx context.Context) ([]byte, error) {
+		hash := sha256.New()
+		if err := f.machine.writeImage(contextWriter{ctx, hash}, &v.image, true); err != nil {
+			return nil, err
+		}
+		return hash.Sum(nil), nil
+	}
+}
+
+// Restore leaves the state unchanged if it fails.
+func (f *fsm[S]) Restore(r io.ReadCloser) error {
+	defer r.Close()
+	img, err := f.machine.readImage(r)
+	if err != nil {
+		return fmt.Errorf("raftstate: %w", err)
+	}
+	f.current.Store(&view[S]{img, f.current.Load().restores + 1})
+	f.alarms.reset(img.Timers)
+	f.watchers.notify()
+	return nil
+}
+
+// A contextWriter fails once its context is done.
+type contextWriter struct {
+	ctx context.Context
+	dst io.Writer
+}
+
+func (w contextWriter) Write(p []byte) (int, error) {
+	if err := w.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return w.dst.Write(p)
+}

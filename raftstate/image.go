@@ -1,0 +1,105 @@
+package raftstate
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"io"
+	"time"
+)
+
+// This file has the replicated data, and the format of snapshots, which must never change:
+//
+//	["raftstate/1","service",image]
+
+// format names the format of snapshots, and the scheme of digests.
+const format = "raftstate/1"
+
+// An image is all that the servers of a service agree on. An assignment copies it, and a published
+// image never changes, so readers and snapshots need no lock.
+type image[S any] struct {
+	Index   uint64 // The last entry of the service.
+	Version uint64 // The newest version of which a command has succeeded.
+	State   S
+	Calls   sessions
+	Keys    Map[string, keyRecord] // The calls of CallOnce, by key.
+	Timers  Map[string, timer]     // The pending timers, by prefixed name.
+}
+
+// A keyRecord is the first call of CallOnce with a key.
+type keyRecord struct {
+	Hash    [16]byte // The start of the SHA-256 of the entry's body.
+	Outcome outcome
+}
+
+// These prefixes keep the timers of Tx.After apart from those that forget the keys of CallOnce.
+const (
+	afterPrefix = "after:"
+	oncePrefix  = "once:"
+)
+
+// A timer is a command that is due after a delay.
+type timer struct {
+	Set   uint64    // The index of the entry that has set the timer.
+	At    time.Time // The time of that entry.
+	Delay time.Duration
+	Body  string // The body of the entry that fires the timer.
+}
+
+func newTimer(index uint64, now time.Time, delay time.Duration, body []byte) *timer {
+	return &timer{Set: index, At: now.UTC(), Delay: max(delay, 0), Body: string(body)}
+}
+
+// A timerChange sets a timer, or cancels it if timer is nil.
+type timerChange struct {
+	name  string
+	timer *timer
+}
+
+// snapshotPrefix returns the bytes that come before the image in each snapshot of the service.
+func (c *catalog) snapshotPrefix() []byte {
+	return append(appendString([]byte(`["`+format+`",`), c.service), ',')
+}
+
+// writeImage writes a snapshot, or the input of a digest, which lacks the reasons for rejections.
+func (m *Machine[S]) writeImage(w io.Writer, img *image[S], isDigest bool) error {
+	e := encoder{buf: m.snapshotPrefix(), dst: w, omitsReasons: isDigest}
+	e.value(codecFor[image[S]](), valueAt(img))
+	e.byte(']')
+	return e.flush()
+}
+
+// readImage reads a snapshot, and checks that this binary can continue from it.
+func (m *Machine[S]) readImage(r io.Reader) (img image[S], err error) {
+	prefix := m.snapshotPrefix()
+	src := bufio.NewReaderSize(r, len(prefix)+64)
+	start, err := src.Peek(src.Size())
+	if err != nil && err != io.EOF {
+		return img, err
+	}
+	if !bytes.HasPrefix(start, prefix) {
+		return img, fmt.Errorf("the snapshot is not of the service %q in the format %s, but begins with %#q: "+
+			"use a directory or backup of this service", m.service, format, start)
+	}
+	_, _ = src.Discard(len(prefix)) // The prefix is buffered, so Discard cannot fail.
+	d := decoder{scanner{src: src, buf: make([]byte, 16<<10)}}
+	d.value(codecFor[image[S]](), valueAt(&img))
+	d.expect(']')
+	if err := d.end(); err != nil {
+		return img, err
+	}
+	if img.Version > m.version {
+		return img, fmt.Errorf("the snapshot needs version %d of the service, and this binary has version %d: run a newer binary", img.Version, m.version)
+	}
+	for name, t := range img.Timers.tree.All {
+		if _, err := m.parse(m.timerEntry(name, t)); err != nil {
+			return img, fmt.Errorf("the timer %.40q cannot fire: %w", name, err)
+		}
+	}
+	return img, nil
+}
+
+// timerEntry returns the entry that fires a timer.
+func (c *catalog) timerEntry(name string, t *timer) []byte {
+	return c.frame([]byte(t.Body), envelope{Timer: name, Set: t.Set})
+}

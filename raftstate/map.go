@@ -1,0 +1,126 @@
+package raftstate
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"maps"
+	"reflect"
+
+	"github.com/hashicorp/raft/raftstate/internal/btree"
+)
+
+// A Map is a sorted map that behaves like a number: an assignment copies it, in constant time, and
+// a change of one copy does not affect another. The zero Map is empty and ready for use. Keys are
+// strings or integers, and values follow the rules in the package comment.
+//
+// Values are copied on their way in and out, so a changed value must be stored with [Map.Set]. That
+// also holds for a Map within a Map. Get, Set and Delete take logarithmic time.
+//
+// Compare Maps by their contents. [reflect.DeepEqual] also compares their internal layout, which
+// differs between servers.
+type Map[K cmp.Ordered, V any] struct {
+	_    [0]func() // The operator == would compare addresses, so this field forbids it.
+	tree btree.Tree[K, V]
+}
+
+// Len returns the number of keys.
+func (m Map[K, V]) Len() int { return m.tree.Len() }
+
+// Get returns a copy of the key's value, or the zero value and false if m lacks the key.
+func (m Map[K, V]) Get(key K) (value V, ok bool) {
+	if stored := m.tree.Get(key); stored != nil {
+		return copyOf(codecFor[V](), *stored), true
+	}
+	return value, false
+}
+
+// Set stores a copy of the value under the key. It panics if V breaks the rules for values.
+func (m *Map[K, V]) Set(key K, value V) {
+	codecFor[V]().detach(valueAt(&value))
+	m.put(key, &value)
+}
+
+// Delete removes the key, if m has it.
+func (m *Map[K, V]) Delete(key K) { m.tree = m.tree.Without(key) }
+
+// All yields the keys in ascending order, with copies of their values. The loop may change m, and
+// does not see those changes.
+func (m Map[K, V]) All() iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) { m.tree.All(copying(yield)) }
+}
+
+// From is like [Map.All], and starts at the first key that is not below the given key.
+func (m Map[K, V]) From(key K) iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) { m.tree.From(key, copying(yield)) }
+}
+
+// String formats m as package fmt formats a Go map.
+func (m Map[K, V]) String() string { return fmt.Sprint(maps.Collect(m.All())) }
+
+// MarshalJSON encodes m like a Go map, for the service's own API.
+func (m Map[K, V]) MarshalJSON() ([]byte, error) { return json.Marshal(maps.Collect(m.All())) }
+
+// UnmarshalJSON replaces the contents of m with those of a JSON object.
+func (m *Map[K, V]) UnmarshalJSON(data []byte) error {
+	var plain map[K]V
+	if err := json.Unmarshal(data, &plain); err != nil {
+		return err
+	}
+	*m = Map[K, V]{}
+	for key, value := range plain {
+		m.Set(key, value)
+	}
+	return nil
+}
+
+// put stores a value without copying it. The value must never change afterwards.
+func (m *Map[K, V]) put(key K, value *V) { m.tree = m.tree.With(key, value) }
+
+// copying adapts yield to the values that a tree stores.
+func copying[K, V any](yield func(K, V) bool) func(K, *V) bool {
+	c := codecFor[V]()
+	return func(key K, value *V) bool { return yield(key, copyOf(c, *value)) }
+}
+
+// An anyMap is a pointer to a Map of any type. Codecs reach a Map's contents through it.
+type anyMap interface {
+	Len() int
+	types() (key, value reflect.Type)
+	encode(*encoder, *codec)
+	decode(*decoder, *codec)
+}
+
+func (*Map[K, V]) types() (key, value reflect.Type) {
+	return reflect.TypeFor[K](), reflect.TypeFor[V]()
+}
+
+func (m *Map[K, V]) encode(e *encoder, c *codec) {
+	e.byte('{')
+	i, key := 0, new(K)
+	for k, value := range m.tree.All {
+		if !e.item(i) {
+			break
+		}
+		i, *key = i+1, k
+		e.key(c.key, valueAt(key))
+		e.value(c.elem, valueAt(value))
+	}
+	e.byte('}')
+}
+
+func (m *Map[K, V]) decode(d *decoder, c *codec) {
+	var keys []K
+	var values []*V
+	d.expect('{')
+	for i := 0; d.hasItem(i, '}'); i++ {
+		keys, values = append(keys, *new(K)), append(values, new(V))
+		d.key(c.key, valueAt(&keys[i]))
+		if i > 0 && keys[i] <= keys[i-1] {
+			d.fail("the keys of a Map are out of order")
+		}
+		d.value(c.elem, valueAt(values[i]))
+	}
+	m.tree = btree.FromSorted(keys, values)
+}

@@ -1,0 +1,113 @@
+package raftstate
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// Read returns a private copy of the state. The read is linearizable: the state has the effect of
+// every call that had returned, on any server, before Read was called. The cost does not depend on
+// the size of the state's Maps.
+//
+// Read waits while there is no leader, until ctx is done. Its errors are those of
+// [raft.Raft.ReadIndex].
+func (r *Replica[S]) Read(ctx context.Context) (state S, err error) {
+	index, err := r.Node.ReadIndex(ctx)
+	if err != nil {
+		return state, err
+	}
+	return r.stateAfter(ctx, index)
+}
+
+// Wait is like [Replica.Read], but blocks until done returns true for a state, and returns that
+// state. It calls done on the caller's goroutine, with the current state and then after changes.
+//
+// Wait may skip states, so wait for a condition that lasts, such as a version number above a known
+// one. Each concurrent call of Wait delays the wakeups of all by 20 µs, up to a second. A server
+// that is cut off from the leader sees no changes, so give ctx a deadline.
+func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err error) {
+	watchers := &r.fsm.watchers
+	watchers.count.Add(1)
+	defer watchers.count.Add(-1)
+	index, err := r.Node.ReadIndex(ctx)
+	if err != nil {
+		return none, err
+	}
+	for {
+		changed := watchers.next()
+		if state, err := r.stateAfter(ctx, index); err != nil || done(state) {
+			return state, err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return none, ctx.Err()
+		case <-r.Node.Done():
+			return none, raft.ErrRaftShutdown
+		}
+	}
+}
+
+// stateAfter returns a copy of a committed state that includes the entry at index.
+//
+// The restore of a backup is tentative until it is committed. WaitApplied blocks during that time,
+// but a restore can begin just after WaitApplied has returned. The count of restores reveals that.
+func (r *Replica[S]) stateAfter(ctx context.Context, index uint64) (none S, err error) {
+	for {
+		restores := r.fsm.current.Load().restores
+		if err := r.Node.WaitApplied(ctx, index); err != nil {
+			return none, err
+		}
+		if v := r.fsm.current.Load(); v.restores == restores {
+			return copyOf(r.fsm.machine.state, v.State), nil
+		}
+	}
+}
+
+// Wakeups are delayed in proportion to the number of watchers. That bounds the share of the CPU
+// that watchers take from writes.
+const (
+	delayPerWatcher = 20 * time.Microsecond
+	maxWatcherDelay = time.Second
+)
+
+// watchers wakes the callers of Wait, on a goroutine other than that of Apply.
+type watchers struct {
+	count atomic.Int64
+
+	mu        sync.Mutex
+	changed   chan struct{} // The channel is nil if no watcher has asked since the last wakeup.
+	isPending bool          // A wakeup is scheduled.
+}
+
+// next returns a channel that is closed soon after the next change of the state, or sooner.
+func (w *watchers) next() <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.changed == nil {
+		w.changed = make(chan struct{})
+	}
+	return w.changed
+}
+
+// notify schedules a wakeup for a change that has been published.
+func (w *watchers) notify() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.changed != nil && !w.isPending {
+		w.isPending = true
+		time.AfterFunc(min(time.Duration(w.count.Load())*delayPerWatcher, maxWatcherDelay), w.wake)
+	}
+}
+
+func (w *watchers) wake() {
+	w.mu.Lock()
+	changed := w.changed
+	w.changed, w.isPending = nil, false
+	w.mu.Unlock()
+	close(changed)
+}

@@ -1,0 +1,86 @@
+package raftstate
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+var (
+	// ErrRejected matches the error of every call whose command has returned an error. Such a
+	// command has changed nothing, so the error also matches [raft.ErrNoEffect].
+	ErrRejected error = &rejection{text: "raftstate: the command was rejected"}
+
+	// ErrKeyReused rejects a [CallOnce] whose key was first used for another command.
+	ErrKeyReused = NewRejection("raftstate.key-reused", "raftstate: the key belongs to another command")
+)
+
+// NewRejection declares an error that commands return and that callers test with [errors.Is]:
+//
+//	var ErrOverdrawn = raftstate.NewRejection("overdrawn", "the balance is too low")
+//
+// The error that [Call] returns may have come through a snapshot, or from another binary. It keeps
+// only the text of the command's error, and the names of the rejections which that error wraps. So
+// errors.Is matches by name, and an error of [errors.New] matches only [ErrRejected].
+//
+// The name must be unique in the service, and never changes. The text may change at any time.
+// NewRejection panics if the name is empty.
+func NewRejection(name, text string) error {
+	if name == "" {
+		panic(errors.New("raftstate: the name of a rejection is empty"))
+	}
+	return &rejection{[]string{name}, text}
+}
+
+// A rejection is a declared error, with one name, or the error of a call, with any number.
+type rejection struct {
+	names []string
+	text  string
+}
+
+func (r *rejection) Error() string { return r.text }
+
+// Is reports whether r has all names of target. ErrRejected has none.
+func (r *rejection) Is(target error) bool {
+	other, ok := target.(*rejection)
+	if !ok {
+		return target == raft.ErrNoEffect
+	}
+	return !slices.ContainsFunc(other.names, func(name string) bool { return !slices.Contains(r.names, name) })
+}
+
+// An outcome is the stored result of a command, or its rejection.
+type outcome struct {
+	Value    string // The encoded result.
+	Rejected bool
+	Reason   reason
+}
+
+// A reason is what remains of a command's error. Digests omit it, so that a new binary may improve
+// the text, or give the error a name.
+type reason struct {
+	Names []string // The sorted names of the rejections that the error wraps.
+	Text  string
+}
+
+func rejectionOf(err error) *outcome {
+	names := namesOf(err)
+	slices.Sort(names)
+	return &outcome{Rejected: true, Reason: reason{slices.Compact(names), err.Error()}}
+}
+
+// namesOf returns the names of all rejections in the tree of err, in a new slice.
+func namesOf(err error) (names []string) {
+	switch err := err.(type) {
+	case *rejection:
+		return slices.Clone(err.names)
+	case interface{ Unwrap() error }:
+		return namesOf(err.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, wrapped := range err.Unwrap() {
+			names = append(names, namesOf(wrapped)...)
+		}
+	}
+	return names
+}

@@ -1,0 +1,78 @@
+package raftstate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftnode"
+)
+
+// A Replica is a running server of a service. It is safe for concurrent use.
+type Replica[S any] struct {
+	// Node is the server's node. Use it to shut down, to watch the leader, and for package
+	// raftadmin. Propose commands only through [Call] and [CallOnce].
+	Node *raftnode.Node
+
+	fsm    *fsm[S]
+	caller *caller
+}
+
+// Open starts a server, as [raftnode.Open] does, and returns without waiting for a leader. The
+// Replica logs where its node does. In its copy of config.Raft, Open sets Version, and clears
+// NoSnapshotRestoreOnStart.
+//
+// On the directory of another service or state machine, Open fails, or the node halts at the first
+// command in the log. No data is removed. Watch Node.Done and Node.Err for such a halt.
+func (m *Machine[S]) Open(config raftnode.Config) (*Replica[S], error) {
+	conf := raft.DefaultConfig()
+	if config.Raft != nil {
+		*conf = *config.Raft
+	}
+	conf.Version, conf.NoSnapshotRestoreOnStart = m.version, false
+	conf.Logger = loggerOf(config.Logger, conf)
+	config.Raft = conf
+	return m.start(conf.Logger, func(fsm raft.FSM) (*raftnode.Node, error) { return raftnode.Open(config, fsm) })
+}
+
+// loggerOf chooses a logger by the rule of raftnode.Config.Logger.
+func loggerOf(logger *slog.Logger, conf *raft.Config) hclog.Logger {
+	switch {
+	case logger != nil || conf.Logger == nil && conf.LogOutput == nil:
+		return raft.SlogLogger(cmp.Or(logger, slog.Default()))
+	case conf.Logger == nil:
+		return hclog.New(&hclog.LoggerOptions{Name: "raft", Level: hclog.LevelFromString(conf.LogLevel), Output: conf.LogOutput})
+	}
+	return conf.Logger
+}
+
+// Start is like [Machine.Open] for a node that the function open starts with the given state
+// machine, such as a group of package raftgroups. The Replica logs to logger, or to [slog.Default]
+// if logger is nil. An idle Replica has no goroutine, and leaves its group idle.
+//
+// The node must restore its snapshot at the start, as it does by default. Its Config.Version must
+// be [Machine.Version], or else Start shuts the node down and fails.
+func (m *Machine[S]) Start(logger *slog.Logger, open func(raft.FSM) (*raftnode.Node, error)) (*Replica[S], error) {
+	return m.start(raft.SlogLogger(cmp.Or(logger, slog.Default())), open)
+}
+
+func (m *Machine[S]) start(logger hclog.Logger, open func(raft.FSM) (*raftnode.Node, error)) (*Replica[S], error) {
+	f := newFSM(m, logger)
+	node, err := open(f)
+	if err != nil {
+		return nil, err
+	}
+	if version := node.Status().Version; version != m.version {
+		err := fmt.Errorf("raftstate: the node has version %d, and the service has version %d: "+
+			"set raft.Config.Version to Machine.Version, for a group in raftgroups.Config.Tune", version, m.version)
+		return nil, errors.Join(err, node.Shutdown(context.Background()))
+	}
+	r := &Replica[S]{Node: node, fsm: f, caller: newCaller()}
+	f.alarms.setRing(r.fireTimers)
+	return r, nil
+}

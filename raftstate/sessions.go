@@ -1,0 +1,102 @@
+package raftstate
+
+// This file decides whether the entry of a call is new, so that a call which is proposed several
+// times is applied once. All servers must decide alike, so these rules must never change.
+//
+// Each Replica is a session with a random name, and numbers its calls. The session records a call's
+// outcome until a later entry says that the call has returned. Every start of a server adds a
+// session, so the least recently used ones are evicted, and Horizon rises to their last entries.
+//
+// A call is applied only by an entry above its At. So if its record was evicted, Horizon is above
+// At. Conversely, an unrecorded call with Horizon <= At has never been applied. For a session that
+// is kept, only the evictions before its first entry matter, so it has a Horizon of its own.
+
+// maxSessions is the number of sessions that are kept.
+const maxSessions = 64
+
+// sessions is the replicated record of recent calls.
+type sessions struct {
+	Sessions Map[string, session]
+	Horizon  uint64 // The last entry of any evicted session.
+}
+
+// A session is the record of one Replica.
+type session struct {
+	Last     uint64               // The last entry that has applied a call of the session.
+	Horizon  uint64               // The common Horizon when the session was added.
+	Done     uint64               // All calls with lower numbers have returned.
+	Outcomes Map[uint64, outcome] // The applied calls from Done on, by number.
+}
+
+// A refusal is the response to a call's entry that was not applied, and has no recorded outcome.
+type refusal string
+
+const (
+	refusedLate    refusal = "the call has already returned"
+	refusedEvicted refusal = "the record of the call may have been evicted"
+	refusedAhead   refusal = "the call began in a longer history, such as that before a recovery"
+)
+
+// lookUp returns the response to a call's entry at index: the recorded *outcome or a refusal. It
+// returns nil if the call is new.
+func (s *sessions) lookUp(call *envelope, index uint64) any {
+	horizon := s.Horizon
+	if known := s.Sessions.tree.Get(call.From); known != nil {
+		horizon = known.Horizon
+		if recorded := known.Outcomes.tree.Get(call.Seq); recorded != nil {
+			return recorded
+		}
+		if call.Seq < known.Done {
+			return refusedLate
+		}
+	}
+	switch {
+	case call.At < horizon:
+		return refusedEvicted
+	case call.At >= index:
+		return refusedAhead
+	}
+	return nil
+}
+
+// record stores the outcome of a new call, and drops those of its session's returned calls.
+func (s *sessions) record(call *envelope, index uint64, result *outcome) {
+	next := session{Horizon: s.Horizon}
+	if known := s.Sessions.tree.Get(call.From); known != nil {
+		next = *known
+	} else if s.Sessions.Len() >= maxSessions {
+		s.evict()
+	}
+	next.Last, next.Done = index, max(next.Done, call.Done)
+	for seq := range next.Outcomes.tree.All {
+		if seq >= next.Done {
+			break
+		}
+		next.Outcomes.Delete(seq)
+	}
+	next.Outcomes.put(call.Seq, result)
+	s.Sessions.put(call.From, &next)
+}
+
+// evict drops the least recently used session. Of equally old sessions it takes the first by name.
+func (s *sessions) evict() {
+	var oldest *session
+	var oldestName string
+	for name, known := range s.Sessions.tree.All {
+		if oldest == nil || known.Last < oldest.Last {
+			oldest, oldestName = known, name
+		}
+	}
+	s.Sessions.Delete(oldestName)
+	s.Horizon = max(s.Horizon, oldest.Last)
+}
+
+// rewind lowers all recorded indexes to at most index. A log can continue below the indexes in its
+// snapshot if that came from a cluster whose clock was ahead. Horizon would then refuse every call.
+func (s *sessions) rewind(index uint64) {
+	s.Horizon = min(s.Horizon, index)
+	for name, known := range s.Sessions.All() {
+		known.Last, known.Horizon = min(known.Last, index), min(known.Horizon, index)
+		s.Sessions.Set(name, known)
+	}
+}

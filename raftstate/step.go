@@ -1,0 +1,103 @@
+package raftstate
+
+import (
+	"crypto/sha256"
+	"time"
+)
+
+// A step applies one entry to an image. It is deterministic, and touches nothing but the image.
+type step[S any] struct {
+	machine *Machine[S]
+	image   *image[S] // An unpublished copy.
+	entry   *entry
+	index   uint64
+	time    time.Time
+
+	timers []timerChange // The changes that the step has made to image.Timers, in order.
+}
+
+// apply returns the entry's response: an *outcome, a refusal, or nil for a timer that ran no
+// command of the service. After a panic the image must be dropped.
+func (s *step[S]) apply() (response any, _ *panicError) {
+	if s.index <= s.image.Index {
+		s.image.Calls.rewind(s.index)
+	}
+	s.image.Index = s.index
+	if s.entry.Timer != "" {
+		return s.fireTimer()
+	}
+	if response := s.image.Calls.lookUp(&s.entry.envelope, s.index); response != nil {
+		return response, nil
+	}
+	result, failure := s.call()
+	if failure == nil {
+		s.image.Calls.record(&s.entry.envelope, s.index, result)
+	}
+	return result, failure
+}
+
+// fireTimer ignores the entry unless its timer is still pending. Two leaders may both have proposed
+// the entry, and a command may have replaced or cancelled the timer since.
+func (s *step[S]) fireTimer() (response any, _ *panicError) {
+	e := s.entry
+	if t := s.image.Timers.tree.Get(e.Timer); t == nil || t.Set != e.Set || t.Body != string(e.body) {
+		return nil, nil
+	}
+	s.changeTimer(timerChange{name: e.Timer})
+	if e.command == forgetKey {
+		s.image.Keys.Delete(e.input.String())
+		return nil, nil
+	}
+	return s.commit()
+}
+
+// call applies a call that is new to its session. The call's key may be known nevertheless.
+func (s *step[S]) call() (*outcome, *panicError) {
+	e := s.entry
+	if e.Key == "" {
+		return s.commit()
+	}
+	sum := sha256.Sum256(e.body)
+	hash := [16]byte(sum[:])
+	if first := s.image.Keys.tree.Get(e.Key); first != nil {
+		if first.Hash != hash {
+			return rejectionOf(ErrKeyReused), nil
+		}
+		return &first.Outcome, nil
+	}
+	result, failure := s.commit()
+	if failure == nil {
+		s.image.Keys.put(e.Key, &keyRecord{hash, *result})
+		body := forgetKey.encode(valueAt(&e.Key))
+		s.changeTimer(timerChange{oncePrefix + e.Key, newTimer(s.index, s.time, e.Keep, body)})
+	}
+	return result, failure
+}
+
+// commit runs the entry's command, and stores its changes unless it is rejected.
+func (s *step[S]) commit() (*outcome, *panicError) {
+	command := s.entry.command
+	t, failure := s.machine.run(s.image, command, s.entry.input, s.index, s.time)
+	if failure != nil {
+		return nil, failure
+	}
+	if t.rejection != nil {
+		return t.rejection, nil
+	}
+	s.image.State, s.image.Version = copyOf(s.machine.state, t.state), t.tx.version
+	for _, change := range t.tx.timers {
+		s.changeTimer(change)
+	}
+	var e encoder
+	e.value(command.result, copyAny(command.result, t.result))
+	return &outcome{Value: string(e.buf)}, nil
+}
+
+func (s *step[S]) changeTimer(change timerChange) {
+	if change.timer == nil {
+		s.image.Timers.Delete(change.name)
+	} else {
+		s.image.Timers.put(change.name, change.timer)
+	}
+	s.timers = append(s.timers, change)
+}

@@ -1,0 +1,153 @@
+package raftstate
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+	"time"
+)
+
+// Only the same name replaces or cancels a timer, and keys have names of their own.
+func TestTimerNames(t *testing.T) {
+	runCluster(t, bankMachine, 1, func(t *testing.T, c *cluster[bank]) {
+		_, err := CallOnce(c.context(), c.at(0), "k", time.Second, add{0})
+		must(t, err)
+		for _, name := range []string{"rent", "gas", "", "\xff", "k", "once:k"} {
+			mustCall(c, 0, plan{Name: name, Delay: time.Second, Add: add{1}})
+		}
+		mustCall(c, 0, plan{Name: "replaced", Delay: time.Second, Add: add{10}})
+		mustCall(c, 0, plan{Name: "replaced", Delay: 2 * time.Second, Add: add{100}})
+		mustCall(c, 0, plan{Name: "cancelled", Delay: time.Second, Add: add{1000}})
+		mustCall(c, 0, cancel{"cancelled"})
+		mustCall(c, 0, plan{Name: "overdue", Delay: -time.Hour, Add: add{10000}})
+		mustCall(c, 0, plan{Name: "never", Delay: math.MaxInt64, Add: add{100000}})
+		time.Sleep(time.Minute)
+		same(t, c.read(0).N, int64(10106))
+		img := c.at(0).fsm.current.Load()
+		same(t, []int{img.Keys.Len(), img.Timers.Len()}, []int{0, 1})
+	})
+}
+
+// A timer's entry counts once, and only for the setting that it was proposed for.
+func TestStaleTimerEntries(t *testing.T) {
+	f := emptyFSM(bankMachine)
+	set := func() []byte {
+		f.call(plan{Name: "t", Add: add{1}})
+		return bankMachine.timerEntry("after:t", f.current.Load().Timers.tree.Get("after:t"))
+	}
+	replaced, current := set(), set()
+	f.applyNext(replaced)
+	f.applyNext(bankMachine.entryOf(add{100}, envelope{Timer: "after:t", Set: 2})) // This is of another history.
+	same(t, f.current.Load().State.N, int64(0))
+	f.applyNext(current)
+	f.applyNext(current)
+	same(t, f.current.Load().State.N, int64(1))
+}
+
+func TestTimersAcrossFailover(t *testing.T) {
+	for _, cutAfter := range []time.Duration{10 * time.Second, 20*time.Second + 3*time.Millisecond} { // The second cut hits entries in flight.
+		runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+			const timers = 2 * fireBatch
+			leader, began := c.leader(0), time.Now()
+			for i := range timers {
+				mustCall(c, leader, plan{Name: fmt.Sprint(i), Delay: 20 * time.Second, Add: add{1}})
+			}
+			c.network.SetLatency(2*time.Millisecond, 2*time.Millisecond)
+			time.Sleep(cutAfter - time.Since(began))
+			c.network.Isolate(c.address(leader))
+			_, err := c.at(leader+1).Wait(c.context(), func(s bank) bool { return s.N > 0 })
+			must(t, err)
+			if took := time.Since(began); took < 20*time.Second || took > cutAfter+11*time.Second {
+				t.Errorf("the first timer for 20s has fired after %v", took)
+			}
+			c.network.Heal()
+			time.Sleep(20 * time.Second)
+			same(t, c.read(leader).N, int64(timers))
+		})
+	}
+}
+
+func TestRestartsDoNotPostponeTimers(t *testing.T) {
+	runCluster(t, bankMachine, 1, func(t *testing.T, c *cluster[bank]) {
+		mustCall(c, 0, plan{Delay: 10 * time.Minute, Add: add{1}})
+		for i := range 4 {
+			time.Sleep(2 * time.Minute)
+			if i == 2 {
+				must(t, c.at(0).Node.Snapshot().Error())
+			}
+			c.restart(0)
+		}
+		time.Sleep(119 * time.Second)
+		same(t, c.read(0).N, int64(0))
+		time.Sleep(2 * time.Second)
+		same(t, c.read(0).N, int64(1))
+	})
+}
+
+func TestOverdueTimersFireInOrder(t *testing.T) {
+	runCluster(t, bankMachine, 1, func(t *testing.T, c *cluster[bank]) {
+		for _, hours := range []int{3, 1, 4, 2} {
+			mustCall(c, 0, plan{Name: fmt.Sprint(-hours + 9), Delay: time.Duration(hours) * time.Hour, Note: note{fmt.Sprint(hours)}})
+		}
+		c.kill(0)
+		time.Sleep(5 * time.Hour)
+		c.start(0)
+		time.Sleep(2 * time.Minute)
+		same(t, c.read(0).Notes, []string{"1", "2", "3", "4"})
+	})
+}
+
+// A leader's wrong clock does not move a short timer, and does not stick to later entries.
+func TestWrongClock(t *testing.T) {
+	now := time.Now()
+	for _, years := range []int{-10, 10} {
+		same(t, newTimer(1, now.AddDate(years, 0, 0), 3*time.Second, nil).wait(now), 3*time.Second)
+	}
+	same(t, newTimer(1, now.AddDate(-10, 0, 0), time.Hour, nil).wait(now), time.Minute)
+	same(t, newTimer(1, now.AddDate(10, 0, 0), time.Hour, nil).wait(now), time.Hour)
+}
+
+func TestRejectedTimerIsLogged(t *testing.T) {
+	runCluster(t, bankMachine, 1, func(t *testing.T, c *cluster[bank]) {
+		mustCall(c, 0, plan{Name: "rent", Fail: fail{"pay"}})
+		time.Sleep(time.Minute)
+		mentions(t, &c.log, "timer=rent command=fail", "pay: no such payee")
+		same(t, strings.Count(c.log.String(), "the command of a timer was rejected"), 1)
+	})
+}
+
+// A timer whose command would panic halts nothing, holds up no other, and fires once it can.
+func TestPanickingTimer(t *testing.T) {
+	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+		mustCall(c, 0, plan{Name: "a", Delay: time.Second, Divide: true})
+		mustCall(c, 0, plan{Name: "b", Delay: time.Second, Note: note{"b"}})
+		time.Sleep(30 * time.Second)
+		same(t, c.read(0), bank{Notes: []string{"b"}})
+		same(t, strings.Count(c.log.String(), "panicked in its trial"), 1)
+		mustCall(c, 0, add{5})
+		time.Sleep(panicPause)
+		same(t, c.read(0).N, int64(20))
+	})
+}
+
+// After the restore of a newer backup, a timer's command waits until the cluster requires its
+// version. Older commands do not wait.
+func TestTimerOfNewVersion(t *testing.T) {
+	m := New[bank]("bank", Commands{"add": add{}, "plan": plan{}}, Commands{"note": note{}})
+	runCluster(t, m, 3, func(t *testing.T, c *cluster[bank]) {
+		backup := emptyFSM(m)
+		backup.call(note{"old"})
+		backup.call(plan{Name: "a", Delay: time.Second, Note: note{"timer"}})
+		backup.call(plan{Name: "b", Delay: time.Second, Add: add{1}})
+		leader := c.leader(0)
+		c.kill(leader + 1)
+		must(t, c.restore(leader, backup.snapshot()))
+		time.Sleep(time.Minute)
+		same(t, c.read(leader), bank{N: 1, Notes: []string{"old"}})
+		mentions(t, &c.log, "timers are due, but cannot fire")
+		c.start((leader + 1) % 3)
+		time.Sleep(time.Minute)
+		same(t, c.read(leader).Notes, []string{"old", "timer"})
+	})
+}

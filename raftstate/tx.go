@@ -1,0 +1,114 @@
+package raftstate
+
+import (
+	"fmt"
+	"reflect"
+	"runtime/debug"
+	"time"
+)
+
+// A Tx is all that a command knows of the world. It is valid until Apply returns. A test that calls
+// Apply directly can pass a Tx of its own, on which After and Cancel do nothing.
+type Tx struct {
+	// Index is the index of the command's log entry. It rises from command to command, also across
+	// the restore of a backup, so it can serve as an ID or a fencing token. Only a recovery, which
+	// may lose committed entries, can make it go back.
+	Index uint64
+
+	// Time is the time at which the leader appended the entry, in UTC. It is the same on all
+	// servers, and can go back when the leader or its clock changes.
+	Time time.Time
+
+	catalog *catalog
+	version uint64 // The version that all servers are known to have.
+	timers  []timerChange
+	err     error // If err is set, a call of After has failed, and the command is rejected.
+}
+
+// maxTimerSize limits a timer's name and encoded command, so that its entry always fits in the log.
+const maxTimerSize = 64 << 10
+
+// After sets the timer with the given name, which applies the command once, after the delay d. It
+// replaces any pending timer of that name. Timers are part of the replicated state: they outlast
+// restarts and changes of the leader, and fire late while there is no leader.
+//
+// A timer never fires before d or a minute has really passed, whichever is shorter. For the rest of
+// a longer delay, servers trust their wall clocks. A server that starts or restores a snapshot
+// counts that first minute anew.
+//
+// If the timer's command is rejected, the servers log that, and the timer is over. The rejection
+// also drops the timers that the command has set. So a recurring job takes two commands: one that
+// only sets the timers, and one that does the work and may fail. If the command panics in the
+// leader's trial, the leader logs that, and tries again every minute.
+//
+// After panics if the command was not passed to [New], or belongs to a version that is not yet in
+// use. If the name and the encoded command exceed 64 KiB, the running command is rejected.
+func (tx *Tx) After(name string, d time.Duration, command any) {
+	if tx.catalog == nil {
+		return
+	}
+	t, err := tx.catalog.typeOf(command)
+	if err != nil {
+		panic(err)
+	}
+	if t.version > tx.version {
+		panic(fmt.Errorf("raftstate: a command of an older version has set a timer for %q, which needs version %d", t.name, t.version))
+	}
+	body := t.encode(copyAny(t.input, reflect.ValueOf(command)))
+	if size := len(name) + len(body); size > maxTimerSize {
+		tx.err = fmt.Errorf("raftstate: the timer %.40q has %d bytes, and may have %d: keep the data in the state, and pass its key", name, size, maxTimerSize)
+		return
+	}
+	tx.timers = append(tx.timers, timerChange{afterPrefix + name, newTimer(tx.Index, tx.Time, d, body)})
+}
+
+// Cancel stops the timer with the given name, if that timer is pending.
+func (tx *Tx) Cancel(name string) {
+	if tx.catalog != nil {
+		tx.timers = append(tx.timers, timerChange{name: afterPrefix + name})
+	}
+}
+
+// A transaction is one run of a command, before anything has been stored.
+type transaction[S any] struct {
+	tx     Tx
+	state  S
+	result reflect.Value
+
+	// If the command is rejected, err is its error, and rejection is the stored form of err.
+	err       error
+	rejection *outcome
+}
+
+// A panicError reports that a command has panicked.
+type panicError struct {
+	command string
+	value   any
+	stack   []byte
+}
+
+func (e *panicError) Error() string {
+	return fmt.Sprintf("raftstate: the command %q has panicked: %v", e.command, e.value)
+}
+
+// run runs a command on a copy of the state in img. The command may change input.
+func (m *Machine[S]) run(img *image[S], command *commandType, input reflect.Value, index uint64, now time.Time) (t *transaction[S], failure *panicError) {
+	defer func() {
+		if value := recover(); value != nil {
+			t, failure = nil, &panicError{command.name, value, debug.Stack()}
+		}
+	}()
+	t = &transaction[S]{
+		tx:    Tx{Index: index, Time: now.UTC(), catalog: &m.catalog, version: max(img.Version, command.version)},
+		state: copyOf(m.state, img.State),
+	}
+	returned := command.apply.Call([]reflect.Value{input, reflect.ValueOf(&t.state), reflect.ValueOf(&t.tx)})
+	t.result, t.err = returned[0], t.tx.err
+	if !returned[1].IsNil() {
+		t.err = returned[1].Interface().(error)
+	}
+	if t.err != nil {
+		t.rejection = rejectionOf(t.err) // The error's methods are the service's code, and may panic.
+	}
+	return t, nil
+}
