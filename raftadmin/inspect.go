@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+	"unicode"
 
 	"github.com/hashicorp/raft"
 )
@@ -159,8 +161,24 @@ func (l *inspection) describeVote() string {
 	return "vote for " + l.vote
 }
 
-// maxPrinted is the number of bytes printed of each entry's data.
-const maxPrinted = 60
+// These are the numbers of bytes printed of an entry's data, and of a command of raftstate.
+const (
+	maxPrinted        = 60
+	maxPrintedCommand = 1000
+)
+
+// quoteData returns the start of an entry's data as a Go string literal. A command of raftstate is
+// JSON, which is legible only in backquotes. These escape nothing, so they need printable text.
+func quoteData(data []byte) string {
+	if !bytes.HasPrefix(data, []byte(`["`)) {
+		return fmt.Sprintf("%q", data[:min(len(data), maxPrinted)])
+	}
+	text := string(data[:min(len(data), maxPrintedCommand)])
+	if strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
+		return fmt.Sprintf("%q", text)
+	}
+	return fmt.Sprintf("%#q", text)
+}
 
 // writeLog prints one line for each entry of the log.
 func (l *inspection) writeLog(w io.Writer) error {
@@ -178,8 +196,7 @@ func (l *inspection) writeLog(w io.Writer) error {
 			fmt.Fprintf(w, "%d\t%v\n", i, err)
 			continue
 		}
-		data := e.Data[:min(len(e.Data), maxPrinted)]
-		if _, err := fmt.Fprintf(w, "%d\tterm %d\t%v\t%d bytes\t%q\n", i, e.Term, e.Type, len(e.Data), data); err != nil {
+		if _, err := fmt.Fprintf(w, "%d\tterm %d\t%v\t%d bytes\t%s\n", i, e.Term, e.Type, len(e.Data), quoteData(e.Data)); err != nil {
 			return err
 		}
 	}

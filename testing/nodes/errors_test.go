@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftonce"
+	"github.com/hashicorp/raft/raftstate"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -58,6 +59,8 @@ var libraryErrors = map[string]error{
 	"raftgroups.HalfRemovedError":        &raftgroups.HalfRemovedError{},
 	"raftonce.ErrBadTicket":              raftonce.ErrBadTicket,
 	"raftonce.ErrForgotten":              raftonce.ErrForgotten,
+	"raftstate.ErrKeyReused":             raftstate.ErrKeyReused,
+	"raftstate.ErrRejected":              raftstate.ErrRejected,
 	"raftwal.ErrClosed":                  raftwal.ErrClosed,
 	"raftwal.ErrCorrupt":                 raftwal.ErrCorrupt,
 	"raftwal.ErrKeyNotFound":             raftwal.ErrKeyNotFound,

@@ -31,7 +31,7 @@ func TestGettingStarted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := strings.Replace(string(guide), "github.com/OWNER/raft@VERSION", repository, 1)
+	text := strings.Replace(string(guide)+plainTest, "github.com/OWNER/raft@VERSION", repository, 1)
 	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllStringFunc(text, otherAddress(t))
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -54,6 +54,27 @@ func TestGettingStarted(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 }
+
+// plainTest continues the guide, to run its function openPlain on a new directory.
+const plainTest = "`plain_test.go`:\n\n```go\n" + `package main
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+func TestPlain(t *testing.T) {
+	self := raft.Server{ID: "a", Address: "127.0.0.1:7001"}
+	r, err := openPlain(t.TempDir(), self, []raft.Server{self}, new(counter))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n, _, err := r.Propose(t.Context(), nil); n != int64(1) || r.Shutdown().Error() != nil {
+		t.Fatal(n, err)
+	}
+}
+` + "```\n\n```sh\ngo test -run TestPlain\n```\n"
 
 // otherAddress returns a function that maps each address in the guide to a free address.
 func otherAddress(t *testing.T) func(string) string {

@@ -9,7 +9,7 @@ import (
 )
 
 // releasedPackages are the folders of all packages that programs import.
-var releasedPackages = []string{".", "raftadmin", "raftboltdb", "raftgroups", "raftgrpc", "raftnode", "raftonce", "raftwal", "testing/rafttest", "testing/rafttest/hosttest"}
+var releasedPackages = []string{".", "raftadmin", "raftboltdb", "raftgroups", "raftgrpc", "raftnode", "raftonce", "raftstate", "raftstate/statetest", "raftwal", "testing/rafttest", "testing/rafttest/hosttest"}
 
 // This test checks that every identifier that an earlier release exported still exists with the same type. No interface
 // may gain a method, because that would break the programs that implement it. The released metric names and log
