@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -98,6 +99,9 @@ func TestManual(t *testing.T) {
 func needTools(t *testing.T, names ...string) {
 	t.Helper()
 	for _, name := range names {
+		if name == "bash" && runtime.GOOS == "windows" {
+			t.Skip("the shell commands use the paths of Unix")
+		}
 		if _, err := exec.LookPath(name); err != nil {
 			t.Skipf("%s is not installed", name)
 		}

@@ -302,7 +302,7 @@ func TestOpenRefuses(t *testing.T) {
 		{"a loopback address", raftnode.Config{Dir: kept, Advertise: addrs[0], Join: []string{addrs[0], "10.0.0.2:7000"}}, "10.0.0.2:7000 can't reach this server"},
 		{"no port", raftnode.Config{Dir: kept, Advertise: "db1"}, "missing port"},
 		{"a changing port", raftnode.Config{Dir: kept, Advertise: "db1:0", Join: []string{"db1:0"}}, "needs a port that does not change"},
-		{"an address in use", raftnode.Config{Dir: kept, Listen: string(running.Status().Address)}, "address already in use"},
+		{"an address in use", raftnode.Config{Dir: kept, Listen: string(running.Status().Address)}, "listen tcp " + string(running.Status().Address)},
 		{"a list without the server", raftnode.Config{Dir: kept, Advertise: addrs[0], Join: addrs[1:]}, "without the address of this server"},
 		{"a list and no address", raftnode.Config{Dir: kept, Join: addrs}, "set it to this server's own address, which must be one of those in Config.Join"},
 		{"two IDs", raftnode.Config{Dir: kept, ID: "b", Raft: &raft.Config{LocalID: "a"}}, "set one of them"},

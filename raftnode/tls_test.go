@@ -58,7 +58,7 @@ func TestTLSFiles(t *testing.T) {
 	}{
 		{"good files", raftnode.TLSFiles(ours, root), ""},
 		{"files with a byte-order mark", raftnode.TLSFiles(marked(ours), marked(root)), ""},
-		{"no file", raftnode.TLSFiles(ours+"x", root), "no such file"},
+		{"no file", raftnode.TLSFiles(ours+"x", root), "open " + ours + "x: "},
 		{"an authority without a certificate", raftnode.TLSFiles(ours, write("empty", nil)), "contains no PEM certificate"},
 		{"another authority", raftnode.TLSFiles(theirs, root), "does not come from the authority"},
 	} {

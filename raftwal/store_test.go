@@ -330,11 +330,11 @@ func TestOptions(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
 	for want, o := range map[string]Options{
-		"no directory is given": {},
-		"not a directory":       {Dir: filepath.Join(dir, "file")},
-		"no such file":          {Dir: filepath.Join(dir, "missing", "log")},
-		"a segment size of -1":  {Dir: filepath.Join(dir, "log"), SegmentSize: -1},
-		"is not between 0 and":  {Dir: filepath.Join(dir, "log"), SegmentSize: wal.MaxSegmentSize + 1},
+		"no directory is given":       {},
+		filepath.Join(dir, "file"):    {Dir: filepath.Join(dir, "file")},
+		filepath.Join(dir, "missing"): {Dir: filepath.Join(dir, "missing", "log")},
+		"a segment size of -1":        {Dir: filepath.Join(dir, "log"), SegmentSize: -1},
+		"is not between 0 and":        {Dir: filepath.Join(dir, "log"), SegmentSize: wal.MaxSegmentSize + 1},
 	} {
 		if s, err := New(o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, %v, want %q", o, s, err, want)

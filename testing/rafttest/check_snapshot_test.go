@@ -190,7 +190,7 @@ func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
 				return errors.Join(s.Cancel(), os.RemoveAll(filepath.Join(dir, "snapshots", s.ID())))
 			}}
 		}}
-	}, map[string]string{"CloseTwice": "no such file"})
+	}, map[string]string{"CloseTwice": "meta.json"})
 	sinks("Write says too little", func() faultySink {
 		return faultySink{write: func(s raft.SnapshotSink, b []byte) (int, error) {
 			n, err := s.Write(b)
