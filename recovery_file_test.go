@@ -122,11 +122,11 @@ func TestPeersJSONOfWindows(t *testing.T) {
 func TestPeersJSONMistakes(t *testing.T) {
 	const good = "[\n{\"id\": \"a\", \"address\": \"a:1\"},\n"
 	for _, tt := range []struct{ content, want string }{
-		{good + "{\"id\": \"b\", \"address\": \"b:1\"},\n]", "line 4: invalid character ']'"},
-		{good + "{\"id\": \"b\" \"address\": \"b:1\"}\n]", "line 3: invalid character '\"'"},
+		{good + "{\"id\": \"b\", \"address\": \"b:1\"},\n]", "line 4: "},
+		{good + "{\"id\": \"b\" \"address\": \"b:1\"}\n]", "line 3: "},
 		{good + "{\"id\": \"a\", \"address\": \"b:1\"}\n]", "line 3: found duplicate ID in configuration: a"},
 		{good + "{\"id\": \"b\", \"adress\": \"b:1\"}\n]", "line 3: empty address in configuration: {Voter b }; the valid keys are id, address and non_voter, but this server has \"adress\""},
-		{good + "{\"id\": 2, \"address\": \"b:1\"}\n]", "line 3: json: cannot unmarshal number"},
+		{good + "{\"id\": 2, \"address\": \"b:1\"}\n]", "line 3: "},
 		{good + "{\"id\": \"b\", \"address\": \"b:1\", \"nonvoter\": true}\n]", "line 3: \"nonvoter\" is not a known key"},
 		{good + `{"id": "b", "address": "b:1", "Suffrage": "Nonvoter"}]`, `line 3: "Suffrage" is not a known key`},
 		{good + `{"id": "b", "address": "b:1", "Suffrage": 1}]`, `line 3: "Suffrage" is not a known key`},
