@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"reflect"
+	"runtime"
 	"slices"
 
 	"github.com/hashicorp/raft/internal/given"
@@ -16,6 +17,7 @@ import (
 // User code may modify the memory that it is given, so it never shares entries with the node:
 //   - A command is copied when Apply is called, and again for the FSM, which may modify and keep its copy.
 //   - The entries of a request are copied if the transport may reuse their memory (sharesEntries).
+//     No step does that, because heartbeats would wait for a large entry.
 //   - A LogStore that may modify entries gets copies, because the originals are being replicated concurrently.
 //     Its modifications then go into the in-memory log (takeEdited), and from then on the leader replicates
 //     only entries that it has stored.
@@ -166,7 +168,7 @@ func (c *entryCopier) copy(e *Log, left int) *Log {
 // bytes copies p into the current chunk, or into an allocation of its own if p is large.
 func (c *entryCopier) bytes(p []byte, left int) []byte {
 	if len(p) == 0 || len(p) > dataPiece/4 {
-		return bytes.Clone(p)
+		return cloneBytes(p)
 	}
 	if len(p) > cap(c.data)-len(c.data) {
 		c.data = make([]byte, 0, min(dataPiece, left*len(p))) // assume that the remaining entries have a similar size
@@ -174,6 +176,21 @@ func (c *entryCopier) bytes(p []byte, left int) []byte {
 	at := len(c.data)
 	c.data = append(c.data, p...)
 	return c.data[at:len(c.data):len(c.data)]
+}
+
+// cloneBytes is like bytes.Clone, but copies large data in pieces. The runtime can't interrupt a
+// copy, so a garbage collection would otherwise stop the whole process until the copy has ended.
+func cloneBytes(p []byte) []byte {
+	const piece = 1 << 20
+	if len(p) <= piece {
+		return bytes.Clone(p)
+	}
+	own := make([]byte, len(p))
+	for at := 0; at < len(p); at += piece {
+		copy(own[at:], p[at:min(at+piece, len(p))])
+		runtime.Gosched()
+	}
+	return own
 }
 
 // copyEntries returns deep copies of entries, which the receiver may modify.
@@ -184,6 +201,18 @@ func copyEntries(entries []*Log) []*Log {
 		own[i] = c.copy(e, len(entries)-i)
 	}
 	return own
+}
+
+// withOwnEntries returns an incoming request in a form whose entries the node may keep. It leaves a
+// malformed request as it is, for the main loop to refuse.
+func (n *node) withOwnEntries(rpc RPC) RPC {
+	req, _ := rpc.Command.(*AppendEntriesRequest)
+	if n.sharesEntries && req != nil && len(req.Entries) > 0 && !slices.Contains(req.Entries, nil) {
+		own := *req
+		own.Entries = copyEntries(req.Entries)
+		rpc.Command = &own
+	}
+	return rpc
 }
 
 // sharesEntries reports whether other code may still use the entries of a request that trans delivers. An InmemTransport

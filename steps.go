@@ -134,7 +134,7 @@ func (n mainLoop) wait() {
 			return
 		case rpc, isOpen := <-n.requests:
 			if isOpen {
-				if n.events.Put(rpc) == mailbox.Queued && n.events.Put(requestTakenEvent{}) == mailbox.Queued {
+				if n.events.Put(n.withOwnEntries(rpc)) == mailbox.Queued && n.events.Put(requestTakenEvent{}) == mailbox.Queued {
 					<-n.summons
 				}
 				return
