@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/hashicorp/raft/internal/refusals"
 )
 
 // This file has the functions that the FSM calls. docs/formats.md describes the records.
@@ -38,8 +40,9 @@ type Result struct {
 	Refusal  error  // ErrForgotten or ErrBadTicket if this entry was not applied and there is no Value
 }
 
-// Do calls apply if the ticket is new, and records its result. For a used ticket Do returns the first result. Call it from
-// FSM.Apply, with the entry's index. A refused ticket changes nothing, and is reported in the Result.
+// Do calls apply if the ticket is new, and records its result. For a used ticket Do returns the first result, even
+// if the command is another one. Call it from FSM.Apply, with the entry's index. A refused ticket changes nothing,
+// and is reported in the Result.
 //
 // An error means that apply or the Store has failed: roll the transaction back, and return [raft.Halt]. If apply fails,
 // the ticket is not recorded, and apply must leave no change in memory. Some commands, such as an overdraft, are rejected
@@ -55,14 +58,14 @@ func Do(s Store, t Ticket, index uint64, apply func() ([]byte, error)) (Result, 
 	case len(record) > 0:
 		return Result{Value: valueOf(record), Repeated: true}, nil
 	case t.index() == 0 || t.index() >= index:
-		return Result{Refusal: ErrBadTicket}, nil
+		return refuse(ErrBadTicket), nil
 	}
 	h, err := readHead(s)
 	if err != nil {
 		return Result{}, err
 	}
 	if t.index() <= h.horizon {
-		return Result{Refusal: ErrForgotten}, nil
+		return refuse(ErrForgotten), nil
 	}
 	value, err := apply()
 	if err != nil {
@@ -73,6 +76,11 @@ func Do(s Store, t Ticket, index uint64, apply func() ([]byte, error)) (Result, 
 		return Result{}, err
 	}
 	return Result{Value: valueOf(record)}, nil
+}
+
+func refuse(reason error) Result {
+	refusals.Count.Add(1)
+	return Result{Refusal: reason}
 }
 
 // SetLimit sets how many tickets the Store keeps, and forgets the oldest beyond that. A limit of 0 means

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	mathrand "math/rand/v2"
 )
 
 // A Ticket identifies a command and all its repetitions. As text and in JSON, a Ticket is 48 hexadecimal digits. A
@@ -24,6 +25,16 @@ func NewTicket(ctx context.Context, node Node) (Ticket, error) {
 	binary.BigEndian.PutUint64(t[:], index)
 	rand.Read(t[8:])
 	return t, nil
+}
+
+// TicketForTest returns a ticket for a test that has no node to ask, such as the workload of
+// rafttest.Simulate or rafttest.CheckFSM. The ticket depends only on rng. [Do] accepts it at any log
+// index above 1, until the Store first forgets a ticket. A service must use [NewTicket] instead.
+func TicketForTest(rng *mathrand.Rand) (t Ticket) {
+	binary.BigEndian.PutUint64(t[:], 1)
+	binary.BigEndian.PutUint64(t[8:], rng.Uint64())
+	binary.BigEndian.PutUint64(t[16:], rng.Uint64())
+	return t
 }
 
 func (t Ticket) index() uint64 { return binary.BigEndian.Uint64(t[:]) }

@@ -98,6 +98,9 @@ type Report struct {
 	Virtual time.Duration // the simulation's duration in virtual time
 	SimulateCounts
 
+	// Unchanged is true if no command has changed the FSM's state, as SameState sees it.
+	Unchanged bool
+
 	Schedule  []string    // the faults and other actions on the cluster
 	History   []Operation // the clients' calls
 	Committed []raft.Log  // the commands that the cluster has committed
@@ -108,6 +111,10 @@ type Report struct {
 // commit a write, all members must reach the same state, and all calls must return. Finally Simulate checks that all
 // FSMs applied the same entries, once each and in the same order, and that the history is linearizable, see
 // [Model.Check].
+//
+// A workload without effect would let any FSM pass. Simulate therefore fails if package raftonce has
+// refused every command; use raftonce.TicketForTest in Command. If no command has changed the state,
+// Simulate logs a warning and sets [Report].Unchanged.
 //
 // If the FSM is a [raft.ComparableFSM], the servers compare their states every few seconds, and any difference fails
 // the simulation. A server whose FSM returns [raft.Halt] is restarted.
@@ -147,6 +154,9 @@ func SimulateWithErr(t *testing.T, opts SimulateOptions) (*Report, error) {
 	if s == nil {
 		return &Report{Seed: opts.Seed}, err
 	}
+	if s.isUnchanged {
+		t.Logf("seed %d: %s", opts.Seed, unchangedWarning)
+	}
 	return s.report(), errors.Join(s.err(), err)
 }
 
@@ -183,6 +193,9 @@ func (r *Report) Story() string { return r.story(max(len(r.Schedule), len(r.Hist
 
 func (r *Report) story(lines int) string {
 	var b strings.Builder
+	if r.Unchanged {
+		fmt.Fprintln(&b, unchangedWarning)
+	}
 	fmt.Fprintf(&b, "what was done to the cluster:\n")
 	for _, line := range r.Schedule[max(0, len(r.Schedule)-lines):] {
 		fmt.Fprintf(&b, "  %s\n", line)

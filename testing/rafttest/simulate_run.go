@@ -48,6 +48,8 @@ type simulation struct {
 	changing  bool                   // a change of the membership is under way
 	startsOld bool                   // the server that is being started runs the old binary of an Upgrade
 
+	isUnchanged bool // no command has changed the state
+
 	// Safe for any goroutine.
 	history  *History
 	journal  *journal
@@ -178,6 +180,9 @@ func (s *simulation) play() {
 	s.stopAll()
 	if !s.failed() {
 		s.compare()
+	}
+	if !s.failed() {
+		s.checkWorkload(s.journal.commands())
 	}
 	if s.opts.Upgrade != nil {
 		s.checkUpgrade()

@@ -182,7 +182,7 @@ func (s *simulation) stopped(sv *simServer, life *life) {
 // report builds the Report of a finished simulation: its faults, client calls, committed commands and
 // counters.
 func (s *simulation) report() *Report {
-	r := &Report{Seed: s.opts.Seed, Virtual: s.took, SimulateCounts: s.counts.n, Schedule: s.schedule}
+	r := &Report{Seed: s.opts.Seed, Virtual: s.took, SimulateCounts: s.counts.n, Schedule: s.schedule, Unchanged: s.isUnchanged}
 	r.History, r.Committed = s.history.Operations(), s.journal.commands()
 	r.Network = s.net.Counts()
 	for _, d := range s.disks {

@@ -93,8 +93,12 @@ func (g *simGroup) checkStates() {
 	}
 	replay := &markedState{FSM: f.opts.NewFSM(g.name)}
 	defer sim.CloseFSM(replay.FSM)
+	var tickets sim.Tickets
 	for i := range log {
-		replay.Apply(&log[i])
+		tickets.Watch(func() { replay.Apply(&log[i]) })
+	}
+	if err := tickets.Err(); err != nil {
+		f.fail(sim.AllRefused, "in %s %v", g, err)
 	}
 	compare := func(ctx context.Context, r *simReplica) error {
 		if err := g.read(ctx, r, f.rng, 0); err != nil {
