@@ -20,28 +20,72 @@ import (
 // host did not answer or a group was not running on any host that answered. The result then has the groups that were
 // found: join those, and ask again later.
 func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]string, error) {
-	var addresses []raft.ServerAddress
-	for _, address := range h.others(hosts) {
-		addresses = append(addresses, raft.ServerAddress(address))
+	answers, err := h.survey(ctx, hosts)
+	if err != nil {
+		return nil, fmt.Errorf("raftgroups: memberships: %w", err)
 	}
-	switch {
-	case len(addresses) == 0:
-		return nil, errors.New("raftgroups: memberships: pass the address of another host")
-	case h.isClosing():
-		return nil, fmt.Errorf("raftgroups: memberships: %w", ErrClosed)
-	}
-	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
-	defer cancel()
-	found, err := membershipsOf(raft.ServerID(h.config.ID), hostcall.Survey(ctx, h.hostCalls.call, addresses))
+	found, err := membershipsOf(raft.ServerID(h.config.ID), answers)
 	if err != nil {
 		return found, fmt.Errorf("raftgroups: memberships: groups may be missing: %w", err)
 	}
 	return found, nil
 }
 
+// FoundedGroups asks other hosts which groups exist there, whoever their members are, and returns
+// the names in order. A group that still waits to be founded is left out. A host with an empty disk
+// can thus tell a new service from the loss of its data, before it passes a list to [Host.Open].
+//
+// FoundedGroups asks and waits as [Host.Memberships] does. An error means that groups may be
+// missing from the result: found nothing then, and ask again later.
+func (h *Host) FoundedGroups(ctx context.Context, hosts ...string) (groups []string, err error) {
+	answers, err := h.survey(ctx, hosts)
+	if err != nil {
+		return nil, fmt.Errorf("raftgroups: founded groups: %w", err)
+	}
+	err = visitGroups(raft.ServerID(h.config.ID), answers, func(group string, newest *raft.Status) {
+		if len(newest.Members) > 0 {
+			groups = append(groups, group)
+		}
+	})
+	slices.Sort(groups)
+	if err != nil {
+		return groups, fmt.Errorf("raftgroups: founded groups: groups may be missing: %w", err)
+	}
+	return groups, nil
+}
+
+// survey asks the given hosts, and all that share a group with them, for their replicas.
+func (h *Host) survey(ctx context.Context, hosts []string) ([]hostcall.Answer, error) {
+	var addresses []raft.ServerAddress
+	for _, address := range h.others(hosts) {
+		addresses = append(addresses, raft.ServerAddress(address))
+	}
+	switch {
+	case len(addresses) == 0:
+		return nil, errors.New("pass the address of another host")
+	case h.isClosing():
+		return nil, ErrClosed
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
+	defer cancel()
+	return hostcall.Survey(ctx, h.hostCalls.call, addresses), nil
+}
+
 // membershipsOf returns the groups that have self as a member, according to the other hosts' answers. If the result may
 // be incomplete, it also returns an error that says why.
 func membershipsOf(self raft.ServerID, answers []hostcall.Answer) (map[string][]string, error) {
+	found := map[string][]string{}
+	err := visitGroups(self, answers, func(group string, newest *raft.Status) {
+		if others, isMember := otherMembers(newest, self); isMember {
+			found[group] = others
+		}
+	})
+	return found, err
+}
+
+// visitGroups calls visit with the newest status of each group that runs on another host than self.
+// It returns an error if groups may be missing.
+func visitGroups(self raft.ServerID, answers []hostcall.Answer, visit func(group string, newest *raft.Status)) error {
 	answers = slices.DeleteFunc(answers, func(a hostcall.Answer) bool { return a.ID == self })
 	var gaps []error
 	for _, a := range answers {
@@ -49,20 +93,19 @@ func membershipsOf(self raft.ServerID, answers []hostcall.Answer) (map[string][]
 			gaps = append(gaps, fmt.Errorf("%s: %w", a.Asked, a.Err))
 		}
 	}
-	found := map[string][]string{}
 	var stopped []string
 	for _, group := range hostcall.Groups(answers) {
 		newest := newestStatus(answers, group)
 		if newest == nil {
 			stopped = append(stopped, group)
-		} else if others, isMember := otherMembers(newest, self); isMember {
-			found[group] = others
+		} else {
+			visit(group, newest)
 		}
 	}
 	if len(stopped) > 0 {
 		gaps = append(gaps, fmt.Errorf("%d groups (for example %q) are not running on any of the hosts that answered", len(stopped), stopped[0]))
 	}
-	return found, errors.Join(gaps...)
+	return errors.Join(gaps...)
 }
 
 // newestStatus returns the status of the replica with the most up-to-date configuration of a group, or nil if no replica

@@ -14,6 +14,7 @@
 //	curl -X DELETE 127.0.0.1:8001/shards/17
 //
 // If a process loses its disk, restart it with an empty directory. It then gets its shards back from the other processes.
+// The shards are created only once all of HOSTS have answered that they have none.
 package main
 
 import (
@@ -41,29 +42,21 @@ const shards = 100
 func shardOf(key string) string { return strconv.Itoa(int(crc32.ChecksumIEEE([]byte(key)) % shards)) }
 
 type service struct {
-	host   *raftgroups.Host
-	hosts  []string // the addresses of the hosts that create the shards at their first start
-	tables sync.Map // from the name of a shard to its *table
+	host    *raftgroups.Host
+	hosts   []string      // the addresses of the hosts that create the shards at their first start
+	tables  sync.Map      // from the name of a shard to its *table
+	started chan struct{} // closed once this host has shards, or knows that it is to have none
 }
 
-// start opens the stored shards, joins the shards that list this host as a member, and returns the HTTP routes. If this
-// host is in s.hosts and still has no shards after that, it is starting for the first time, so it creates all shards.
+// start opens the stored shards, begins to get the missing ones, and returns the HTTP routes.
 func (s *service) start() (http.Handler, error) {
 	stored := map[string][]string{}
 	for _, name := range s.host.Groups() {
 		stored[name] = nil // opening a stored shard needs no list of hosts
 	}
 	err := s.openAll(s.host.Open, stored)
-	refillErr := s.refill()
-	if len(s.host.Groups()) == 0 && slices.Contains(s.hosts, s.host.Address()) {
-		all := map[string][]string{}
-		for i := range shards {
-			all[strconv.Itoa(i)] = s.hosts
-		}
-		err = s.openAll(s.host.Open, all)
-	} else if refillErr != nil {
-		go s.keepRefilling(refillErr)
-	}
+	s.started = make(chan struct{})
+	go s.keepRefilling(s.refill())
 	mux := http.NewServeMux()
 	mux.Handle("PUT /keys/{key}", handler(s.put))
 	mux.Handle("GET /keys/{key}", handler(s.get))
@@ -73,27 +66,47 @@ func (s *service) start() (http.Handler, error) {
 	return mux, err
 }
 
-// refill joins the shards that list this host as a member but are not stored here, as after the loss of a disk.
+// refill joins the shards that list this host as a member but are not stored here, as after the loss
+// of a disk. A founder without shards creates them, but only if all other hosts have answered that
+// they have none. An empty disk and silent hosts do not prove that the service is new.
 func (s *service) refill() error {
-	if !slices.ContainsFunc(s.hosts, func(address string) bool { return address != s.host.Address() }) {
-		return nil // there is no other host to ask
+	var founded []string
+	if slices.ContainsFunc(s.hosts, func(address string) bool { return address != s.host.Address() }) {
+		missing, err := s.host.Memberships(context.Background(), s.hosts...)
+		for _, name := range s.host.Groups() {
+			delete(missing, name)
+		}
+		if err = errors.Join(err, s.openAll(s.host.Join, missing)); err != nil || len(s.host.Groups()) > 0 {
+			return err
+		}
+		if founded, err = s.host.FoundedGroups(context.Background(), s.hosts...); err != nil {
+			return err
+		}
 	}
-	missing, err := s.host.Memberships(context.Background(), s.hosts...)
-	for _, name := range s.host.Groups() {
-		delete(missing, name)
+	if len(founded) > 0 || len(s.host.Groups()) > 0 || !slices.Contains(s.hosts, s.host.Address()) {
+		return nil
 	}
-	return errors.Join(err, s.openAll(s.host.Join, missing))
+	all := map[string][]string{}
+	for i := range shards {
+		all[strconv.Itoa(i)] = s.hosts
+	}
+	return s.openAll(s.host.Open, all)
 }
 
-// keepRefilling retries refill until all other hosts have answered, or until this host has stopped.
+// keepRefilling repeats a refill that has failed with err, until one succeeds or this host stops.
 func (s *service) keepRefilling(err error) {
-	for pause := time.Second; err != nil; pause = min(2*pause, time.Minute) {
+	finishStart := sync.OnceFunc(func() { close(s.started) })
+	defer finishStart()
+	for tries := 1; err != nil; tries++ {
+		if len(s.host.Groups()) > 0 {
+			finishStart()
+		}
 		select {
 		case <-s.host.Done():
 			return
-		case <-time.After(pause):
+		case <-time.After(min(time.Duration(tries)*100*time.Millisecond, 5*time.Second)):
 		}
-		if err = s.refill(); err != nil && pause == time.Minute {
+		if err = s.refill(); err != nil && tries%20 == 0 {
 			log.Print(err)
 		}
 	}
@@ -123,8 +136,16 @@ func (s *service) open(start starter, shard string, hosts []string) error {
 	return err
 }
 
-func (s *service) find(shard string) (*raftnode.Node, *table, error) {
+// find returns this host's replica of a shard. It waits while the host is looking for its shards.
+func (s *service) find(ctx context.Context, shard string) (*raftnode.Node, *table, error) {
 	t, ok := s.tables.Load(shard)
+	if !ok {
+		select {
+		case <-s.started:
+			t, ok = s.tables.Load(shard)
+		case <-ctx.Done():
+		}
+	}
 	if node := s.host.Node(shard); ok && node != nil {
 		return node, t.(*table), nil
 	}
@@ -133,7 +154,7 @@ func (s *service) find(shard string) (*raftnode.Node, *table, error) {
 
 func (s *service) put(r *http.Request) ([]byte, error) {
 	value, readErr := io.ReadAll(http.MaxBytesReader(nil, r.Body, 1<<20))
-	node, _, err := s.find(shardOf(r.PathValue("key")))
+	node, _, err := s.find(r.Context(), shardOf(r.PathValue("key")))
 	if err = errors.Join(readErr, err); err == nil {
 		_, _, err = node.Propose(r.Context(), setCommand(r.PathValue("key"), value))
 	}
@@ -141,7 +162,7 @@ func (s *service) put(r *http.Request) ([]byte, error) {
 }
 
 func (s *service) get(r *http.Request) ([]byte, error) {
-	node, t, err := s.find(shardOf(r.PathValue("key")))
+	node, t, err := s.find(r.Context(), shardOf(r.PathValue("key")))
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +190,7 @@ func (s *service) join(r *http.Request) ([]byte, error) {
 // leave removes this host from a shard, and deletes the local copy.
 func (s *service) leave(r *http.Request) ([]byte, error) {
 	shard := r.PathValue("shard")
-	node, _, err := s.find(shard)
+	node, _, err := s.find(r.Context(), shard)
 	if err != nil {
 		return nil, err
 	}

@@ -13,19 +13,18 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/pipenet"
-	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // A shard moves from its leader to a fourth host, and back, while a client writes to it. No write fails or is lost.
 func TestMoveUnderLoad(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
-		network, founders := &pipenet.Network[raft.ServerAddress]{Buffered: true}, []string{"a", "b", "c"}
+	rafttest.Synctest(t, func(t *testing.T) {
+		network, founders := new(rafttest.StreamNetwork), []string{"a", "b", "c"}
 		hosts, routes := map[string]*raftgroups.Host{}, map[string]http.Handler{}
 		for _, id := range []string{"a", "b", "c", "d"} {
 			host, err := raftgroups.Open(raftgroups.Config{
-				ID: id, Dir: t.TempDir(), Stream: network.Listen(raft.ServerAddress(id)), Logger: slog.New(slog.DiscardHandler),
+				ID: id, Dir: t.TempDir(), Stream: network.Listen(id), Logger: slog.New(slog.DiscardHandler),
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -103,12 +102,13 @@ func TestMoveUnderLoad(t *testing.T) {
 }
 
 // A host that has lost its disk rejoins the shards of which it is a member, but not the shard from which it was removed.
+// While the host reaches nobody, it founds nothing.
 func TestRefill(t *testing.T) {
-	race.Synctest(t, func(t *testing.T) {
-		network, founders := &pipenet.Network[raft.ServerAddress]{Buffered: true}, []string{"a", "b", "c"}
+	rafttest.Synctest(t, func(t *testing.T) {
+		network, founders := new(rafttest.StreamNetwork), []string{"a", "b", "c"}
 		start := func(id string) *service {
 			host, err := raftgroups.Open(raftgroups.Config{
-				ID: id, Dir: t.TempDir(), Stream: network.Listen(raft.ServerAddress(id)), Logger: slog.New(slog.DiscardHandler),
+				ID: id, Dir: t.TempDir(), Stream: network.Listen(id), Logger: slog.New(slog.DiscardHandler),
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -120,7 +120,7 @@ func TestRefill(t *testing.T) {
 			}
 			return s
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		a, _, c := start("a"), start("b"), start("c")
 		time.Sleep(10 * time.Second) // wait until all three hosts are voters in all shards
@@ -131,7 +131,13 @@ func TestRefill(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second) // wait until the other hosts have learned of the removal
 
+		network.Isolate("c")
 		c = start("c")
+		if time.Sleep(10 * time.Second); len(c.host.Groups()) > 0 {
+			t.Fatalf("a founder that reaches nobody has opened %d shards", len(c.host.Groups()))
+		}
+		network.Reconnect("c")
+		<-c.started
 		if groups := c.host.Groups(); len(groups) != shards-1 || slices.Contains(groups, left) {
 			t.Fatalf("the host has the shards %v, want all but %s", groups, left)
 		}
@@ -142,6 +148,35 @@ func TestRefill(t *testing.T) {
 		r.SetPathValue("key", "colour")
 		if value, err := c.get(r); string(value) != "blue" || err != nil {
 			t.Errorf("the refilled host returns %q with the error %v, want \"blue\"", value, err)
+		}
+	})
+}
+
+// A founder that is no member of any shard loses its disk. It sees that shards exist, and founds none.
+func TestFormerFounderFoundsNothing(t *testing.T) {
+	rafttest.Synctest(t, func(t *testing.T) {
+		var network rafttest.StreamNetwork
+		hosts := map[string]*raftgroups.Host{}
+		for _, id := range []string{"a", "b"} {
+			host, err := raftgroups.Open(raftgroups.Config{ID: id, Dir: t.TempDir(), Stream: network.Listen(id), Logger: slog.New(slog.DiscardHandler)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer host.Close(context.Background())
+			hosts[id] = host
+		}
+		a, b := &service{host: hosts["a"]}, &service{host: hosts["b"], hosts: []string{"a", "b"}}
+		if err := a.open(a.host.Open, "17", []string{"a"}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := a.host.Node("17").ReadIndex(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.start(); err != nil {
+			t.Fatal(err)
+		}
+		if <-b.started; len(b.host.Groups()) > 0 {
+			t.Errorf("the host has opened %d shards", len(b.host.Groups()))
 		}
 	})
 }
