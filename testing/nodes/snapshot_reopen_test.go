@@ -79,6 +79,20 @@ func TestReceivedSnapshotIsOpenedAgain(t *testing.T) {
 	}
 }
 
+func TestReceivedSnapshotIsOpenedAgainAtTheStart(t *testing.T) {
+	withOvertakenFollower(t, func(c *cluster, store *customStore, _, _, away *node) {
+		store.failedOpens.Store(1 << 40)
+		away.start()
+		c.wait("the snapshot", away.hasSnapshot)
+		time.Sleep(time.Minute)
+		away.stop()
+		store.failedOpens.Store(3)
+		if away.start(); len(away.fsm.list()) != 20 {
+			t.Errorf("the FSM starts with %d of the snapshot's 20 commands", len(away.fsm.list()))
+		}
+	})
+}
+
 // damagedFirst is a store that can never open the first snapshot that it is asked for.
 type damagedFirst struct {
 	raft.SnapshotStore
