@@ -51,7 +51,7 @@ func (l *leadership) pauseSnapshots(p *peer, failed *outgoingSnapshot, err error
 // has succeeded. The leader stops waiting for a peer that has been silent for partLifetime.
 func (l *leadership) awaitsRestore(p *peer) bool {
 	switch isAlive := l.now.Sub(p.contact) < partLifetime; {
-	case isAlive && p.restores:
+	case isAlive && (p.restores || p.hasRestored && p.silent):
 		p.pinned = true
 	case isAlive && p.hasRestored:
 		p.hasRestored = false
