@@ -113,8 +113,7 @@ func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting i
 	p.flush, p.hold = took, time.Time{}
 	switch {
 	case p.networkBound():
-		spacing := max(p.Network/batchesPerTrip, minSpacing, 2*took) // the disk stays idle half of the time
-		p.hold = now.Add(spacing - took)
+		p.hold = now.Add(max(p.Network/batchesPerTrip, minSpacing) - took)
 	case uncommitted > 1 || waiting > 0:
 		p.hold = now.Add(max((slowFlushes-1)*took, minHold))
 	}

@@ -95,3 +95,22 @@ func TestPaceFutileWaits(t *testing.T) {
 		t.Errorf("the leader waited before only %d of 1000 batches although the clients returned", n)
 	}
 }
+
+// When the network dominates the latency, batches are spread over the round trip, unless commits are late.
+func TestPaceNetworkBound(t *testing.T) {
+	for _, tt := range []struct{ network, flush, span, wait time.Duration }{
+		{64 * ms, ms / 2, 65 * ms, 3 * ms / 2},
+		{64 * ms, 3 * ms, 67 * ms, 0},
+		{ms, ms / 10, 11 * ms / 10, minSpacing - ms/10},
+		{64 * ms, ms, 129 * ms, 5 * ms},
+		{ms, ms, 2 * ms, 5 * ms},
+	} {
+		now := time.Now()
+		p := Pace{Network: tt.network}
+		p.Committed(now, tt.span, 1, 2, 0)
+		p.Written(now, tt.flush, 2, 0)
+		if wait := max(p.Deadline(now, 2).Sub(now), 0); wait != tt.wait {
+			t.Errorf("%+v: the next batch waits %v", tt, wait)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -169,4 +170,50 @@ func TestDistantLargeBatchOnAThinLine(t *testing.T) {
 			t.Errorf("a write took %v", longest)
 		}
 	})
+}
+
+// A caller on a follower hears of its commit at once, although a later caller's command is not committed yet.
+func TestDistantCommitNoticeIsNotPostponed(t *testing.T) {
+	place := distant.Continents
+	place.Run(t, func(t *testing.T, network *simnet.Network) {
+		_, follower := plainTCP.Start(t, network, place.Flush)
+		distant.Arrive(t, follower, distant.Write, 1000, 1) // the connection opens
+		time.Sleep(time.Second)
+		if first, limit := distant.Arrive(t, follower, distant.Write, 1000, 2)[0], 2*place.RoundTrip+place.Flush; first > limit {
+			t.Errorf("the first write took %v, want %v", first, limit)
+		}
+	})
+}
+
+// batchMeter records the most commands that a node has forwarded in one request.
+type batchMeter struct {
+	*raft.NetworkTransport
+	most *atomic.Int64
+}
+
+func (m batchMeter) Forward(ctx context.Context, id raft.ServerID, to raft.ServerAddress, req *raft.ForwardRequest, resp *raft.ForwardResponse) error {
+	if n := int64(len(req.Commands)); n > m.most.Load() {
+		m.most.Store(n)
+	}
+	return m.NetworkTransport.Forward(ctx, id, to, req, resp)
+}
+
+// A forwarded batch grows to 4,096 commands on a fast line, and stays at 64 KiB on a thin one.
+func TestDistantForwardedBatchSize(t *testing.T) {
+	for _, tt := range []struct{ rate, size, calls, want int }{{0, 0, 6500, 4096}, {distant.ThinLine, 960, 400, 64}} {
+		distant.Continents.Run(t, func(t *testing.T, network *simnet.Network) {
+			var most atomic.Int64
+			_, follower := distant.Connect(func(_ *testing.T, port *simnet.Port) raft.Transport {
+				return batchMeter{tcpAt(port, 0), &most}
+			}).Start(t, network, distant.Continents.Flush)
+			network.SetConnRate(tt.rate)
+			distant.Arrive(t, follower, func(r *raft.Raft) error {
+				_, _, err := r.Propose(context.Background(), make([]byte, tt.size))
+				return err
+			}, 1_000_000, tt.calls)
+			if got := int(most.Load()); got != tt.want {
+				t.Errorf("%+v: the largest batch has %d commands", tt, got)
+			}
+		})
+	}
 }
