@@ -56,7 +56,7 @@ func TestFailedFlush(t *testing.T) {
 	}{
 		"entry": {"sync", entry}, "term": {"sync", term}, "segment": {"sync", roll}, "name": {"syncdir", roll},
 	} {
-		for _, failure := range []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.ENODATA} {
+		for _, failure := range []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.ENXIO} {
 			t.Run(fmt.Sprint(name, " ", failure), func(t *testing.T) {
 				d := newDisk()
 				s, err := openStore(middle, d)

@@ -74,7 +74,7 @@ func (s *onDisk) stop(t *testing.T) {
 // error is. The server is restarted, acknowledges 20 more entries, and its machine is rebooted
 // cleanly. Every acknowledged entry must survive.
 func TestFailedFlush(t *testing.T) {
-	for _, failure := range []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.ENODATA} {
+	for _, failure := range []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.ENXIO} {
 		for after := range 5 { // covers the flushes of entries, of a new segment, and of its directory
 			t.Run(fmt.Sprintf("%v after %d", failure, after), func(t *testing.T) {
 				race.Synctest(t, func(t *testing.T) {
