@@ -517,6 +517,15 @@ func TestRecoverCluster(t *testing.T) {
 	}
 }
 
+// withoutDraw replaces the term in a plan by least, if a recovery can have drawn that term from least on.
+func withoutDraw(t *testing.T, plan string, least uint64) string {
+	first, rest, _ := strings.Cut(plan, ", ")
+	if term := parseUint(t, strings.TrimPrefix(first, "term ")); term < least || term >= least+recoverySpread {
+		return plan
+	}
+	return fmt.Sprintf("term %d, %s", least, rest)
+}
+
 // checkRecovered checks that the stores hold the planned state as a snapshot, and an empty log.
 func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 	t.Helper()
@@ -524,7 +533,7 @@ func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 	last, lastTerm, _ := strings.Cut(strings.TrimPrefix(words[1], "last "), "@")
 	term := max(parseUint(t, strings.TrimPrefix(words[0], "term ")), parseUint(t, lastTerm)) + recoveryStep
 	want := fmt.Sprintf("term %d, %s, snapshot %s, 0 entries, (r s-) of 1", term, words[1], last)
-	if got := d.mustPlan(t); got != want {
+	if got := withoutDraw(t, d.mustPlan(t), term); got != want {
 		t.Errorf("%s: recovered to %s, want %s", name, got, want)
 	}
 	if last, err := d.LastIndex(); last != 0 || err != nil {
@@ -544,7 +553,7 @@ func TestRecoverClusterOfATerm(t *testing.T) {
 	if err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members("r s-")); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := d.mustPlan(t), fmt.Sprintf("term %d, last 1@1, snapshot 1, 0 entries, (r s-) of 1", 3+recoveryStep); got != want {
+	if got, want := withoutDraw(t, d.mustPlan(t), 3+recoveryStep), fmt.Sprintf("term %d, last 1@1, snapshot 1, 0 entries, (r s-) of 1", 3+recoveryStep); got != want {
 		t.Errorf("recovered to %s, want %s", got, want)
 	}
 }
@@ -635,7 +644,8 @@ func TestRecoverClusterCrash(t *testing.T) {
 				files = files.Crash(keep)
 			}
 			d.restart(files)
-			plan := d.mustPlan(t)
+			drawn := d.mustPlan(t)
+			plan := withoutDraw(t, drawn, 3+recoveryStep)
 			seen[plan] = true
 			if plan != old && plan != stored && plan != recovered || err == nil && plan != recovered {
 				t.Fatalf("stopped at %d (%d) with %v: %s", limit, i, err, plan)
@@ -646,7 +656,7 @@ func TestRecoverClusterCrash(t *testing.T) {
 			if err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members("r s-")); err != nil {
 				t.Fatalf("stopped at %d (%d), repeated: %v", limit, i, err)
 			}
-			d.checkRecovered(t, fmt.Sprintf("stopped at %d (%d), repeated", limit, i), plan, lines)
+			d.checkRecovered(t, fmt.Sprintf("stopped at %d (%d), repeated", limit, i), drawn, lines)
 		}
 	}
 	if !seen[old] || !seen[recovered] {

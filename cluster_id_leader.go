@@ -30,6 +30,7 @@ func (l *leadership) announceTag() {
 // advanceAgreement takes the next steps in agreeing on the cluster ID, as far as the peers' responses allow. The leader
 // may propose an ID, make the proposed ID final, or turn a final ID back into a proposal.
 func (l *leadership) advanceAgreement() {
+	l.endRecalls()
 	tag := l.agreement.Tag
 	census := clusterid.Census{IsCommitted: l.commit >= l.start}
 	if slices.Contains(l.voters, l.localID) {
@@ -62,7 +63,7 @@ func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
 // triggers such a request by resending the commit index.
 func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
 	p.cluster.Hear(clusterid.Tag(field))
-	p.recall = notRecalled
+	p.recall = false
 	if l.agreement.Owes(p.cluster) {
 		p.progress.SentCommit = 0
 	}
@@ -74,43 +75,4 @@ func (l *leadership) expectedTag(p *peer) clusterid.Tag {
 		return clusterid.Absent
 	}
 	return p.cluster.Last
-}
-
-// recall tracks a leader's attempt to bring back a server that was a member before RecoverCluster. The attempt starts when an operator
-// adds the server with AddVoter or AddNonvoter (rule 7). If the server refuses the new cluster ID, the next heartbeat carries the
-// former ID, marked as not final. That makes the server's own ID non-final too, so the server then accepts the new ID.
-type recall uint8
-
-const (
-	notRecalled recall = iota
-	withOwnID
-	withFormerID
-)
-
-// beginRecall starts the attempt described at type recall for the server that a membership change has added. It does so
-// only if that server may still have the cluster ID from before a recovery.
-func (l *leadership) beginRecall(c membershipChange) {
-	p := l.peer(c.server)
-	if p != nil && !p.answered && (c.command == AddVoter || c.command == AddNonvoter) && l.cluster.record.Recovery.Former != 0 {
-		p.recall = withOwnID
-	}
-}
-
-// failed is called after a heartbeat to a pre-recovery member has failed. It chooses whether the next heartbeat carries
-// the new or the former cluster ID.
-func (r *recall) failed(err error) {
-	switch {
-	case *r == withOwnID && isOtherCluster(err):
-		*r = withFormerID
-	case *r == withFormerID:
-		*r = withOwnID
-	}
-}
-
-// heartbeatTag returns the value of the field Cluster in a heartbeat to a peer.
-func (l *leadership) heartbeatTag(p *peer) uint64 {
-	if p.recall == withFormerID {
-		return uint64(l.cluster.record.Recovery.Former.Offer())
-	}
-	return l.ownTag.Load()
 }

@@ -23,7 +23,10 @@ import (
 //     its base until the leader's log has replaced those entries too. See switchover.
 //  6. Any other contradiction is a dispute. The server keeps its log, snapshots and FSM, takes no entries and serves
 //     no reads, also after a restart. It still votes, since a vote overwrites nothing. The dispute ends when a leader
-//     proves that its log has the disputed entry.
+//     proves that its log has the disputed entry. The leftovers of a hashicorp/raft leader are no contradiction; see
+//     fork_leftovers.go.
+//  7. A server that has missed a recovery, or whose committed entries reach a read index before its log has matched the
+//     leader's, may have an abandoned state. No read completes on that state.
 //
 // A server votes with its base's index and term. As in ordinary Raft, every leader elected after an entry above the base is
 // committed therefore has the base. Conversely, a leader without the base proves that the base was never committed.
@@ -38,6 +41,7 @@ type forks struct {
 	lastCommit  uint64 // the LogStore's commit index at startup; entries up to it must not be overwritten, though they may be unapplied
 	yieldsIn    uint64 // the term in which this server agreed to give up its state for the leader's snapshot; 0 once a leader's log matches
 	askedIn     uint64 // the last term in which this server has asked its leader for a newer snapshot
+	unproven    uint64 // the first entry that may be a leftover of a hashicorp/raft leader; 0 if there is none
 	dispute     *disputeError
 	switchover  *switchover
 }
@@ -89,7 +93,7 @@ func (f *forks) load(isJoined bool, stored uint64) {
 func (f *forks) rememberCommit() {
 	w, last := &f.writer, f.lastCommitted()
 	isSettled := f.failure == nil && f.storeOutage == nil && w.inFlightBatch == nil && w.pending.empty() && !f.hidesState() && f.switchover == nil
-	if w.tracker == nil || !isSettled || last.index <= max(f.lastCommit, f.log.snap.index) {
+	if w.tracker == nil || !isSettled || f.unproven > 0 || last.index <= max(f.lastCommit, f.log.snap.index) {
 		return
 	}
 	f.spawn(func() {
@@ -100,7 +104,10 @@ func (f *forks) rememberCommit() {
 	})
 }
 
-// knownCommit returns the commit index to tell followers and the LogStore.
+// storedCommit returns the commit index to tell the LogStore.
+func (f *forks) storedCommit() uint64 { return f.proven(f.knownCommit()) }
+
+// knownCommit returns the commit index to tell followers.
 func (f *forks) knownCommit() uint64 {
 	if f.isTentative {
 		return 0
@@ -110,7 +117,37 @@ func (f *forks) knownCommit() uint64 {
 
 // hidesState reports whether the FSM may hold a state that no read must see.
 func (f *forks) hidesState() bool {
+	if f.hasMissedRecovery() {
+		return true
+	}
 	return f.isTentative || f.yieldsIn != 0 || f.dispute != nil || f.userRestoring || f.work.restore != nil || f.work.broken
+}
+
+// hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
+// continued or replaced it yet (rule 7).
+func (f *forks) hasMissedRecovery() bool {
+	return f.isRecoveredSince(f.log.last) || f.work.lost != nil && f.isRecoveredSince(f.work.lost.held)
+}
+
+var errUnmatched = errors.New("this server's log has not matched the leader's yet")
+
+// checkReadIndex makes the leader's answer to a read a failure, so that the read is repeated, if the
+// read index would be met by entries of another history (rule 7). In the leader's history the entry
+// at a read index is of the leader's term. During a dispute the read just waits.
+func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
+	if e.err != nil || e.call.round == nil || len(e.resp.Indexes) != 1 || f.dispute != nil {
+		return e
+	}
+	if f.log.last.term < e.call.req.Term && e.resp.Indexes[0] <= max(f.commit, f.lastCommit, f.applied()) {
+		e.err = errUnmatched
+	}
+	return e
+}
+
+// startOver forgets what was committed after the log's base, which is tentative again if it is a snapshot.
+func (f *forks) startOver() {
+	f.lastCommit, f.yieldsIn, f.unproven, f.dispute, f.isTentative = 0, 0, 0, nil, f.log.snap.index > 0
+	f.mark(forkMarks{})
 }
 
 // yields reports whether this server is waiting to replace its state with a snapshot from the current leader.
@@ -165,6 +202,7 @@ func (f *forks) committed() {
 		f.confirm()
 	}
 	if f.leading != nil {
+		f.unproven = 0
 		f.agree()
 	}
 }
@@ -175,6 +213,13 @@ func (f *forks) planAppend(req *AppendEntriesRequest, from serverRef) (appendPla
 	plan := planAppend(&f.log, commit, req)
 	if lost := f.work.lost; lost != nil && plan.verdict == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
 		return plan, f.beginDispute(lost.held)
+	}
+	if plan.verdict == fits {
+		f.noteProof(req, plan)
+	} else if revised, isFinal := f.allowForLeftovers(req, plan, commit); isFinal {
+		return revised, nil
+	} else {
+		plan = revised
 	}
 	switch {
 	case plan.verdict == contradiction:
@@ -260,6 +305,8 @@ func (f *forks) hearSnapshot(id entryID) error {
 		}
 	case (d != nil || contradicts(&f.log, max(f.commit, f.lastCommit), id)) && f.mayYield():
 		f.yield()
+	case d == nil && contradicts(&f.log, max(f.commit, f.lastCommit), id) && !contradicts(&f.log, f.proven(max(f.commit, f.lastCommit)), id):
+		f.yield()
 	case d != nil && (id.term != d.entry.term || id.index < d.entry.index):
 		return d
 	case d != nil, id == f.log.snap:
@@ -293,6 +340,7 @@ func (f *forks) rebase(id entryID) {
 		f.isTentative = f.isTentative && id == f.log.snap
 	} else {
 		f.isTentative = id.index > f.commit
+		f.unproven = 0
 	}
 	f.commit, f.hasRestored = max(f.commit, id.index), true
 	f.agree()
@@ -317,7 +365,7 @@ type disputeError struct{ entry entryID }
 func (d *disputeError) Error() string {
 	return fmt.Sprintf("the leader contradicts committed entries up to %v, and this server may have their last copy. "+
 		"It keeps them, takes no others and serves no reads. To go on with them, stop all servers and recover the cluster from this one. "+
-		"To give them up, remove this server and add it again empty", d.entry)
+		"To give them up, keep its directory, remove this server and add it again on a new directory", d.entry)
 }
 
 // beginDispute records that a leader's log conflicts with a committed entry. It returns the error with which to refuse the leader.

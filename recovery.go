@@ -42,8 +42,8 @@ type RecoveryPlan struct {
 	// Cluster is the ID of the server's cluster, as in [Status].
 	Cluster ClusterID
 
-	// RecoveryTerm is the term of the earlier recovery that generated this server's cluster ID, or 0 if there was no such
-	// recovery. FormerCluster is the cluster ID from before that recovery, or 0 if there was none.
+	// RecoveryTerm is the term of the earlier recovery that generated this server's cluster ID, or 0 if that recovery was not
+	// this server's. FormerCluster is the cluster ID from before that recovery, or 0 if there was none.
 	RecoveryTerm  uint64
 	FormerCluster ClusterID
 }
@@ -99,7 +99,8 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 // Recovery forks the history. Every entry in this server's log is treated as committed, although it may not be. Entries
 // that only the lost servers had are lost, even if they were committed and acknowledged. The term jumps by several
 // million, beyond any term that the lost servers can have reached. If a server that missed the recovery is added again,
-// the jump tells that server to discard its old state.
+// the jump tells that server to discard its old state. The new history uses the log indexes of the lost entries again, so
+// a fencing token that is an index can go back. The required version stays.
 //
 // RecoverCluster applies the whole log to fsm, writes a snapshot with the new configuration, and deletes the log once
 // the snapshot is durable. An error before that point leaves the stores as they were. If only the deletion fails, the
@@ -111,7 +112,9 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 //
 // fsm may be nil if this server is the only member of the new configuration. RecoverCluster then appends that configuration to the log
 // and keeps everything else, so it needs no state machine. The cluster gets a new [ClusterID], which shuts out the lost servers. If
-// fsm is not nil, the ID is kept, so that servers that are recovered separately still accept each other.
+// fsm is not nil, the ID is kept, so that servers that are recovered with the same configuration accept each other. Each
+// draws its own term, so a server that starts after the others may cause one election. Servers that are recovered with different
+// configurations have different histories from then on, and cannot be merged once both have taken writes.
 func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport,
 	configuration Configuration) error {
 	if err := ValidateConfig(conf); err != nil {
@@ -348,7 +351,7 @@ func raiseTerm(stable StableStore, term uint64) error {
 
 // jumpTerm raises the stored term far beyond the term of the recovery's snapshot. The jump tells a server that missed the
 // recovery that an operator has replaced the history (R39). It also ensures that no new entry has the same index and term as an
-// old entry on such a server.
+// old entry on such a server. The term is drawn at random, in case another server is recovered separately.
 func jumpTerm(stable StableStore, last uint64) error {
 	known, err := keysOf(stable).Term()
 	if err != nil {
@@ -358,7 +361,7 @@ func jumpTerm(stable StableStore, last uint64) error {
 	if err != nil {
 		return err
 	}
-	leaped := hardState{term: max(known, last) + recoveryStep}
+	leaped := hardState{term: drawRecoveryTerm(max(known, last))}
 	var values []StableValue
 	if r.Tag.Bound() != 0 && r.Term >= known { // also raise the term stored with the cluster ID, or the next start would assume that an older release ran here (R38)
 		r.Term = leaped.term

@@ -24,6 +24,9 @@ import (
 //  3. The leader stores the version as required. No member can be downgraded now, so every future leader can find a majority that runs
 //     the version.
 //  4. A no-op is committed. Every later leader has that entry, and therefore has also stored the required version.
+//
+// The required version stays with the data, through recoveries, restores and backups. Only a server that has no data, and
+// leaves its cluster for another, drops it (start_over.go).
 
 // ErrOldVersion reports a server whose Config.Version is below the version that its cluster requires or is about to require. The
 // errors of [Raft.RequireVersion], [NewRaft], [RecoverCluster] and the calls that add a server may match it.
@@ -84,10 +87,23 @@ func (v *versions) raise(w *writer, floor, required uint64) {
 	required = max(required, v.required.Load())
 	floor = max(floor, required, v.floor.Load())
 	if floor > v.floor.Load() || required > v.required.Load() {
-		v.floor.Store(floor)
-		v.required.Store(required)
-		w.pending.version = &StableValue{Key: stablekeys.RequiredVersion, Bytes: encodeVersions(floor, required)}
+		v.set(w, floor, required)
 	}
+}
+
+// drop forgets what the cluster that this server has left required.
+func (v *versions) drop(w *writer) {
+	v.satisfied.Store(0)
+	v.lacked.Store(0)
+	if v.floor.Load() > 0 {
+		v.set(w, 0, 0)
+	}
+}
+
+func (v *versions) set(w *writer, floor, required uint64) {
+	v.floor.Store(floor)
+	v.required.Store(required)
+	w.pending.version = &StableValue{Key: stablekeys.RequiredVersion, Bytes: encodeVersions(floor, required)}
 }
 
 // hear stores two versions from a leader's request: the proposed floor and the required version (R42). It returns an
@@ -99,6 +115,9 @@ func (v *versions) hear(n *node, proposed, required uint64) error {
 			n.logger.Error("this server gets no entries until it is upgraded", "error", err)
 		}
 		return err
+	}
+	if required < v.satisfied.Load() { // RequireVersion may have succeeded in another cluster, or before a recovery
+		v.satisfied.Store(required)
 	}
 	if proposed > v.own {
 		proposed = 0

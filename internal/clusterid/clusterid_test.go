@@ -1,6 +1,9 @@
 package clusterid
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 const (
 	x, y, drawn ID = 10, 20, 30
@@ -107,14 +110,44 @@ func TestRecordAtStart(t *testing.T) {
 	}{
 		{"this version has begun the term", Record{Tag: x.Binding(), Term: 3}, 3, 3, Record{Tag: x.Binding(), Term: 3}},
 		{"an older version has begun a term", Record{Tag: x.Binding(), Term: 3}, 4, 3, Record{Tag: x.Offer(), Term: 3}},
-		{"a complete recovery", recovered, 100, 100, Record{y.Binding(), 100, Recovery{x, 8, 100}}},
+		{"a complete recovery", recovered, 100, 100, Record{y.Binding(), 100, Recovery{x, 8, 100}, ""}},
 		{"an interrupted recovery", recovered, 100, 3, Record{Tag: x.Offer()}},
-		{"a repeated recovery", recovered.Renewed(drawn, 9, 200), 200, 200, Record{drawn.Binding(), 200, Recovery{x, 9, 200}}},
-		{"a later recovery", recovered.Renewed(drawn, 10, 200), 200, 200, Record{drawn.Binding(), 200, Recovery{y, 10, 200}}},
+		{"a repeated recovery", recovered.Renewed(drawn, 9, 200), 200, 200, Record{drawn.Binding(), 200, Recovery{x, 9, 200}, ""}},
+		{"a later recovery", recovered.Renewed(drawn, 10, 200), 200, 200, Record{drawn.Binding(), 200, Recovery{y, 10, 200}, ""}},
 	} {
 		stored, ok := Decode(append(tt.stored.Encode(), "a later field"...))
 		if got := stored.AtStart(tt.term, tt.lastTerm); !ok || got != tt.want {
 			t.Errorf("%s: got %+v, want %+v", tt.name, got, tt.want)
 		}
 	}
+}
+
+// A record of five numbers, as earlier releases write it, recalls nobody.
+func TestRecallIsStoredAndSent(t *testing.T) {
+	old := Record{Tag: x.Binding(), Term: 3}.Renewed(y, 8, 100)
+	if got, ok := Decode(old.Encode()); !ok || got != old || len(old.Encode()) != recordSize {
+		t.Errorf("%+v is read as %+v", old, got)
+	}
+	r := old
+	r.Recalled = ServersOf([]string{"n3", "n2", "n3"})
+	if got, _ := Decode(r.Encode()); got != r || !slices.Equal(got.Recalled.IDs(), []string{"n2", "n3"}) {
+		t.Errorf("%+v is read as %+v", r, got)
+	}
+	field := r.EncodeRecall()
+	if former, recalled, ok := DecodeRecall(field); !ok || former != x || recalled != r.Recalled {
+		t.Errorf("the field %x is read as %v and %q", field, former, recalled)
+	}
+	if r.With(x.Offer(), 100).EncodeRecall() != nil {
+		t.Error("the recall outlives the cluster ID")
+	}
+}
+
+func FuzzDecodeRecall(f *testing.F) {
+	f.Add([]byte("\x00\x00\x00\x00\x00\x00\x00\x02\x02n2\x09n"))
+	f.Fuzz(func(t *testing.T, field []byte) {
+		_, recalled, _ := DecodeRecall(field)
+		if again := ServersOf(recalled.IDs()); len(again) > len(recalled) {
+			t.Errorf("%q has more IDs than its encoding %q", again, recalled)
+		}
+	})
 }

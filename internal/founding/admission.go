@@ -18,6 +18,7 @@ type Admission struct {
 	Servers  []string // the sorted addresses passed to JoinCluster
 	Founders []uint64 // the random numbers that identify the disks of the cluster's founders, if known
 	Since    uint64   // the index of the configuration that admitted this server; 0 if none has
+	Term     uint64   `json:",omitempty"` // the term in which this server was admitted; 0 if it is not known
 
 	// Cluster is the cluster ID that the server learned when it was admitted, if any. It is stored under its own key (R38).
 	Cluster clusterid.ID `json:"-"`
@@ -30,11 +31,11 @@ func (a *Admission) isFounder() bool { return slices.Contains(a.Founders, a.Numb
 // server that was started without JoinCluster.
 func (a *Admission) IsAdmitted() bool { return a != nil && (a.isFounder() || a.Since > 0) }
 
-// MayVote reports whether the server may vote and campaign. configuration is the log index of the server's latest
-// configuration. A server that is not a founder must wait until its log includes the configuration that admitted it. By
+// MayVote reports whether the server may vote and campaign. caughtUp is the index through which the server is
+// known to have the cluster's log. A server that is not a founder must wait until its log includes the configuration that admitted it. By
 // then the log has every committed entry that the server may have acknowledged before losing an earlier disk.
-func (a *Admission) MayVote(configuration uint64) bool {
-	return a == nil || a.isFounder() || a.Since > 0 && configuration >= a.Since
+func (a *Admission) MayVote(caughtUp uint64) bool {
+	return a == nil || a.isFounder() || a.Since > 0 && caughtUp >= a.Since
 }
 
 // Numbers returns the values that this server reports to others that want to found a cluster: the random number of its

@@ -247,6 +247,7 @@ type AppendEntriesRequest struct {
 	Cluster           uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	RequiredVersion   uint64                 `protobuf:"varint,103,opt,name=required_version,json=requiredVersion,proto3" json:"required_version,omitempty"`
 	ProposedVersion   uint64                 `protobuf:"varint,104,opt,name=proposed_version,json=proposedVersion,proto3" json:"proposed_version,omitempty"`
+	Recall            []byte                 `protobuf:"bytes,105,opt,name=recall,proto3" json:"recall,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -363,6 +364,13 @@ func (x *AppendEntriesRequest) GetProposedVersion() uint64 {
 		return x.ProposedVersion
 	}
 	return 0
+}
+
+func (x *AppendEntriesRequest) GetRecall() []byte {
+	if x != nil {
+		return x.Recall
+	}
+	return nil
 }
 
 type AppendEntriesResponse struct {
@@ -1422,7 +1430,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x17LOG_ADD_PEER_DEPRECATED\x10\x02\x12\x1e\n" +
 	"\x1aLOG_REMOVE_PEER_DEPRECATED\x10\x03\x12\x0f\n" +
 	"\vLOG_BARRIER\x10\x04\x12\x15\n" +
-	"\x11LOG_CONFIGURATION\x10\x05\"\xc3\x03\n" +
+	"\x11LOG_CONFIGURATION\x10\x05\"\xdb\x03\n" +
 	"\x14AppendEntriesRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1436,7 +1444,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\fcapabilities\x18e \x01(\x04R\fcapabilities\x12\x18\n" +
 	"\acluster\x18f \x01(\x04R\acluster\x12)\n" +
 	"\x10required_version\x18g \x01(\x04R\x0frequiredVersion\x12)\n" +
-	"\x10proposed_version\x18h \x01(\x04R\x0fproposedVersion\"\xac\x02\n" +
+	"\x10proposed_version\x18h \x01(\x04R\x0fproposedVersion\x12\x16\n" +
+	"\x06recall\x18i \x01(\fR\x06recall\"\xac\x02\n" +
 	"\x15AppendEntriesResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +

@@ -1,0 +1,217 @@
+package nodes
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file tests which servers give up their cluster ID and their log because they have nothing to
+// protect, and which do not.
+
+// refound isolates one server, and gives the others empty stores and a new bootstrap. It returns
+// the leader of their new cluster.
+func (c *cluster) refound(kept *node) *node {
+	c.isolate(kept)
+	others := c.others(kept)
+	for _, n := range others {
+		n.stop()
+		n.wipe()
+		n.bootstrap(c.configuration())
+	}
+	for _, n := range others {
+		n.start()
+	}
+	c.history.forget()
+	return c.leaderOf(others...)
+}
+
+// awaitID waits until all running servers have one cluster ID, without writing a command.
+func (c *cluster) awaitID() (id raft.ClusterID) {
+	c.t.Helper()
+	c.wait("one cluster ID", func() bool {
+		id = c.running()[0].Status().Cluster
+		for _, n := range c.running() {
+			if n.Status().Cluster != id {
+				return false
+			}
+		}
+		return id != 0
+	})
+	c.converge()
+	return id
+}
+
+func TestServerWithoutCommandsFollowsItsRefoundedCluster(t *testing.T) {
+	for name, live := range map[string]func(*cluster){
+		"same term":                                 func(*cluster) {},
+		"later term, and a newer log":               (*cluster).age,
+		"a barrier where the new log has a command": func(c *cluster) { c.must(c.leader().Barrier(0)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
+				live(c)
+				c.awaitID()
+				kept := c.nodes[2]
+				lead := c.refound(kept)
+				lead.apply("a", "b")
+				id := lead.Status().Cluster
+				c.net.Heal()
+				c.expect("a", "b")
+				c.leaderOf(c.others(kept)...).stop()
+				c.expectID(id)
+				if kept.fsm.restored.Load() > 0 {
+					t.Error("the server has needed a snapshot, which would keep it from starting over again")
+				}
+			})
+		})
+	}
+}
+
+func TestServersWithoutCommandsElectWithoutALeader(t *testing.T) {
+	for _, noPreVote := range []bool{false, true} {
+		bubble(t, options{config: func(c *raft.Config) { c.PreVoteDisabled = noPreVote }}, func(t *testing.T, c *cluster) {
+			c.awaitID()
+			lead := c.refound(c.nodes[2])
+			time.Sleep(time.Second)
+			lead.stop()
+			c.net.Heal()
+			c.leader()
+			lead.start()
+			c.awaitID()
+		})
+	}
+}
+
+func TestServerWithSomethingToProtectKeepsItsID(t *testing.T) {
+	for name, prepare := range map[string]func(c *cluster, kept *node){
+		"a command":  func(c *cluster, _ *node) { c.leader().apply("old") },
+		"a snapshot": func(c *cluster, kept *node) { c.must(kept.Snapshot()) },
+		"a leader at another address": func(c *cluster, kept *node) {
+			for _, n := range c.others(kept) {
+				n.addr += "-other"
+			}
+		},
+		"JoinCluster": func(c *cluster, _ *node) {
+			c.stopAll()
+			for _, n := range c.nodes {
+				n.wipe()
+				n.joinCluster(c.nodes...)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{}, func(t *testing.T, c *cluster) {
+				kept := c.nodes[2]
+				c.awaitID()
+				prepare(c, kept)
+				id, last := c.awaitID(), kept.LastIndex()
+				c.refound(kept).apply("new")
+				c.net.Heal()
+				time.Sleep(time.Minute)
+				if s := kept.Status(); s.Cluster != id || s.LastIndex != last || s.Leader.ID != "" {
+					t.Errorf("the server had the ID %v and %d entries, and now has the status %+v", id, last, s)
+				}
+			})
+		})
+	}
+}
+
+// A new cluster has no commands yet, and one of its machines boots on another cluster's disk.
+func TestForeignDiskDoesNotTakeOverAClusterWithoutCommands(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		c.age()
+		c.settle()
+		foreign := c.nodes[2]
+		lead := c.refound(foreign)
+		time.Sleep(time.Second)
+		id, left := lead.Status().Cluster, c.others(lead, foreign)[0]
+		lead.stop()
+		c.net.Heal()
+		time.Sleep(time.Minute)
+		if s := left.Status(); s.Cluster != id || s.Leader.ID != "" {
+			t.Errorf("the member had the ID %v, and now has the status %+v", id, s)
+		}
+	})
+}
+
+// beginAlone starts a server as a cluster of one, and raises its term by restarts.
+func (c *cluster) beginAlone(restarts int) *node {
+	n := c.add()
+	n.bootstrap(members(n))
+	n.start()
+	for range restarts {
+		c.leaderOf(n).restart()
+	}
+	c.must(c.leaderOf(n).Barrier(0))
+	return n
+}
+
+// The first server needs the vote of the second if the second's term deposes it.
+func TestLoneServerWithoutCommandsJoinsInAnyTerm(t *testing.T) {
+	for _, restarts := range [][2]int{{0, 0}, {0, 1}, {0, 5}, {1, 1}, {3, 1}} {
+		for _, addEachOther := range []bool{false, true} {
+			t.Run(fmt.Sprint(restarts, addEachOther), func(t *testing.T) {
+				bubble(t, options{size: 1, latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
+					c.stopAll()
+					second := c.beginAlone(restarts[1])
+					first := c.beginAlone(restarts[0])
+					first.apply("a")
+					id := first.Status().Cluster
+					if addEachOther {
+						if restarts == [2]int{0, 0} {
+							first, second = second, first // in the first term the lower ID stays the leader
+							first.apply("a")
+							id = first.Status().Cluster
+						}
+						second.AddVoter(first.id, first.addr, 0, 0)
+					}
+					_ = outcome(first.AddVoter(second.id, second.addr, 0, 0)) // the second server's term may depose the first
+					c.expect("a")
+					c.expectID(id)
+				})
+			})
+		}
+	}
+}
+
+func TestLoneServersWithoutCommandsAddEachOther(t *testing.T) {
+	for _, restarts := range [][2]int{{0, 0}, {1, 1}, {0, 2}, {2, 0}} {
+		bubble(t, options{size: 1, latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
+			c.stopAll()
+			a, b := c.beginAlone(restarts[0]), c.beginAlone(restarts[1])
+			a.AddVoter(b.id, b.addr, 0, 0)
+			b.AddVoter(a.id, a.addr, 0, 0)
+			c.awaitID()
+			c.settle()
+		})
+	}
+}
+
+func TestServerWithoutCommandsDropsItsRequiredVersion(t *testing.T) {
+	for _, noIDs := range []bool{false, true} {
+		bubble(t, options{config: func(c *raft.Config) { c.Version, c.ClusterIDDisabled = 1, noIDs }}, func(t *testing.T, c *cluster) {
+			lead := c.leader()
+			lead.apply("a")
+			n := c.add()
+			n.conf.Version = 2
+			n.bootstrap(members(n))
+			n.start()
+			if err := n.require(2); err != nil {
+				t.Fatal(err)
+			}
+			c.must(lead.AddVoter(n.id, n.addr, 0, 0))
+			c.expect("a")
+			if err := n.require(2); !errors.Is(err, raft.ErrOldVersion) {
+				t.Errorf("RequireVersion returns %v among older members", err)
+			}
+			c.must(lead.LeadershipTransferToServer(n.id, n.addr))
+			n.apply("b")
+			n.restartAs(1)
+			c.expect("a", "b")
+		})
+	}
+}
