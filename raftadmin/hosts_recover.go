@@ -26,14 +26,14 @@ type hostsRecovery struct {
 }
 
 // recoverHosts runs raftctl recover without -group on the directories of hosts.
-func (c *command) recoverHosts(opts *options, dirs []string, isConfirmed bool) error {
+func (c *command) recoverHosts(opts *options, dirs []string, fromNewest, isConfirmed bool) error {
 	copies, err := readCopies(dirs)
 	if err != nil {
 		return err
 	}
 	p := &hostsRecovery{chosen: map[string]*recovery{}, failures: map[string]error{}, outdated: map[string][]string{}}
 	for _, group := range sortedKeys(copies) {
-		if err := p.plan(group, copies[group]); err != nil {
+		if err := p.plan(group, copies[group], fromNewest); err != nil {
 			p.failures[group] = err
 		}
 	}
@@ -42,7 +42,7 @@ func (c *command) recoverHosts(opts *options, dirs []string, isConfirmed bool) e
 	case len(p.chosen) == 0:
 		fmt.Fprintln(c.out, "No group was recovered.")
 	case !isConfirmed:
-		printLine(c.out, "Nothing was changed yet. If the other hosts are gone for good: raftctl recover -yes%s %s", opts.raftFlags(), operands(dirs...))
+		printLine(c.out, "Nothing was changed yet. If the other hosts are gone for good: raftctl recover -yes%s %s", newestFlag(fromNewest)+opts.raftFlags(), operands(dirs...))
 		return c.reportFailures(p.failures)
 	default:
 		if err := c.carryOut(p, opts); err != nil {
@@ -76,7 +76,8 @@ func readCopies(dirs []string) (map[string][]recovery, error) {
 }
 
 // plan decides whether one group needs a recovery and, if so, which of the group's replicas to recover from.
-func (p *hostsRecovery) plan(group string, copies []recovery) error {
+// With fromNewest every group needs one.
+func (p *hostsRecovery) plan(group string, copies []recovery, fromNewest bool) error {
 	var all []recovery
 	var outdated []string
 	for _, r := range copies {
@@ -97,7 +98,7 @@ func (p *hostsRecovery) plan(group string, copies []recovery) error {
 	if err != nil {
 		return err
 	}
-	if _, left, voters := countSurvivors(best, all); left > voters/2 {
+	if _, left, voters := countSurvivors(best, all); left > voters/2 && !fromNewest {
 		p.skipped++
 	} else {
 		if warning, err := best.checkState(all); err != nil {
@@ -131,7 +132,8 @@ func (c *command) describePlan(p *hostsRecovery, dirs []string) {
 		printLine(c.out, "%s", note)
 	}
 	if p.skipped > 0 {
-		printLine(c.out, "Skipping %s in which most voters have their data: such groups need no recovery.", countGroups(p.skipped))
+		printLine(c.out, "Skipping %s in which most voters have their data: such groups need no recovery. "+
+			"If the directories are copies from different moments, such as images of volumes, pass -newest.", countGroups(p.skipped))
 	}
 	for _, dir := range dirs {
 		if groups := p.groupsIn(dir); len(groups) > 0 {

@@ -43,7 +43,7 @@ func subcommands() []subcommand {
 		{"backup", "FILE ADDR...", "write a verified backup to FILE, or those of all groups of hosts into a new directory", (*command).backup},
 		{"restore", "[-yes] FILE ADDR...", "replace the state of the cluster, or of the hosts' groups, with a backup that raftctl backup has written", (*command).restore},
 		{"inspect", "[-log] PATH...", "describe and verify a server's directory, a copy of it, or a backup", (*command).inspect},
-		{"recover", "[-yes] [-id ID] DIR...", "after losing the majority for good, continue with the most complete directory", (*command).recover},
+		{"recover", "[-yes] [-newest] [-id ID] DIR...", "after losing the majority for good, continue with the most complete directory", (*command).recover},
 	}
 }
 

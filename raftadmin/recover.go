@@ -26,6 +26,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	f := c.flagsOf(name)
 	opts.addRaftFlags(f)
 	yes := f.Bool("yes", false, "carry out the recovery: the server with the most complete log becomes the only member")
+	fromNewest := f.Bool("newest", false, "recover although a majority has its data: the directories are copies from different moments, such as images of volumes")
 	f.StringVar(&id, "id", "", "the `ID` of the server with the most complete log, if its files do not record the ID")
 	if err := parse(f, args); err != nil {
 		return 2, err
@@ -43,9 +44,9 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		if err := opts.checkAllGroups(); err != nil {
 			return 2, err
 		}
-		return 0, c.recoverHosts(&opts, f.Args(), *yes)
+		return 0, c.recoverHosts(&opts, f.Args(), *fromNewest, *yes)
 	}
-	r, err := c.planRecovery(f.Args(), opts.group, raft.ServerID(id))
+	r, err := c.planRecovery(&opts, f.Args(), raft.ServerID(id), *fromNewest)
 	if err != nil {
 		return 2, err
 	}
@@ -54,7 +55,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 			"such as a file peers.json, or convert the log with raftwal.Move first", r.log, r.self.ID)
 	}
 	if !*yes {
-		printLine(c.out, "Nothing was changed yet. If the other servers are gone for good: raftctl recover -yes%s %s", opts.raftFlags()+r.idFlag(), operands(r.path))
+		printLine(c.out, "Nothing was changed yet. If the other servers are gone for good: raftctl recover -yes%s %s", newestFlag(*fromNewest)+opts.raftFlags()+r.idFlag(), operands(r.path))
 		return 0, nil
 	}
 	client, err := newRaftClient(&opts, nil)
@@ -84,6 +85,14 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	return 0, nil
 }
 
+// newestFlag returns the flag -newest for a command that raftctl suggests, if the flag is set.
+func newestFlag(isSet bool) string {
+	if isSet {
+		return " -newest"
+	}
+	return ""
+}
+
 // refuseUnchecked returns the error for a directory that raftctl could not check in full. A recovery can neither use nor
 // ignore such a directory, because it may be damaged, or may have the most complete log.
 func refuseUnchecked(path, parts string) error {
@@ -107,8 +116,9 @@ func (r *recovery) idFlag() string {
 }
 
 // planRecovery selects the directory with the most up-to-date log. It prints a line for each directory and
-// describes what a recovery would lose.
-func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (*recovery, error) {
+// describes what a recovery would lose. If a majority of the voters still have their data, no recovery is needed, and
+// planRecovery returns an error. Copies from different moments look the same, so fromNewest overrides that.
+func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, fromNewest bool) (*recovery, error) {
 	var all []recovery
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "DIRECTORY\tSERVER\tTERM\tLAST ENTRY")
@@ -117,7 +127,7 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 	}
 	const damagedText = "damaged (see raftctl inspect); the directory "
 	for _, path := range paths {
-		l, err := verify(path, group)
+		l, err := verify(path, opts.group)
 		switch {
 		case err != nil:
 			return nil, err
@@ -145,9 +155,13 @@ func (c *command) planRecovery(paths []string, group string, id raft.ServerID) (
 	if err != nil {
 		return nil, err
 	}
-	if err := c.describeLoss(best, all); err != nil {
-		return nil, err
+	lost, left, voters := countSurvivors(best, all)
+	if left > voters/2 && !fromNewest {
+		return nil, lineErrorf("%d of %d voters have their data: start them as they are, and nothing is lost. "+
+			"If the directories are copies from different moments, such as images of volumes, start from the newest instead: raftctl recover -newest%s %s",
+			left, voters, opts.raftFlags()+best.idFlag(), operands(paths...))
 	}
+	c.describeLoss(best, all, lost, fromNewest)
 	warning, err := best.checkState(all)
 	if warning != "" {
 		printLine(c.out, "%s", warning)
@@ -213,25 +227,23 @@ func countSurvivors(best *recovery, all []recovery) (lost []string, left, voters
 	return sortedNames(lost), left, voters
 }
 
-// describeLoss prints which entries a recovery would lose. If a majority of the voters still have their data, no recovery
-// is needed, and describeLoss returns an error.
-func (c *command) describeLoss(best *recovery, all []recovery) error {
-	lost, left, voters := countSurvivors(best, all)
-	if left > voters/2 {
-		return lineErrorf("%d of %d voters have their data: start them as they are, and nothing is lost", left, voters)
+// describeLoss prints which entries a recovery would lose. lost lists the members that have no directory.
+func (c *command) describeLoss(best *recovery, all []recovery, lost []string, fromNewest bool) {
+	holders := and(lost)
+	if fromNewest {
+		holders = "the cluster"
 	}
 	since := ""
 	if !best.written.IsZero() && !best.isDamaged() {
 		since = " (written at " + best.written.UTC().Format(time.DateTime) + " UTC)"
 	}
-	printLine(c.out, "%s has the most complete log. Any entries that %s had after entry %d%s are lost, even if they were acknowledged.", best.self.ID, and(lost), best.plan.LastIndex, since)
+	printLine(c.out, "%s has the most complete log. Any entries that %s had after entry %d%s are lost, even if they were acknowledged.", best.self.ID, holders, best.plan.LastIndex, since)
 	if last := slices.MaxFunc(all, func(a, b recovery) int { return cmp.Compare(a.last, b.last) }); last.isDamaged() && last.last > best.plan.LastIndex {
 		printLine(c.out, "The recovery loses %s, which %s had before it was damaged.", entryRange(best.plan.LastIndex+1, last.last), last.path)
 	}
 	if best.isDamaged() {
 		printLine(c.out, "The recovery replaces the log in %s by its intact part, and keeps the damaged files.", best.path)
 	}
-	return nil
 }
 
 // run appends a configuration with r.self as the only member to the server's log.

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -63,6 +64,9 @@ func TestRecover(t *testing.T) {
 			if text := call(2, "-yes", dirs[0], dirs[1]); !strings.Contains(text, "start them as they are") {
 				t.Errorf("recover does not advise starting the two surviving servers: %s", text)
 			}
+			if text := call(2, dirs[0], dirs[1]); !strings.Contains(text, "raftctl recover -newest ") {
+				t.Errorf("recover does not name the flag for images of volumes: %s", text)
+			}
 			must(t, os.RemoveAll(dirs[1]))
 			must(t, os.RemoveAll(dirs[2]))
 
@@ -98,6 +102,53 @@ func TestRecover(t *testing.T) {
 				t.Errorf("the recovered cluster lacks entries: it has %s", got)
 			}
 		})
+	}
+}
+
+// Images of all volumes look like the directories of a healthy cluster. With -newest, raftctl recover
+// continues with the newest image, and the other servers rejoin empty.
+func TestRecoverFromImages(t *testing.T) {
+	join, dirs := freeAddresses(t, 3), []string{t.TempDir(), t.TempDir(), t.TempDir()}
+	fsms, nodes := make([]*rafttest.MockFSM, 3), make([]*raftnode.Node, 3)
+	open := func() {
+		for i := range nodes {
+			fsms[i] = new(rafttest.MockFSM)
+			node, err := raftnode.Open(raftnode.Config{ID: fmt.Sprintf("n%d", i+1), Dir: dirs[i], Advertise: join[i], Join: join,
+				Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}, fsms[i])
+			must(t, err)
+			t.Cleanup(func() { stop(t, node) })
+			nodes[i] = node
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	open()
+	images := make([]string, 3)
+	for i, n := range []int{0, 2, 1} {
+		_, _, err := nodes[n].Propose(ctx, fmt.Append(nil, i))
+		must(t, err)
+		images[n] = t.TempDir()
+		must(t, os.CopyFS(images[n], os.DirFS(dirs[n])))
+	}
+	call := func(want int, text string, flags ...string) {
+		t.Helper()
+		var out bytes.Buffer
+		if got := (&command{&out, &out}).run(slices.Concat([]string{"recover"}, flags, images)); got != want || !strings.Contains(out.String(), text) {
+			t.Fatalf("%q: exit status %d, want %d and %q\n%s", flags, got, want, text, &out)
+		}
+	}
+	call(2, "n1 runs at", "-yes", "-newest")
+	for _, node := range nodes {
+		stop(t, node)
+	}
+	call(2, "raftctl recover -newest ", "-yes")
+	call(0, "raftctl recover -yes -newest "+images[1], "-newest")
+	call(0, "n2 will be the only member", "-yes", "-newest")
+	dirs = []string{t.TempDir(), images[1], t.TempDir()}
+	open()
+	_, err := nodes[1].ReadIndex(ctx)
+	if got := fmt.Sprintf("%s", fsms[1].Logs()); err != nil || got != "[0 1 2]" {
+		t.Errorf("the recovered server has %s, and ReadIndex returns %v", got, err)
 	}
 }
 
