@@ -22,7 +22,7 @@ const (
 	idled         event = "wait with batched heartbeats"
 )
 
-var groupEvents = []event{groupFounded, minorityStays, majorityStays, leaderStays, rejoined, staleJoined, idled, crashed, restarted, isolated, healed, acknowledgedWrite}
+var groupEvents = []event{groupFounded, minorityStays, majorityStays, leaderStays, rejoined, staleJoined, idled, crashed, restarted, isolated, healed, acknowledgedWrite, withoutCommands}
 
 // namesakes is a test scenario in which Raft groups with the same name are created and deleted, one after the other.
 type namesakes struct {
@@ -74,7 +74,7 @@ func (n *namesakes) settleCurrent() bool {
 // found creates a new group on the first three hosts that have no replica. It does not choose the hosts at random, so
 // that the new group reuses hosts from which the previous group was deleted.
 func (n *namesakes) found() {
-	l := &lineage{name: fmt.Sprint("g", len(n.lineages)+1)}
+	l := n.newLineage(fmt.Sprint("g", len(n.lineages)+1))
 	n.lineages = append(n.lineages, l)
 	hosts := n.hostsOf(nil)[:3]
 	n.note(groupFounded, l, hosts)

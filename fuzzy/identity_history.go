@@ -51,6 +51,7 @@ var historyKinds = map[string]historyKind{
 	"strangers": {inBubble(playStrangers), strangerEvents, 1},
 	"groups":    {inBubble(playGroups), groupEvents, 5},
 	"members":   {inBubble(playMembers), memberEvents, 1},
+	"refounded": {inBubble(playRefounded), refoundedEvents, 1},
 	"restores":  {inBubble(playRestores), restoreEvents, 1},
 	"hosts":     {playHosts, hostEvents(), 1},
 }

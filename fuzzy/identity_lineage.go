@@ -7,13 +7,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
 
 // This file writes to the clusters of a history, and checks their FSMs.
 
-const acknowledgedWrite event = "acknowledged write"
+const (
+	acknowledgedWrite event = "acknowledged write"
+	withoutCommands   event = "cluster without commands"
+)
 
 // lineage identifies a cluster for the test's checks, independently of the cluster ID that its servers
 // have. Creating a cluster or recovering one with RecoverCluster begins a new lineage.
@@ -22,6 +26,18 @@ type lineage struct {
 	parent   *lineage // the cluster that this cluster was recovered from; nil if it was newly created
 	forkedAt int      // the number of the last command before the recovery
 	kept     [][]byte // the commands that must never be lost; guarded by history.mu
+
+	isIdle atomic.Bool // the cluster gets no commands, like that of a service that only elects a leader
+}
+
+// newLineage returns the lineage of a new cluster. One in four gets no commands.
+func (h *history) newLineage(name string) *lineage {
+	l := &lineage{name: name}
+	if h.oneIn(4) {
+		l.isIdle.Store(true)
+		h.note(withoutCommands, l)
+	}
+	return l
 }
 
 func (l *lineage) String() string { return l.name }
@@ -50,17 +66,27 @@ func (r *replica) String() string { return r.name }
 func (h *history) fork(survivor *replica) *lineage {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return &lineage{name: survivor.lineage.name + "'", parent: survivor.lineage, forkedAt: h.commands, kept: survivor.fsm.Logs()}
+	l := &lineage{name: survivor.lineage.name + "'", parent: survivor.lineage, forkedAt: h.commands, kept: survivor.fsm.Logs()}
+	l.isIdle.Store(survivor.lineage.isIdle.Load())
+	return l
 }
 
-// write proposes a new command through a replica, which need not be the leader.
+// write proposes a new command through a replica, which need not be the leader. A cluster that gets
+// no commands must show in another way that it works: by a barrier on the leader, or else by a read.
 func (h *history) write(r *replica) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*electionTimeout)
+	defer cancel()
+	if r.lineage.isIdle.Load() {
+		_, err := r.ReadIndex(ctx)
+		if err == nil && r.State() == raft.Leader {
+			err = r.Barrier(electionTimeout).Error()
+		}
+		return err
+	}
 	h.mu.Lock()
 	h.commands++
 	command := fmt.Appendf(nil, "%s %d", r.lineage, h.commands)
 	h.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*electionTimeout)
-	defer cancel()
 	if _, _, err := r.Propose(ctx, command); err != nil {
 		return fmt.Errorf("a write through %s: %w", r, err)
 	}

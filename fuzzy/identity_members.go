@@ -38,7 +38,7 @@ type members struct {
 }
 
 func playMembers(h *history) {
-	m := &members{site: newSite(h), lineage: &lineage{name: "a"}}
+	m := &members{site: newSite(h), lineage: h.newLineage("a")}
 	m.lockOuts = newLockOuts(h)
 	m.judge = m.lockOuts
 	defer m.stopAll()

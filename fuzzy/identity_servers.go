@@ -26,7 +26,7 @@ const (
 	snapshotSent  event = "installed snapshot"
 )
 
-var serverEvents = []event{bootstrapped, joined, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite}
+var serverEvents = []event{bootstrapped, joined, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite, withoutCommands}
 
 // site holds the servers of a history, and the network between them.
 type site struct {
@@ -94,6 +94,19 @@ func (d *drive) hasLog() bool {
 	has, _ := d.store.LastIndex() // stores in memory do not fail
 	snapshots, _ := d.snaps.List()
 	return has > 0 || len(snapshots) > 0
+}
+
+// hasNothingToProtect reports whether the disk has neither a command nor a snapshot, and was not prepared by JoinCluster.
+func (d *drive) hasNothingToProtect() bool {
+	admission, _ := d.store.Get([]byte("Admission")) // an error means that the key is missing
+	snapshots, _ := d.snaps.List()
+	last, _ := d.store.LastIndex()
+	for i := uint64(1); i <= last; i++ {
+		if e := new(raft.Log); d.store.GetLog(i, e) == nil && e.Type == raft.LogCommand {
+			return false
+		}
+	}
+	return len(admission) == 0 && len(snapshots) == 0
 }
 
 func newSite(h *history) *site {

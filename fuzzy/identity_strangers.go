@@ -22,6 +22,7 @@ const (
 	refusedForward   event = "refusal of another cluster's forwarded request"
 	refusedFormer    event = "refusal across a recovery"
 	shielded         event = "excepted: blocked request to or from a server without an ID"
+	impersonated     event = "excepted: blocked request from a member's ID and address to a server without commands"
 )
 
 var strangerEvents = append([]event{
@@ -37,7 +38,7 @@ type strangers struct {
 }
 
 func playStrangers(h *history) {
-	s := &strangers{site: newSite(h), lineages: []*lineage{{name: "a"}, {name: "b"}}, swapID: pick(h, []raft.ServerID{"n1", "n2", "n3"})}
+	s := &strangers{site: newSite(h), lineages: []*lineage{h.newLineage("a"), h.newLineage("b")}, swapID: pick(h, []raft.ServerID{"n1", "n2", "n3"})}
 	s.judge = s
 	defer s.stopAll()
 	for _, l := range s.lineages {
@@ -208,12 +209,34 @@ func (s *strangers) recover() {
 // was started with JoinCluster, it would also follow any leader.
 func (s *strangers) admits(c *call) bool {
 	from, to := c.from.drive, c.to.drive
+	if from.lineage != to.lineage && mayStartOver(c) {
+		s.count(impersonated)
+		return false
+	}
 	_, isForwarded := c.request.(*raft.ForwardRequest)
 	if from.lineage == to.lineage || from.isBound.Load() && (to.isBound.Load() || c.to.list != nil && !isForwarded) {
 		return true
 	}
 	s.count(shielded)
 	return false
+}
+
+// mayStartOver reports whether a request entitles its receiver to give up its cluster ID. The receiver
+// must have nothing to protect, and must list the sender with its server ID and address. The sender
+// must be a leader, or a candidate that says that it has nothing to protect either.
+func mayStartOver(c *call) bool {
+	switch req := c.request.(type) {
+	case *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:
+	case *raft.RequestPreVoteRequest:
+		if req.LastLogIndex > 0 {
+			return false
+		}
+	default:
+		return false
+	}
+	receiver := c.to.owner.Load()
+	return c.to.drive.hasNothingToProtect() && (receiver == nil ||
+		slices.ContainsFunc(receiver.Status().Members, func(m raft.Member) bool { return m.ID == c.from.id && m.Address == c.from.addr }))
 }
 
 func (s *strangers) answered(c *call) {

@@ -15,12 +15,12 @@ import (
 
 var (
 	histories = flag.Int("histories", 60, "how many histories of each kind TestIdentity runs; the kind groups gets a fifth as many")
-	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members, restores or hosts")
+	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members, refounded, restores or hosts")
 )
 
 // TestIdentity runs short random scenarios (histories) that test how servers handle cluster IDs.
 func TestIdentity(t *testing.T) {
-	for _, name := range []string{"groups", "members", "strangers"} {
+	for _, name := range []string{"groups", "members", "refounded", "strangers"} {
 		t.Run(name, func(t *testing.T) { playKind(t, name, *histories/historyKinds[name].cost) })
 	}
 }

@@ -53,7 +53,11 @@ func change(op, word string) rafttest.Operation {
 }
 
 // append proposes a command that appends a unique word to the FSM state. The given replica need not be the leader.
+// While the cluster gets no commands, append reads the state instead.
 func (r *restores) append(at *replica) error {
+	if r.lineage.isIdle.Load() {
+		return r.observe(at, at, readAtIndex)
+	}
 	word := r.newWord()
 	return r.perform(at, change("append", word), func(ctx context.Context) (string, error) {
 		response, _, err := at.Propose(ctx, []byte(word))

@@ -67,7 +67,7 @@ var (
 
 	restoreEvents = slices.Concat(services, restoreSteps, observers, []event{
 		restoreDone, restoreWithoutEffect, restoreRolledBack, openRestoreSeen, openRestoreUnseen, incrementStored, diskFilled,
-		stoppedByRefusal, majorityServed, statesAgreed, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent,
+		stoppedByRefusal, majorityServed, statesAgreed, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, withoutCommands,
 	})
 )
 
@@ -99,7 +99,7 @@ func playRestores(h *history) {
 	}
 	defer os.RemoveAll(dir)
 	r := &restores{
-		site: newSite(h), lineage: &lineage{name: "a"}, service: pick(h, services), dir: dir, retained: 1 + h.rng.IntN(2),
+		site: newSite(h), lineage: h.newLineage("a"), service: pick(h, services), dir: dir, retained: 1 + h.rng.IntN(2),
 		shelves: map[*server]*shelf{}, operations: rafttest.NewHistory(),
 	}
 	r.judge, r.equip = r, r.openService
@@ -109,6 +109,7 @@ func playRestores(h *history) {
 			r.snapshot, r.fillDisk, r.spoilRestore, r.needMajority)
 		r.mend(r.servers)
 	}
+	r.lineage.isIdle.Store(false)
 	if r.awaitWrite() && h.await(func() error { r.supervise(); return h.disagreement(replicas(r.servers)) }) {
 		for _, at := range replicas(r.servers) {
 			h.await(func() error { return r.observe(at, at, readAtIndex) })
