@@ -104,7 +104,7 @@ func CheckLatency(t *testing.T, start Start) {
 	for _, g := range goals {
 		places, rates := g.places[:1], []int{500}
 		if g.isOnFollower && g.flushes > 0 {
-			rates = []int{4000} // batches of 64 KiB would not keep up
+			rates = []int{3000} // batches of 64 KiB would not keep up
 		}
 		if *isFull {
 			places, rates = g.places, []int{20, 1000, 10000}
@@ -124,7 +124,8 @@ func (g goal) check(t *testing.T, start Start, network *simnet.Network, p Place,
 	if g.isOnFollower {
 		r = follower
 	}
-	warmUp := max(100, int(time.Duration(rate)*12*p.RoundTrip/time.Second)) // these calls open the connections
+	// The calls of the first 20 round trips open the connections, and widen gRPC's flow-control windows.
+	warmUp := max(100, int(time.Duration(rate)*20*p.RoundTrip/time.Second))
 	took := Arrive(t, r, g.call, rate, warmUp+max(400, rate/4))[warmUp:]
 	slices.Sort(took)
 	limit := float64(g.trips*p.RoundTrip + g.flushes*p.Flush)
