@@ -163,7 +163,7 @@ func TestRecoverChooses(t *testing.T) {
 	}{
 		{[]string{short, long}, 0, "recover -yes " + long},
 		{[]string{"-id", "n2", long}, 2, "is the directory of n1"},
-		{[]string{filepath.Join(short, "nothing")}, 2, "no such file"},
+		{[]string{filepath.Join(short, "nothing")}, 2, filepath.Join(short, "nothing") + ": "},
 		{nil, 2, "DIR is missing"},
 	} {
 		before := contents(t, short)
