@@ -237,7 +237,7 @@ func TestBackupOfHostsWithCertificate(t *testing.T) {
 	s.propose("n2", "lost", "\xff/", "far")
 	s.await("restore ./all @n1", 2, "replace the group far with", "would replace the state of 2 groups")
 	s.await("restore -yes ./far.snap @n1", 2, "one group with -group NAME")
-	s.await("restore -yes -group far ./all @n2", 2, "can't be restored")
+	s.await("restore -yes -group far ./all @n2", 2, "is a directory")
 	s.expectState("n3", "[kept lost]", "\xff/", "far")
 	s.await("restore -yes ./all @n1", 0, "Restored 2 of 2 groups")
 	s.expectState("n3", "[kept]", "\xff/", "far")
