@@ -10,15 +10,16 @@ import (
 // catching up ever wait for memory. Package budget defines how the memory is shared.
 //
 //   - The first pool covers each group's proposal queues and the entries that its leader has not applied yet.
+//     It has a reserve, so that blocked groups leave the others room for batches.
 //   - The second pool covers all other cached entries. A group evicts entries to stay within its share.
-//   - The third pool covers the entries that the FSMs are applying. While many FSMs are blocked, each gets smaller batches.
+//   - Each FSM gets a limited number of bytes at a time, whatever the other groups do.
 //   - The bytes in flight are limited per destination server. While that limit is exceeded, a peer gets only durable
 //     entries, which its replicator reads from disk once they may be sent.
 
 func init() { budget.Of = func(c any) *budget.Host { return c.(*Coordinator).budget } }
 
 // SetMemoryBudget limits the total size in bytes of the entries that all nodes keep in memory; the default is 64 MiB. A
-// group may exceed its share by one entry, so that no group starves. Call SetMemoryBudget before the first node starts.
+// group may exceed its share by one entry or a small batch, so that no group starves. Call SetMemoryBudget before the first node starts.
 func (c *Coordinator) SetMemoryBudget(bytes int) { c.budget.Resize(bytes) }
 
 // proposalShare returns a new share of the memory for proposals, which has no limit without a Coordinator.
@@ -29,26 +30,12 @@ func (c *Coordinator) proposalShare() budget.Share {
 	return budget.Share{Pool: &c.budget.Proposals}
 }
 
-// maxGroupApplyBytes limits the bytes that one group applies at a time, so that a few replaying groups cannot use up the budget.
-const maxGroupApplyBytes = 256 << 10
-
 // applyBytes returns how many bytes of entries may be passed to the FSM at a time. At least one entry is always passed.
 func (m *groupMember) applyBytes() int {
 	if m == nil {
 		return maxBatchBytes
 	}
-	return max(min(m.applying.Limit(), maxGroupApplyBytes), 1)
-}
-
-// holdForFSM charges the memory budget for the entries that the FSM's next task may need. The charge lasts until the FSM is idle.
-func (m *groupMember) holdForFSM(t *applyRange) {
-	switch {
-	case m == nil:
-	case len(t.entries) > 0:
-		m.applying.Hold(entriesSize(t.entries))
-	default:
-		m.applying.Hold(t.maxBytes)
-	}
+	return m.coordinator.budget.ApplyBytes()
 }
 
 // lanesTo returns the limits on the bytes that all groups have in flight to a server, or nil without a Coordinator.
@@ -63,9 +50,6 @@ func (c *Coordinator) lanesTo(id ServerID) *budget.Destination {
 // any that exceed the group's memory share. Thousands of groups cannot each cache megabytes, as a standalone node does.
 func (m *groupMember) evictEntries() {
 	n, counted := m.node, 0
-	if !n.work.busy {
-		m.applying.Hold(0)
-	}
 	hi := min(n.work.applying, n.log.durable)
 	if l := n.leading; l != nil {
 		l.backlog.applied(l.applied())

@@ -55,6 +55,28 @@ func TestBlockedGroupsHoldABoundedShare(t *testing.T) {
 	})
 }
 
+// Commands that wait for a leader are charged to the budget only until their callers give up.
+func TestCallersThatGiveUpFreeTheBudget(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.start("a")
+		node := c.open("a", "leaderless", abc...)
+		used := func() int { return budget.Of(c.hosts["a"].coordinator).InUse().Proposals }
+		var callers sync.WaitGroup
+		for _, patience := range []time.Duration{time.Minute, time.Second, time.Second} {
+			callers.Go(func() {
+				ctx, cancel := context.WithTimeout(c.Context(), patience)
+				defer cancel()
+				_, _, _ = node.Propose(ctx, make([]byte, 1<<20))
+			})
+			time.Sleep(time.Millisecond)
+		}
+		for _, commands := range []int{3, 1, 0} {
+			c.await(fmt.Sprint("a charge for ", commands, " commands"), 2*time.Minute, func() bool { return used()>>20 == commands })
+		}
+		callers.Wait()
+	})
+}
+
 // blockedBatches is an FSM that blocks in its first batch, and adds that batch's size to held.
 type blockedBatches struct {
 	counter
@@ -89,6 +111,32 @@ func TestBlockedReplaysHoldABoundedShare(t *testing.T) {
 		time.Sleep(time.Minute)
 		if got := held.Load(); got < entry || got > budget/8+groups*entry {
 			t.Errorf("the blocked FSMs hold %d bytes", got)
+		}
+	})
+}
+
+// A group replays its log in whole batches, however many other FSMs are busy.
+func TestBusyFSMsShrinkNoBatches(t *testing.T) {
+	const entry, entries, groups = 200, 64, 40
+	virtual(t, func(c *cluster) {
+		c.config.MemoryBudget = 32 << 20
+		c.start("a")
+		held, unblock := new(atomic.Int64), make(chan struct{})
+		defer close(unblock)
+		for i := range groups {
+			node := c.foundHooked("a", fmt.Sprint(i), func() {})
+			for range entries {
+				node.Apply(make([]byte, entry), 0)
+			}
+			must(t, node.Barrier(0).Error())
+			must(t, node.Shutdown(c.Context()))
+			before := held.Load()
+			_, err := c.hosts["a"].Open(fmt.Sprint(i), &blockedBatches{held: held, unblock: unblock})
+			must(t, err)
+			c.await("the first batch", time.Minute, func() bool { return held.Load() > before })
+			if got := (held.Load() - before) / entry; got < entries/2 {
+				t.Fatalf("beside %d busy FSMs, the first batch has %d entries", i, got)
+			}
 		}
 	})
 }

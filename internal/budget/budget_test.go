@@ -27,6 +27,24 @@ func TestHoldersThatAreStuckLeaveRoom(t *testing.T) {
 	}
 }
 
+func TestReserveLeavesRoomForBatches(t *testing.T) {
+	const item = 4 << 10
+	pool, stuck := &NewHost().Proposals, 0
+	for _, tt := range []struct{ stuck, room int }{{20, 100 << 10}, {100, 24 << 10}, {2000, 16 << 10}} {
+		for ; stuck < tt.stuck; stuck++ {
+			for s := (Share{Pool: pool}); !s.IsFull(); {
+				s.Hold(s.held + item)
+			}
+		}
+		if room := (&Share{Pool: pool}).Limit(); room < tt.room {
+			t.Errorf("%d stuck holders leave room for %d bytes", stuck, room)
+		}
+	}
+	if pool.Used() > DefaultBytes {
+		t.Errorf("%d stuck holders have %d bytes", stuck, pool.Used())
+	}
+}
+
 func TestShareGrowsWhenOthersShrink(t *testing.T) {
 	var pool Pool
 	pool.Resize(1000)

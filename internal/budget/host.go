@@ -1,6 +1,9 @@
 package budget
 
-import "sync"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // DefaultBytes is the size of a host's budget unless its owner sets another.
 const DefaultBytes = 64 << 20
@@ -12,8 +15,9 @@ const SnapshotsAtOnce = 4
 type Host struct {
 	Proposals Pool // entries that are queued, or appended and not applied
 	Cache     Pool // other entries in memory, which can be read from the disk again
-	Applying  Pool // entries that the state machines are applying
 	SendRate  Rate // limits the combined rate of snapshots to all destinations
+
+	applyBytes atomic.Int64
 
 	mu           sync.Mutex
 	size         int
@@ -42,9 +46,14 @@ func (h *Host) Resize(bytes int) {
 	defer h.mu.Unlock()
 	h.size, h.destinations = bytes, map[string]*Destination{}
 	h.Proposals.Resize(bytes / 4)
+	h.Proposals.Reserve(bytes / 8)
 	h.Cache.Resize(bytes / 8)
-	h.Applying.Resize(bytes / 8)
+	h.applyBytes.Store(int64(min(max(bytes/1024, 4<<10), 256<<10)))
 }
+
+// ApplyBytes returns how many bytes of entries each group may pass to its state machine at a time. It
+// does not depend on the other groups: smaller batches would only make a busy host slower still.
+func (h *Host) ApplyBytes() int { return int(h.applyBytes.Load()) }
 
 // To returns the limits on data in flight to the host with the given ID.
 func (h *Host) To(id string) *Destination {
@@ -62,13 +71,13 @@ func (h *Host) To(id string) *Destination {
 var Of func(coordinator any) *Host
 
 // Use reports how much of each part of a budget is in use. The last three fields are totals over all destinations.
-type Use struct{ Proposals, Cache, Applying, Current, CatchUp, Snapshots int }
+type Use struct{ Proposals, Cache, Current, CatchUp, Snapshots int }
 
 // InUse returns how much of each part of the budget the Raft groups are using now.
 func (h *Host) InUse() Use {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	u := Use{Proposals: h.Proposals.Used(), Cache: h.Cache.Used(), Applying: h.Applying.Used()}
+	u := Use{Proposals: h.Proposals.Used(), Cache: h.Cache.Used()}
 	for _, d := range h.destinations {
 		u.Current += d.Current.InFlight()
 		u.CatchUp += d.CatchUp.InFlight()

@@ -6,11 +6,23 @@ import (
 	"sync/atomic"
 )
 
-// Pool is an amount of memory that many holders share. A holder may take more only while it holds less than the pool's free
-// space. Therefore even holders that never release anything leave room for the others. No holder waits for another, because
-// a holder that has nothing may always take one item of any size. As a result, the pool can exceed its size by at most one
-// item per holder.
-type Pool struct{ size, used atomic.Int64 }
+// Pool is an amount of memory that many holders share. A holder may take more only while it holds
+// less than the pool's free space. No holder waits for another, because a holder that has nothing may
+// always take one item of any size. As a result, the pool can exceed its size by one item per holder.
+//
+// Each holder that never releases anything halves the free space, so a few of them leave the others
+// only that one item. A pool with a reserve avoids this: see [Pool.Reserve].
+type Pool struct{ size, reserve, used atomic.Int64 }
+
+const (
+	reserveParts = 64  // a holder may use this part of the free reserve
+	leastParts   = 512 // a holder may always use this part of the whole reserve
+)
+
+// Reserve adds memory to the pool that is only for small shares. More than a hundred holders must
+// get stuck to use most of it. However many do, a holder may still have a 512th of the reserve, by
+// which the pool can then exceed its size for each holder.
+func (p *Pool) Reserve(bytes int) { p.reserve.Store(int64(bytes)) }
 
 // Resize sets the size of the pool in bytes.
 func (p *Pool) Resize(bytes int) { p.size.Store(int64(bytes)) }
@@ -32,12 +44,14 @@ func (s *Share) Hold(bytes int) {
 	}
 }
 
-// Limit returns how many bytes this holder may use: half of the pool's bytes that the other holders are not using.
+// Limit returns how many bytes this holder may use: half of the pool's bytes that the other holders are not using,
+// or its part of the reserve if that is more.
 func (s *Share) Limit() int {
 	if s.Pool == nil {
 		return math.MaxInt
 	}
-	return max(int(s.Pool.size.Load()-s.Pool.used.Load())+s.held, 0) / 2
+	free, reserve := s.Pool.size.Load()-s.Pool.used.Load()+int64(s.held), s.Pool.reserve.Load()
+	return int(max(free/2, min(reserve, reserve+free)/reserveParts, reserve/leastParts))
 }
 
 // IsFull reports whether the holder must take no further item.

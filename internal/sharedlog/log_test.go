@@ -275,3 +275,20 @@ func TestBeginStoreLogs(t *testing.T) {
 	must(t, add(s, 10))
 	checkLog(t, s, 3)
 }
+
+// A reader that stops early has caused little reading in vain, and one that goes on gets large pieces.
+func TestPiecesGrow(t *testing.T) {
+	s := storeOf(t, open(t, t.TempDir(), Options{}), "g")
+	var entries []*raft.Log
+	for index := range uint64(200) {
+		entries = append(entries, entry(s, index+1, 4<<10))
+	}
+	must(t, s.StoreLogs(entries))
+	var p piece
+	for index, limit := uint64(1), firstPieceSize; limit <= pieceSize; index, limit = index+uint64(len(p.frames)), 2*limit {
+		must(t, s.readPiece(index, 200, &p))
+		if len(p.buf) > limit || len(p.buf) <= limit/2 {
+			t.Errorf("the piece from entry %d has %d bytes, want nearly %d", index, len(p.buf), limit)
+		}
+	}
+}

@@ -48,9 +48,14 @@ type piece struct {
 	in     *segment
 	frames []wal.Place
 	buf    []byte // the frames, without the bytes that lie between them in the file
+	limit  int    // the most bytes that the last piece could have; 0 before the first
 }
 
 const (
+	// A reader may stop long before its last index. So the first piece is small, and each further one
+	// is twice as large: little is read in vain.
+	firstPieceSize = 16 << 10
+
 	pieceSize    = 256 << 10 // bounds the bytes of a piece and of one read, unless an entry is larger
 	pieceEntries = 1024      // the most entries in a piece; bounds how long a read keeps the segment from being closed
 )
@@ -89,8 +94,9 @@ func (s *Store) locate(index, last uint64, p *piece) error {
 	}
 	r := g.runs[g.find(index)]
 	frames := r.frames[index-r.index : min(last, r.next()-1)-r.index+1]
+	p.limit = min(max(2*p.limit, firstPieceSize), pieceSize)
 	n, size := 1, frames[0].Size
-	for ; n < min(len(frames), pieceEntries) && size+frames[n].Size <= pieceSize; n++ {
+	for ; n < min(len(frames), pieceEntries) && int(size+frames[n].Size) <= p.limit; n++ {
 		size += frames[n].Size
 	}
 	p.in, p.frames = r.in, append(p.frames[:0], frames[:n]...)
