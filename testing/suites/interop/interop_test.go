@@ -39,8 +39,8 @@ func TestGuards(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	m := matrix{unguarded: []string{releases[0], ownReleases[0]}}
-	if err := checkRelease(t.Context(), defaultPeers(), ownReleases[0]); err != nil {
+	m := matrix{unguarded: []string{releases[0], unguardedRelease}}
+	if err := checkRelease(t.Context(), defaultPeers(), unguardedRelease); err != nil {
 		t.Log(err)
 		m.unguarded = releases[:1]
 	}

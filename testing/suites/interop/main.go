@@ -57,7 +57,7 @@ func main() {
 			}
 			m.earlier = append(m.earlier, name)
 		}
-		m.restorers = slices.DeleteFunc(slices.Clone(m.earlier), func(name string) bool { return name != releases[0] && name != ownReleases[0] })
+		m.restorers = slices.DeleteFunc(slices.Clone(m.earlier), func(name string) bool { return name != releases[0] && name != unguardedRelease })
 		m.unguarded = m.restorers
 		switch {
 		case *idsOnly:
