@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -11,20 +10,21 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// play runs the scenarios whose ID matches the given pattern, and returns them with their verdicts. The parameter
-// parallel limits how many scenarios run at once.
-func play(ctx context.Context, p suite.Program, only *regexp.Regexp, parallel int) (list []verdict.Scenario, verdicts []verdict.Verdict, err error) {
+// play runs each scenario as often as rounds says, and returns those that have run, with their verdicts
+// by ID. The parameter parallel limits how many scenarios run at once.
+func play(ctx context.Context, p suite.Program, parallel int, rounds func(verdict.Scenario) int) (list []verdict.Scenario, verdicts map[string]runs, err error) {
 	if err := p.List(ctx, &list); err != nil {
 		return nil, nil, err
 	}
-	list = slices.DeleteFunc(list, func(s verdict.Scenario) bool { return !only.MatchString(s.ID) })
+	list = slices.DeleteFunc(list, func(s verdict.Scenario) bool { return rounds(s) == 0 })
 	var ids []string
 	for _, s := range list {
-		ids = append(ids, s.ID)
+		ids = append(ids, slices.Repeat([]string{s.ID}, rounds(s))...)
 	}
 	results, err := p.Run(ctx, ids, parallel)
-	for _, r := range results {
-		verdicts = append(verdicts, judge(r))
+	verdicts = map[string]runs{}
+	for i, r := range results {
+		verdicts[ids[i]] = append(verdicts[ids[i]], judge(r))
 	}
 	return list, verdicts, err
 }

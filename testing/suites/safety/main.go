@@ -1,14 +1,16 @@
-// Safety runs hashicorp/raft v1.8.0 and this library through the same hazardous scenarios, and
-// prints a table of the results.
+// Safety compares this library with others in both directions, and prints a table for each. The
+// scenarios show where hashicorp/raft v1.8.0 is worse. The ordinary histories show where this checkout
+// is worse than hashicorp/raft or than its own last release.
 //
-//	go run .                # all scenarios; takes about three minutes
-//	go run . -run 'S|L5'    # the scenarios whose ID matches
+//	go run .                # everything; takes about five minutes
+//	go run . -run '^[OW]'   # those whose ID matches, here the histories
 //
 // See README.md.
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -23,51 +25,83 @@ import (
 
 func main() {
 	only := flag.String("run", "", "run the scenarios whose ID matches this regular expression")
+	rounds := flag.Int("rounds", 3, "how often each history runs with each library")
 	parallel := flag.Int("parallel", 6, "how many scenarios run at a time")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := compare(ctx, *only, *parallel); err != nil {
+	if err := compare(ctx, *only, *rounds, *parallel); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-// compare prints the table. It fails if this library is not safe in a scenario.
-func compare(ctx context.Context, only string, parallel int) error {
+// compare prints the tables. It fails if this library is not safe in a scenario, or is worse in a
+// history.
+func compare(ctx context.Context, only string, rounds, parallel int) error {
 	pattern, err := regexp.Compile(only)
 	if err != nil {
 		return err
+	}
+	if rounds < 1 {
+		return fmt.Errorf("-rounds is %d, and must be at least 1", rounds)
 	}
 	dir, err := os.MkdirTemp("", "safety")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	var list []verdict.Scenario
-	columns := map[string][]verdict.Verdict{}
-	for _, library := range []string{suite.Theirs, suite.Ours} {
+	var list []verdict.Scenario // in the end that of this checkout, which has every history
+	columns := map[string]map[string]runs{}
+	for _, library := range []string{suite.LastRelease, suite.Theirs, suite.Ours} {
 		p, err := suite.Build(ctx, dir, "scenarios", library, false)
 		if err != nil {
 			return err
 		}
-		if list, columns[library], err = play(ctx, p, pattern, parallel); err != nil {
+		list, columns[library], err = play(ctx, p, parallel, func(s verdict.Scenario) int {
+			switch {
+			case !pattern.MatchString(s.ID), !s.IsHistory && library == suite.LastRelease:
+				return 0
+			case s.IsHistory:
+				return rounds
+			default:
+				return 1
+			}
+		})
+		if err != nil {
 			return err
 		}
 	}
-	return printTable(list, columns[suite.Theirs], columns[suite.Ours])
+	if len(list) == 0 {
+		return fmt.Errorf("no ID matches %q: README.md lists them", only)
+	}
+	var scenarios, histories []comparison
+	for _, s := range list {
+		c := comparison{s, columns[suite.Theirs][s.ID], columns[suite.LastRelease][s.ID], columns[suite.Ours][s.ID]}
+		if s.IsHistory {
+			histories = append(histories, c)
+		} else {
+			scenarios = append(scenarios, c)
+		}
+	}
+	return errors.Join(printScenarios(scenarios), printHistories(histories))
 }
 
-func printTable(list []verdict.Scenario, theirs, ours []verdict.Verdict) error {
+// printScenarios prints the table of the scenarios. It fails if this library is not safe in one.
+func printScenarios(list []comparison) error {
+	if len(list) == 0 {
+		return nil
+	}
 	fmt.Println("| | what happens | hashicorp/raft v1.8.0 | this library |")
 	fmt.Println("| --- | --- | --- | --- |")
 	var bad []string
-	for i, s := range list {
-		fmt.Printf("| %s | %s | %s | %s |\n", s.ID, s.Line, cell(theirs[i]), cell(ours[i]))
-		if ours[i].Kind != verdict.Safe {
-			bad = append(bad, s.ID)
+	for _, c := range list {
+		fmt.Printf("| %s | %s | %v | %v |\n", c.ID, c.Line, c.theirs, c.ours)
+		if !c.ours.isSafe() {
+			bad = append(bad, c.ID)
 		}
 	}
+	fmt.Println()
 	if len(bad) > 0 {
 		return fmt.Errorf("this library is not safe in %s", strings.Join(bad, ", "))
 	}

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/suites/internal/suite"
@@ -20,34 +22,118 @@ func TestOursIsSafe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	list, verdicts, err := play(t.Context(), p, regexp.MustCompile(""), 8) // many run in parallel, because they mostly wait
+	list, verdicts, err := play(t.Context(), p, 8, once(false)) // many run in parallel, because they mostly wait
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkReadme(t, list)
-	for i, s := range list {
+	checkReadme(t, list, "SLDPFAH", func(verdict.Scenario) string { return "| safe |" })
+	for _, s := range list {
 		t.Run(s.ID, func(t *testing.T) {
-			if verdicts[i].Kind != verdict.Safe {
-				t.Errorf("%s: %s", s.Line, cell(verdicts[i]))
+			if !verdicts[s.ID].isSafe() {
+				t.Errorf("%s: %v", s.Line, verdicts[s.ID])
 			}
 		})
 	}
 }
 
-// checkReadme checks that the table in README.md has exactly the existing scenarios.
-func checkReadme(t *testing.T, list []verdict.Scenario) {
+// This checkout must be safe in every history, or differ on purpose. The other libraries are left to
+// `go run .`, so the test needs no git history. It uses no race detector, which would take minutes.
+func TestOrdinaryHistories(t *testing.T) {
+	p, err := suite.Build(t.Context(), t.TempDir(), "scenarios", suite.Ours, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	list, verdicts, err := play(t.Context(), p, 4, once(true))
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkReadme(t, list, "OW", func(s verdict.Scenario) string {
+		if d, ok := onPurpose[s.ID]; ok {
+			return "| " + d.String() + " |"
+		}
+		return "| safe"
+	})
+	for id := range onPurpose {
+		if verdicts[id] == nil {
+			t.Errorf("purpose.go lists %s, which is no history", id)
+		}
+	}
+	for _, s := range list {
+		t.Run(s.ID, func(t *testing.T) {
+			if err := (comparison{Scenario: s, ours: verdicts[s.ID]}).check(onPurpose); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// once selects one round of the histories, or of the scenarios.
+func once(ofHistories bool) func(verdict.Scenario) int {
+	return func(s verdict.Scenario) int {
+		if s.IsHistory == ofHistories {
+			return 1
+		}
+		return 0
+	}
+}
+
+// checkReadme checks the rows of README.md whose IDs begin with one of the letters. They must be those of
+// the list, and the last cell of each must begin as lastCell says.
+func checkReadme(t *testing.T, list []verdict.Scenario, letters string, lastCell func(verdict.Scenario) string) {
 	readme, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
+	rows := regexp.MustCompile(`(?m)^(\| [`+letters+`]\d+[a-z]? \| .* \| .* )(\| .* \|)$`).FindAllStringSubmatch(string(readme), -1)
 	for _, s := range list {
-		if !strings.Contains(string(readme), fmt.Sprintf("\n| %s | %s | ", s.ID, s.Line)) {
-			t.Errorf("no row for %s (%s) in README.md: run `go run .` and copy its table", s.ID, s.Line)
+		if !slices.ContainsFunc(rows, func(row []string) bool {
+			return strings.HasPrefix(row[1], fmt.Sprintf("| %s | %s | ", s.ID, s.Line)) && strings.HasPrefix(row[2], lastCell(s))
+		}) {
+			t.Errorf("no current row for %s (%s) in README.md: run `go run . -run '^%[1]s$'` and copy its row", s.ID, s.Line)
 		}
 	}
-	rows := regexp.MustCompile(`(?m)^\| \w+ \| .* \| .* \| safe \|$`).FindAll(readme, -1)
 	if len(rows) != len(list) {
-		t.Errorf("%d rows in README.md say that this library is safe, there are %d scenarios", len(rows), len(list))
+		t.Errorf("README.md has %d rows with the letters %s, and the program has %d", len(rows), letters, len(list))
+	}
+}
+
+// A history fails if this library is not safe or waits longer than another, unless that is listed.
+func TestCheck(t *testing.T) {
+	waits := func(seconds ...time.Duration) (r runs) {
+		for _, s := range seconds {
+			r = append(r, verdict.Verdict{Kind: verdict.Safe, Wait: s * time.Second})
+		}
+		return r
+	}
+	locksOut, stalls := runs{{Kind: verdict.NeedsPerson}}, runs{{Kind: verdict.Stalls}}
+	for _, tt := range []struct {
+		name                  string
+		theirs, release, ours runs
+		listed                verdict.Kind
+		want                  string // a part of the error
+	}{
+		{"all are safe", waits(3), waits(1), waits(2), "", ""},
+		{"only the others fail", locksOut, stalls, waits(9), "", ""},
+		{"hashicorp/raft lacks the API", nil, waits(1), waits(1), "", ""},
+		{"this library fails", waits(1), waits(1), locksOut, "", "needs a person"},
+		{"it fails in one round", waits(1), waits(1), append(waits(1, 1), stalls...), "", "stalls"},
+		{"it is slower than hashicorp/raft", waits(10), stalls, waits(18), "", "18s against 10s with hashicorp/raft"},
+		{"it is slower than the release", waits(60), waits(1), waits(4), "", "4s against 1s with the last release"},
+		{"one of its elections is slow", waits(1), waits(1), waits(1, 9), "", ""},
+		{"a difference on purpose", waits(1), waits(1), locksOut, verdict.NeedsPerson, ""},
+		{"another difference than the listed one", waits(1), waits(1), stalls, verdict.NeedsPerson, "lists it as"},
+		{"a listed difference is gone", waits(1), waits(1), waits(1), verdict.Stalls, "lists it as"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			listed := map[string]difference{}
+			if tt.listed != "" {
+				listed["O1"] = difference{kind: tt.listed}
+			}
+			err := comparison{verdict.Scenario{ID: "O1"}, tt.theirs, tt.release, tt.ours}.check(listed)
+			if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+				t.Errorf("got the error %v, want %q", err, tt.want)
+			}
+		})
 	}
 }
 

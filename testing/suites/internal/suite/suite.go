@@ -23,6 +23,9 @@ import (
 const (
 	Ours   = "ours"
 	Theirs = "upstream-1.8.0" // hashicorp/raft; testing/suites has a module file of this name
+
+	// LastRelease is taken from the git history, see [program.CheckRelease].
+	LastRelease = "release-" + program.LastRelease
 )
 
 // Timeout bounds one case. It is far above the longest wait of any case.
@@ -33,18 +36,36 @@ const Timeout = 90 * time.Second
 type Program struct{ path string }
 
 // Build compiles the main package in the directory source, and writes the executable to dir. The working directory must
-// be the suite's directory.
+// be the suite's directory. A program for this library or its last release gets the build tag extensions.
 func Build(ctx context.Context, dir, source, library string, race bool) (Program, error) {
-	var flags []string
-	if library != Ours {
-		modFile, err := program.ModFile(library)
-		if err != nil {
-			return Program{}, err
-		}
-		flags = append(flags, modFile)
+	flags, err := flagsFor(ctx, dir, library)
+	if err != nil {
+		return Program{}, err
 	}
 	path, err := program.Build(ctx, source, filepath.Join(dir, library), race, flags...)
 	return Program{path}, err
+}
+
+// flagsFor returns the build flags that select a library. It may write files below dir.
+func flagsFor(ctx context.Context, dir, library string) ([]string, error) {
+	const extensions = "-tags=extensions"
+	switch library {
+	case Ours:
+		return []string{extensions}, nil
+	case LastRelease:
+		if err := program.CheckRelease(ctx, "..", program.LastRelease); err != nil {
+			return nil, err
+		}
+		source, err := program.ReleaseSource(ctx, "..", program.LastRelease)
+		if err != nil {
+			return nil, err
+		}
+		flags, err := program.ReleaseFlags(ctx, "..", source, filepath.Join(dir, "module"))
+		return append(flags, extensions), err
+	default:
+		modFile, err := program.ModFile(library)
+		return []string{modFile}, err
+	}
 }
 
 // List decodes the program's list of cases into list.

@@ -7,5 +7,9 @@
 // Most scenarios have one real server. The other servers are scripted peers, which reach it
 // through this package's own network.
 //
+// The program also has histories of what operators and clients ordinarily do (history.go). They
+// use whole servers, mostly in virtual time. The build tag extensions adds those that need API
+// which hashicorp/raft lacks.
+//
 // A process runs one scenario and exits, so nothing here cleans up.
 package main

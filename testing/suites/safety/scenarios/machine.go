@@ -5,15 +5,19 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
 
 // machine is an FSM whose state is the list of commands that it was given.
 type machine struct {
-	applying  gate                          // can block Apply
-	restoring gate                          // can block Restore
-	persist   func(raft.SnapshotSink) error // if set, replaces the default Persist
+	applying               gate                          // can block Apply
+	restoring              gate                          // can block Restore
+	persist                func(raft.SnapshotSink) error // if set, replaces the default Persist
+	applyTime, restoreTime time.Duration                 // how long each call takes
+	index                  atomic.Uint64                 // of the last command that was applied
 
 	mu    sync.Mutex
 	fail  error // if set, Restore discards the state and returns this error
@@ -23,6 +27,8 @@ type machine struct {
 
 func (m *machine) Apply(entry *raft.Log) any {
 	m.applying.pass()
+	time.Sleep(m.applyTime)
+	defer m.index.Store(entry.Index)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.state = append(m.state, string(entry.Data))
@@ -44,6 +50,7 @@ func (m *machine) Restore(snapshot io.ReadCloser) error {
 	if err := json.NewDecoder(snapshot).Decode(&state); err != nil {
 		return err
 	}
+	time.Sleep(m.restoreTime)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.state = state

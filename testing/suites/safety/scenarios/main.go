@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
+	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
@@ -32,27 +35,45 @@ func main() {
 	if *noisy {
 		log = os.Stderr
 	}
-	var out any
 	if *list {
-		out = describe()
-	} else {
-		s, ok := find(*id)
-		if !ok {
-			fmt.Fprintf(os.Stderr, "no scenario %q\n", *id)
-			os.Exit(1)
-		}
-		out = play(s.run, log)
+		finish(describe())
 	}
-	if err := json.NewEncoder(os.Stdout).Encode(out); err != nil {
+	s, ok := find(*id)
+	switch {
+	case !ok:
+		fmt.Fprintf(os.Stderr, "no scenario %q\n", *id)
+		os.Exit(1)
+	case isInVirtualTime(s.id):
+		inVirtualTime(func() { finish(play(s.run, log)) })
+	default:
+		v := play(s.run, log)
+		v.Wait = 0 // a real time says more about the machine than about the library
+		finish(v)
+	}
+}
+
+// finish prints the program's result and exits, whatever the library has left running.
+func finish(result any) {
+	if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
+	os.Exit(0)
+}
+
+// inVirtualTime calls run in a synctest bubble, which only a test can create. It uses one thread,
+// because the race detector can crash when two threads fire a bubble's timers.
+func inVirtualTime(run func()) {
+	runtime.GOMAXPROCS(1)
+	test := func(t *testing.T) { synctest.Test(t, func(*testing.T) { run() }) }
+	all := func(string, string) (bool, error) { return true, nil }
+	testing.Main(all, []testing.InternalTest{{Name: "history", F: test}}, nil, nil)
 }
 
 func describe() []verdict.Scenario {
 	var list []verdict.Scenario
 	for _, s := range all() {
-		list = append(list, verdict.Scenario{ID: s.id, Line: s.line})
+		list = append(list, verdict.Scenario{ID: s.id, Line: s.line, IsHistory: isHistory(s.id)})
 	}
 	return list
 }
@@ -70,7 +91,7 @@ func find(id string) (scenario, bool) {
 // and then by number.
 func all() []scenario {
 	list := slices.Concat(safety, votes, reads, snapshots, liveness, replication, membership,
-		lifecycle, storage, snapshotFiles, hostile, surface)
+		lifecycle, storage, snapshotFiles, hostile, surface, histories())
 	slices.SortStableFunc(list, func(a, b scenario) int {
 		ka, na, ra := order(a.id)
 		kb, nb, rb := order(b.id)
@@ -82,7 +103,7 @@ func all() []scenario {
 // order splits an ID such as S14b into sort keys: the rank of its first letter, its number,
 // and the suffix.
 func order(id string) (kind, number int, rest string) {
-	kind = strings.IndexByte("SLDPFAH", id[0])
+	kind = strings.IndexByte("SLDPFAHOW", id[0])
 	digits := strings.TrimRight(id[1:], "abcdefghijklmnopqrstuvwxyz")
 	number, _ = strconv.Atoi(digits)
 	return kind, number, id[1+len(digits):]

@@ -22,10 +22,18 @@ type network struct {
 	mu   sync.Mutex
 	ends map[raft.ServerAddress]*endpoint
 	cuts map[[2]raft.ServerAddress]bool
+
+	// The fields below serve connections, see stream.go.
+	ports     map[raft.ServerAddress]*port
+	line      line
+	busyUntil map[[2]raft.ServerAddress]time.Time // when each link has sent what it was given
 }
 
 func newNetwork() *network {
-	return &network{ends: map[raft.ServerAddress]*endpoint{}, cuts: map[[2]raft.ServerAddress]bool{}}
+	return &network{
+		ends: map[raft.ServerAddress]*endpoint{}, cuts: map[[2]raft.ServerAddress]bool{},
+		ports: map[raft.ServerAddress]*port{}, busyUntil: map[[2]raft.ServerAddress]time.Time{},
+	}
 }
 
 // join returns a new endpoint for an address, and replaces any earlier one.
@@ -47,6 +55,12 @@ func (n *network) setCut(a, b raft.ServerAddress, cut bool) {
 	defer n.mu.Unlock()
 	n.cuts[[2]raft.ServerAddress{a, b}] = cut
 	n.cuts[[2]raft.ServerAddress{b, a}] = cut
+}
+
+func (n *network) isCut(from, to raft.ServerAddress) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.cuts[[2]raft.ServerAddress{from, to}]
 }
 
 func (n *network) route(from, to raft.ServerAddress) (*endpoint, error) {

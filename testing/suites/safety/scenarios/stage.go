@@ -6,6 +6,8 @@ import (
 	"os"
 	"runtime"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -30,11 +32,14 @@ type stage struct {
 	net     *network
 	log     io.Writer            // receives the library's log
 	outcome chan verdict.Verdict // only the first verdict counts
+
+	setting     string        // if set, begins the verdict's detail
+	longestWait *atomic.Int64 // in nanoseconds, see timeWait
 }
 
 // play runs a scenario to its verdict.
 func play(run func(*stage), log io.Writer) verdict.Verdict {
-	s := &stage{net: newNetwork(), log: log, outcome: make(chan verdict.Verdict, 1)}
+	s := &stage{net: newNetwork(), log: log, outcome: make(chan verdict.Verdict, 1), longestWait: new(atomic.Int64)}
 	go func() {
 		run(s)
 		s.decide(verdict.Safe, "")
@@ -44,11 +49,21 @@ func play(run func(*stage), log io.Writer) verdict.Verdict {
 
 // decide reports the scenario's verdict, and ends the calling goroutine.
 func (s *stage) decide(kind verdict.Kind, detail string) {
+	if s.setting != "" {
+		detail = strings.TrimSuffix(s.setting+", "+detail, ", ")
+	}
 	select {
-	case s.outcome <- verdict.Verdict{Kind: kind, Detail: detail}:
+	case s.outcome <- verdict.Verdict{Kind: kind, Detail: detail, Wait: time.Duration(s.longestWait.Load())}:
 	default:
 	}
 	runtime.Goexit()
+}
+
+// timeWait returns a function that notes the time since this call as a wait of clients or of the
+// operator. Only the scenario's own goroutine may use it.
+func (s *stage) timeWait() (end func()) {
+	begin := time.Now()
+	return func() { s.longestWait.Store(max(s.longestWait.Load(), int64(time.Since(begin)))) }
 }
 
 // violated ends the scenario: the library broke a promise.

@@ -1,0 +1,8 @@
+//go:build !extensions
+
+package main
+
+// hasExtensions is false in a build for hashicorp/raft, which has only the common API.
+const hasExtensions = false
+
+var extensions []history
