@@ -26,8 +26,11 @@ import (
 //   - the errors that [raft.Raft.Propose] lists as having no effect.
 //
 // After any other error the command has taken effect once or not at all, and may still take effect.
-// That happens if ctx ends, this server stops, or a backup is restored during the call. To retry
-// safely after such an error, use [CallOnce].
+// That happens if ctx ends, this server stops, a backup is restored during the call, or servers
+// restart 64 times while an answer is missing. To retry safely after such an error, use [CallOnce].
+//
+// A restore undoes the commands that the backup lacks. A call that is still retrying may then take
+// effect in the restored state.
 func Call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R]) (R, error) {
 	return call(ctx, r, command, envelope{})
 }

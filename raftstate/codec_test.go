@@ -189,6 +189,7 @@ func TestBrokenSnapshot(t *testing.T) {
 			t.Errorf("after %d bytes the reader's error became %v", size, err)
 		}
 	}
+	mentions(t, f.restore(strings.Replace(goldenSnapshot, "after:t", "", 1)), "unknown kind")
 	if !reflect.DeepEqual(f.current.Load(), new(view[bank])) {
 		t.Errorf("the state has changed to %s", f.snapshot())
 	}

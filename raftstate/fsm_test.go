@@ -55,6 +55,20 @@ func TestConformance(t *testing.T) {
 	})
 }
 
+type readClock struct{}
+
+func (readClock) Apply(s *time.Time, tx *Tx) (bool, error) { *s = tx.Time; return true, nil }
+
+// One entry from a leader whose clock was ahead does not freeze the time of later commands.
+func TestTimeCanGoBack(t *testing.T) {
+	f := emptyFSM(New[time.Time]("clock", Commands{"read": readClock{}}))
+	for i, year := range []int{2100, 2020} {
+		at := time.Date(year, time.May, 1, 0, 0, 0, 0, time.FixedZone("east", 3600))
+		f.Apply(&raft.Log{Index: uint64(i + 1), AppendedAt: at, Data: f.machine.entryOf(readClock{}, envelope{Seq: uint64(i)})})
+		same(t, f.current.Load().State, at.UTC())
+	}
+}
+
 // A restore replaces the whole state, also where the snapshot omits a zero field.
 func TestRestoreLeavesNothing(t *testing.T) {
 	f := emptyFSM(bankMachine)

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 )
 
@@ -92,6 +93,9 @@ func (m *Machine[S]) readImage(r io.Reader) (img image[S], err error) {
 		return img, fmt.Errorf("the snapshot needs version %d of the service, and this binary has version %d: run a newer binary", img.Version, m.version)
 	}
 	for name, t := range img.Timers.tree.All {
+		if !strings.HasPrefix(name, afterPrefix) && !strings.HasPrefix(name, oncePrefix) {
+			return img, fmt.Errorf("the timer %.40q is of an unknown kind", name)
+		}
 		if _, err := m.parse(m.timerEntry(name, t)); err != nil {
 			return img, fmt.Errorf("the timer %.40q cannot fire: %w", name, err)
 		}

@@ -16,7 +16,8 @@ import (
 // A Replica is a running server of a service. It is safe for concurrent use.
 type Replica[S any] struct {
 	// Node is the server's node. Use it to shut down, to watch the leader, and for package
-	// raftadmin. Propose commands only through [Call] and [CallOnce].
+	// raftadmin. Propose commands only through [Call] and [CallOnce]. Servers ignore any other
+	// command, but halt if it is the first in their log.
 	Node *raftnode.Node
 
 	fsm    *fsm[S]

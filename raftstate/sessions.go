@@ -17,7 +17,7 @@ const maxSessions = 64
 // sessions is the replicated record of recent calls.
 type sessions struct {
 	Sessions Map[string, session]
-	Horizon  uint64 // The last entry of any evicted session.
+	Horizon  uint64 // The highest Last of the evicted sessions.
 }
 
 // A session is the record of one Replica.

@@ -107,7 +107,7 @@ func loseAnswer(c *cluster[bank], leader int) (wait func() (int64, error)) {
 	return func() (int64, error) { c.network.Heal(); <-done; return n, err }
 }
 
-// proposeSessions adds n sessions on server i, and compacts the logs of all servers that follow.
+// proposeSessions adds n sessions on server i, and compacts the logs of servers i and i+2.
 func proposeSessions(c *cluster[bank], i, n int) {
 	for range n {
 		at := c.at(i).fsm.current.Load().Index

@@ -98,7 +98,7 @@ func TestOverdueTimersFireInOrder(t *testing.T) {
 	})
 }
 
-// A leader's wrong clock does not move a short timer, and does not stick to later entries.
+// A leader's wrong clock does not move a short timer, and cannot postpone a long one.
 func TestWrongClock(t *testing.T) {
 	now := time.Now()
 	for _, years := range []int{-10, 10} {

@@ -16,7 +16,8 @@ type Tx struct {
 	Index uint64
 
 	// Time is the time at which the leader appended the entry, in UTC. It is the same on all
-	// servers, and can go back when the leader or its clock changes.
+	// servers, and can go back when the leader or its clock changes. A custom log store or
+	// transport must preserve [raft.Log.AppendedAt] exactly, or else the servers differ.
 	Time time.Time
 
 	catalog *catalog

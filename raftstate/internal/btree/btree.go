@@ -9,7 +9,7 @@ import (
 
 // A write copies one node on each level, so the nodes are narrower than those of a tree on disk.
 const (
-	maxKeys = 16
+	maxKeys = 32
 	minKeys = maxKeys / 4 // Only the root may have fewer.
 )
 

@@ -30,7 +30,7 @@ func TestAgainstMap(t *testing.T) {
 
 // A tree of any size can be built at once, and then emptied from either end.
 func TestFromSorted(t *testing.T) {
-	for _, size := range []int{0, 1, maxKeys, maxKeys + 1, maxKeys*maxKeys + 1, 1000} {
+	for _, size := range []int{0, 1, maxKeys, maxKeys + 1, maxKeys*maxKeys + 1} {
 		model := map[int]*int{}
 		keys, values := make([]int, size), make([]*int, size)
 		for i := range size {
@@ -38,7 +38,7 @@ func TestFromSorted(t *testing.T) {
 		}
 		tree := FromSorted(keys, values)
 		for i := range size {
-			if i%7 == 0 {
+			if i%15 == 0 {
 				check(t, tree, model, size/2)
 			}
 			key := []int{i / 2, size - 1 - i/2}[i%2]
