@@ -88,6 +88,7 @@ func loadComparisons(n *node) error {
 		return fmt.Errorf("failed to load the result of the last comparison of states: %w", err)
 	}
 	if c.keepsMark = refusal == nil; !c.keepsMark {
+		n.self.refusedKeys = refusal
 		n.logger.Warn("a restart will make this server forget that its state has diverged, until the next comparison", "error", refusal)
 	}
 	c.mark.Store(mark)
@@ -224,7 +225,7 @@ func (c *comparisons) setMark(n *node, by *Comparison) {
 func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	interval := l.compareInterval(l.conf())
 	asks := func(p *peer) bool {
-		return p.state&StateUnjudged != 0 && !c.hasStaleRequest(p) && !p.silent && !p.isReplaying && p.progress.Match >= l.start
+		return p.reported&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.start
 	}
 	switch {
 	case interval < 0:
@@ -240,7 +241,7 @@ func (c *comparisons) dueAfter(l *leadership) time.Duration {
 
 // hasStaleRequest reports whether a peer asked for a comparison before the last comparison ended, and has not reported since.
 func (c *comparisons) hasStaleRequest(p *peer) bool {
-	return p.state&StateUnjudged != 0 && !p.drawbacksAt.After(*c.endedAt.Load())
+	return p.reported&StateUnjudged != 0 && !p.reportedAt.After(*c.endedAt.Load())
 }
 
 // isDue reports whether a leader should start a comparison.
@@ -285,6 +286,6 @@ func (c *comparisons) advance(l *leadership) {
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	mark := c.mark.Load()
 	return mark != nil && len(mark.Equal) > 0 && !l.forks.isTentative && len(l.own.others(func(p *peer) bool {
-		return slices.Contains(mark.Equal[0], p.server.ID) && p.state&StateDiverged == 0 && !p.lostLog && p.seemsAlive(l.now, l.conf().HeartbeatTimeout)
+		return slices.Contains(mark.Equal[0], p.server.ID) && p.reported&StateDiverged == 0 && l.can(p, health.Vote)
 	})) > 0
 }

@@ -18,7 +18,9 @@ type selfCheck struct {
 	findings      *findings
 	replayTo      uint64 // the first commit index that a leader has confirmed since the start; 0 before
 	fsmLag        health.Lag
-	compactionErr error          // why the last compaction failed; nil if it succeeded
+	compactionErr error // why the last compaction failed; nil if it succeeded
+	refusedKeys   error // why the StableStore refuses a key that this library adds; nil if it accepts all
+	leaderLink    leaderLink
 	lasting       failurelog.Log // rate-limits the log line about the unlogged conditions
 }
 
@@ -35,7 +37,8 @@ func (n *node) diskConditions() health.Conditions {
 		health.If(n.writer.hangs(&n.environment), health.DiskHangs) |
 		health.If(n.storeOutage != nil, health.DiskFails) |
 		health.If(n.log.damage != nil || !n.work.unreadable.IsZero(), health.LogUnreadable) |
-		health.If(n.snapshotFailure() != nil, health.SnapshotsFail)
+		health.If(n.snapshotFailure() != nil, health.SnapshotsFail) |
+		health.If(n.self.refusedKeys != nil || n.versions.own < n.conf().Version, health.LimitedStore)
 }
 
 func (n *node) fsmConditions() health.Conditions {
@@ -71,6 +74,10 @@ func (n *node) memberConditions() (c health.Conditions) {
 		return health.Removed
 	case n.leader == (serverRef{}):
 		c = health.NoLeader
+	case n.leading == nil:
+		c = health.If(n.self.leaderLink.failure(n.hard.term) != nil, health.CannotForward)
+	default:
+		c = health.If(n.leading.lacksMajority(), health.NoMajority)
 	}
 	return c | health.If(self.Suffrage == Staging, health.Staging) |
 		health.If(n.work.lost != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(latest.index), health.LostLog) |
@@ -94,6 +101,9 @@ func (n *node) snapshotFailure() error {
 	case n.now.Sub(at) < snapshotWarnAfter, n.log.hasGrownBy(n.conf().SnapshotThreshold):
 		return err
 	}
+	if err := n.fsm.unknownDurable.Load(); err != nil {
+		return *err
+	}
 	return n.self.compactionErr
 }
 
@@ -116,6 +126,10 @@ func (n *node) cause(c health.Conditions) error {
 		return n.log.damage
 	case c == health.LostLog && n.work.lost != nil:
 		return n.work.lost
+	case c == health.CannotForward:
+		return n.self.leaderLink.failure(n.hard.term)
+	case c == health.LimitedStore:
+		return n.self.refusedKeys
 	case c == health.SnapshotsFail:
 		return n.snapshotFailure()
 	case c == health.SlowNetwork:
@@ -207,6 +221,9 @@ func (n *node) checkConditions() {
 		n.self.lasting.Failed(n.now, n.logger.Warn, "this server has a lasting problem", "conditions", lasting.String(),
 			"hint", "raftctl status says what to do")
 	}
+	if n.leading == nil && n.group == nil && n.forwarding.offer == takesCalls {
+		n.out.testLink(&n.self.leaderLink, n.leader, n.hard.term)
+	}
 }
 
 // conditionsIn returns the conditions that the flags of a heartbeat response stand for. The flag
@@ -220,6 +237,21 @@ func conditionsIn(flags Capabilities) health.Conditions {
 		health.If(flags&StateDiverged != 0, health.Diverged) |
 		health.If(flags&StateUnjudged != 0, health.Uncompared)
 }
+
+// reportedFlags returns the flags by which this server tells a leader about its conditions. It takes
+// the time as an argument, because heartbeats are answered between steps.
+func (n *node) reportedFlags(now time.Time) Capabilities {
+	c := n.writer.drawbacks(n.conf(), now) | n.space.capabilities() | n.stateCapabilities()
+	isFallingBehind := n.commit >= n.applied()+farBehind && n.self.fsmLag.Waited(now) >= health.Late/10
+	if isFallingBehind || n.fsmConditions().Has(health.OfFSM) {
+		c |= Replays
+	}
+	return c
+}
+
+// farBehind is the number of waiting entries at which a follower reports Replays before the entries
+// are late. That is no problem yet, but the leader should prefer another successor.
+const farBehind = 256
 
 // letsOthersGoFirst reports whether this server would lead badly, and so delays its campaign (R25).
 // Lack of space causes no delay, because the disks of a cluster tend to fill together.

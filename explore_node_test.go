@@ -412,6 +412,8 @@ func (n *exploredNode) timeoutNow(Server, *TimeoutNowRequest) {
 }
 func (n *exploredNode) forward(*forwardCall) { breakf("%s forwards a call", n.id) }
 
+func (n *exploredNode) testLink(*leaderLink, serverRef, uint64) {}
+
 func (n *exploredNode) identify(_ Server, req *ForwardRequest, _ *memberSearch) {
 	if req.Kind != ForwardMembership { // ForwardMembership requests are dropped, because their answers affect no other server.
 		breakf("%s searches for a member", n.id)

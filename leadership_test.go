@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft/internal/again"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/progress"
 )
 
@@ -148,11 +149,11 @@ func TestBestSuccessor(t *testing.T) {
 		return &peer{server: Server{Voter, id, "addr"}, progress: progress.Progress{Match: match}, contact: now}
 	}
 	silent, late := voter("s", 99), voter("l", 98)
-	silent.silent, late.contact = true, now.Add(-time.Second)
+	silent.seen, late.seen = health.Down, health.Down
 	nonvoter := voter("n", 99)
 	nonvoter.server.Suffrage = Nonvoter
 	bad, avoiding := voter("bad", 99), voter("avoiding", 98)
-	bad.drawbacks, avoiding.drawbacks = DiskStalls, AvoidsLeadership
+	bad.reported, avoiding.reported = DiskStalls, AvoidsLeadership
 	removed := voter("r", 99)
 	removed.removal.index = 1
 	for _, tt := range []struct {
@@ -174,7 +175,7 @@ func TestBestSuccessor(t *testing.T) {
 		{"nobody there", nil, ""},
 	} {
 		got := ServerID("")
-		if p := bestSuccessor(tt.peers, now, time.Second); p != nil {
+		if p := bestSuccessor(tt.peers, (*peer).conditions); p != nil {
 			got = p.server.ID
 		}
 		if got != tt.want {

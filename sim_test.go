@@ -610,7 +610,7 @@ func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 		s.count("handover by a server that avoids leadership")
 		to := s.server(r.leading.transfer.target.ID)
 		isAlike := to.peer == nil && to.conf.AvoidLeadership && r.writer.drawbacks(sv.conf, r.now)&DiskStalls == 0
-		if !r.work.broken && (!sv.conf.AvoidLeadership || isAlike) {
+		if !r.work.broken && !r.leading.own.keepsClientsWaiting() && (!sv.conf.AvoidLeadership || isAlike) {
 			breakf("%s transfers leadership to %s, which is no better", sv.id, to.id)
 		}
 	}

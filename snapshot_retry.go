@@ -70,7 +70,7 @@ func (l *leadership) awaitsRestore(p *peer) bool {
 // failed snapshot transfers ends. If the peer asks for a snapshot and an attempt is due, a transfer starts. The peer
 // gets entries between the attempts, since the majority may depend on it.
 func (l *leadership) retrySnapshots(p *peer, resp *AppendEntriesResponse) {
-	if p.silent || p.drawbacks&^resp.Capabilities&(DiskLow|DiskFull) != 0 {
+	if p.silent || p.reported&^resp.Capabilities&(DiskLow|DiskFull) != 0 {
 		p.wasted.Reset()
 		p.retryAt, p.offerAt = time.Time{}, time.Time{}
 	}

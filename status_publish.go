@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/progress"
 )
 
@@ -94,7 +95,7 @@ func (n *node) leaderInfo(old *LeaderInfo) *LeaderInfo {
 		!old.Since.IsZero() { // Since is zero until the node starts running
 		return old
 	}
-	return &LeaderInfo{ID: n.leader.id, Address: n.leader.addr, Term: term, Since: n.now, Reason: n.leaderLost}
+	return &LeaderInfo{ID: n.leader.id, Address: n.leader.addr, Term: term, Since: n.now, Reason: n.leaderReason()}
 }
 
 // published holds the status, and the leader's view of its peers, for other goroutines to read. Both change in most
@@ -132,6 +133,7 @@ func (l *leadership) appendStatus(to []peerStatus) []peerStatus {
 		to = append(to, peerStatus{
 			id: p.server.ID, phase: p.progress.State, match: p.progress.Match, answered: p.answered,
 			contact: p.contact, roundTrip: p.roundTrip, sending: p.sending, failure: p.failureLogs.last, version: p.version.number,
+			conditions: p.conditions(),
 		})
 	}
 	return to
@@ -198,15 +200,16 @@ func (c *contactTime) get() time.Time {
 
 // peerStatus is the published replication state of one peer.
 type peerStatus struct {
-	id        ServerID
-	phase     progress.State
-	match     uint64
-	answered  bool // the peer has responded to this leader at least once
-	contact   time.Time
-	roundTrip time.Duration
-	sending   *outgoingSnapshot // the snapshot being sent to the peer; nil if none
-	failure   failure
-	version   uint64
+	id         ServerID
+	phase      progress.State
+	match      uint64
+	answered   bool // the peer has responded to this leader at least once
+	contact    time.Time
+	roundTrip  time.Duration
+	sending    *outgoingSnapshot // the snapshot being sent to the peer; nil if none
+	failure    failure
+	version    uint64
+	conditions health.Conditions
 }
 
 // failure is an error and the time at which it occurred.

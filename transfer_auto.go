@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/again"
+	"github.com/hashicorp/raft/internal/health"
 )
 
 // This file implements the leadership transfers that a leader starts on its own.
@@ -28,7 +29,10 @@ import (
 // HeartbeatTimeout. It does so only once, because it may be the only server whose log is recent enough to win.
 //
 // Disk space. A leader that is low on space (R35) transfers in the same way. Low space is a greater drawback than stalls, and a full
-// disk is the greatest. Neither delays a campaign, because the disks of a cluster tend to fill together.
+// disk is greater still. Neither delays a campaign, because the disks of a cluster tend to fill together.
+//
+// State machine. A leader whose FSM hangs, or still has a long log to replay, transfers in the same way. Package
+// internal/health has the order of all drawbacks.
 
 // autoTransfer decides whether another server would be a better leader, and starts the transfer.
 //
@@ -104,7 +108,7 @@ func (o *autoTransfer) checkDisk() {
 	o.asked, o.question = o.now, 0
 	inTime := o.writer.since.Add(o.writer.age(o.now) / 2)
 	faster := o.others(func(p *peer) bool {
-		return !p.silent && p.isLive(o.now, o.conf().HeartbeatTimeout) && o.hasOvertaken(p) && !p.overtookAt.After(inTime)
+		return o.can(p, health.Acknowledge|health.Vote) && o.hasOvertaken(p) && !p.overtookAt.After(inTime)
 	})
 	if o.restore == nil && len(faster) >= quorumSize(len(o.voters)) {
 		o.question = o.log.last.index
@@ -156,6 +160,9 @@ func (o *autoTransfer) advance() {
 	}
 }
 
+// withoutState are the conditions in which a server has no state that it could send to others.
+const withoutState = health.NoState | health.Diverged
+
 // withholdsState reports whether this leader cannot send snapshots, because its FSM has no usable state or has
 // diverged. If every majority includes a follower that needs a snapshot, nothing can commit until another server leads.
 func (o *autoTransfer) withholdsState() bool { return o.work.broken || o.isDiverged() }
@@ -171,31 +178,44 @@ func (o *autoTransfer) checkStranded() {
 		return
 	}
 	isUsable := func(p *peer) bool {
-		return p.isLive(o.now, c.HeartbeatTimeout) && !p.needsSnapshot && p.state&StateDiverged == 0
+		return !o.conditionsOf(p).Has(health.Down | withoutState)
 	}
 	if len(o.others(isUsable)) == 0 {
 		o.stopWith(fmt.Errorf("no reachable voter has a usable FSM state; start this server again to rebuild its state from the log: %w", o.work.firstErr))
 	}
 }
 
-// drawbacks returns this leader's own reasons not to lead.
-func (o *autoTransfer) drawbacks() Capabilities {
-	return o.writer.drawbacks(o.conf(), o.now) | o.space.capabilities()&drawbackCapabilities
+// drawbacks returns this leader's own reasons not to lead, as a leader would see them in a follower.
+func (o *autoTransfer) drawbacks() health.Conditions {
+	return (conditionsIn(o.reportedFlags(o.now)) | health.If(o.work.broken, health.NoState)).Against(health.Lead)
 }
 
 // keepsUp updates the record of a peer's progress, and reports whether the peer has kept up with the log for a
 // HeartbeatTimeout.
 func (o *autoTransfer) keepsUp(p *peer) bool {
 	timeout := o.conf().HeartbeatTimeout
-	p.catchUp.Observe(o.now, timeout, p.progress.Match, o.log.last.index, p.isLive(o.now, timeout))
+	p.catchUp.Observe(o.now, timeout, p.progress.Match, o.log.last.index, o.can(p, health.Acknowledge))
 	return p.catchUp.HasKeptUp(o.now, timeout)
 }
 
 // wantsToYield reports whether this leader should transfer leadership if it can: it has AvoidLeadership set, its host
-// is being drained, its shared disk is stalling, it is low on disk space, or its FSM is unusable or has diverged.
+// is being drained, its shared disk is stalling, it is low on disk space, or its FSM is unusable, diverged or stuck.
 func (o *autoTransfer) wantsToYield() bool {
 	c := o.conf()
-	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 || o.withholdsState()
+	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 ||
+		o.withholdsState() || o.keepsClientsWaiting()
+}
+
+// maxHang is how long a leader's FSM may hang before the leader looks for a successor. Some commands
+// take long on every server, and a shorter limit would move the leadership for each of them.
+const maxHang = time.Minute
+
+// keepsClientsWaiting reports whether this leader's FSM has hung for maxHang, or is far from the end
+// of its replay after a start. An FSM that only lags is no reason: the load would follow the leadership.
+func (o *autoTransfer) keepsClientsWaiting() bool {
+	f := o.self.findings
+	return f.set().Has(health.FSMHangs) && o.now.Sub(f.each[health.FSMHangs].at) >= maxHang-fsmWarnAfter ||
+		f.set().Has(health.Replaying) && f.set().Has(health.FSMLags) && !o.isChosen
 }
 
 // leaveDisk starts a leadership transfer away from a leader whose disk has stalled, once a majority of the
@@ -211,7 +231,7 @@ func (o *autoTransfer) leaveDisk() {
 		return
 	}
 	ready = slices.DeleteFunc(ready, func(p *peer) bool { return slices.Contains(o.tried, p.server.ID) })
-	best := bestSuccessor(ready, o.now, o.conf().HeartbeatTimeout)
+	best := bestSuccessor(ready, o.conditionsOf)
 	if best == nil {
 		o.question, o.tried = 0, nil
 		return
@@ -226,23 +246,26 @@ func (o *autoTransfer) leaveDisk() {
 // there is one. The voter must have kept up with the log for a while.
 func (o *autoTransfer) yield() {
 	space := o.space.capabilities() & drawbackCapabilities
-	own, timeout := o.drawbacks(), o.conf().HeartbeatTimeout
+	own, isStuck := o.drawbacks(), o.keepsClientsWaiting()
+	ignored := health.If(!isStuck, own&health.Replaying) // a lag that would follow the leadership
 	better := o.others(func(p *peer) bool {
-		keepsUp := o.keepsUp(p)
-		isUrgent := o.conf().Coordinator.isWellIntoStall(p.drawbacksAt) && p.progress.Match >= o.commit && p.seemsAlive(o.now, timeout)
-		if space != 0 && !p.watchesDisk {
-			return false // the peer does not measure its disk space, so its disk may be as full as the leader's
+		its, keepsUp := o.conditionsOf(p).Against(health.Lead), o.keepsUp(p)
+		isUrgent := o.conf().Coordinator.isWellIntoStall(p.reportedAt) && p.progress.Match >= o.commit
+		if space != 0 && !p.watchesDisk || isStuck && !p.counts {
+			return false // the peer does not report on its disk space or its FSM, which may be as bad as the leader's
 		}
-		isBetter := p.drawbacks < own || o.work.broken || o.isDiverged() && p.drawbacks&DiskFull == 0
-		return p.heartbeatRound > 0 && !p.needsSnapshot && p.state&StateDiverged == 0 && isBetter && (isUrgent || keepsUp)
+		isBetter := its&^ignored < own&^ignored && !its.Has(withoutState) && (o.work.broken || !its.Has(health.DiskFull))
+		return p.heartbeatRound > 0 && isBetter && (isUrgent || keepsUp)
 	})
-	best := bestSuccessor(better, o.now, timeout)
+	best := bestSuccessor(better, o.conditionsOf)
 	if best == nil {
 		return
 	}
 	switch {
 	case o.isDiverged():
 		o.logger.Warn("this server's state has diverged, transferring leadership", "to", best.server.ID)
+	case isStuck:
+		o.logger.Warn("this server's state machine keeps its clients waiting, transferring leadership", "to", best.server.ID)
 	case space != 0:
 		o.logger.Warn("this server is short of disk space, transferring leadership", "to", best.server.ID)
 	default:

@@ -1,6 +1,10 @@
 package raft
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/hashicorp/raft/internal/health"
+)
 
 // This file implements Config.LeaderPriority, the weakest of the reasons for an automatic leadership transfer (R25).
 //
@@ -27,23 +31,11 @@ func (c *Config) announcePriority(leaders Capabilities) Capabilities {
 type ranking struct {
 	hasPriority bool
 	priority    int
-	isReplaying bool // the peer's FSM is far behind its log
 	watchesDisk bool // the peer measures its disk space, and would report a shortage
 }
 
 func rankingOf(c Capabilities) ranking {
-	return ranking{c&HasPriority != 0, int(int32(c >> priorityShift)), c&Replays != 0, c&WatchesDisk != 0}
-}
-
-// A server with farBehind or more unapplied entries would keep its clients waiting if it became the leader.
-const farBehind = 256
-
-// replayCapability returns Replays if the FSM is far behind the log's last index, and otherwise 0.
-func (w *fsmWork) replayCapability(applied, last uint64) Capabilities {
-	if w.restore != nil || last >= applied+farBehind {
-		return Replays
-	}
-	return 0
+	return ranking{c&HasPriority != 0, int(int32(c >> priorityShift)), c&WatchesDisk != 0}
 }
 
 // priorityOffers returns the priority-related Capabilities that this leader sends in its heartbeats.
@@ -67,8 +59,8 @@ func (o *autoTransfer) announceTransfer() {
 
 // outranks reports whether a peer should lead because of its priority alone.
 func (o *autoTransfer) outranks(p *peer) bool {
-	return p.hasPriority && p.priority > o.conf().LeaderPriority && !o.isChosen && !p.silent && !p.isReplaying && !p.needsSnapshot && p.state&StateDiverged == 0 &&
-		p.server.Suffrage == Voter && !p.removed() && p.drawbacks <= o.drawbacks()
+	return p.hasPriority && p.priority > o.conf().LeaderPriority && !o.isChosen &&
+		p.server.Suffrage == Voter && !p.removed() && o.can(p, health.Serve) && p.conditions().Against(health.Lead) <= o.drawbacks()
 }
 
 // settleTimeouts is the number of heartbeat timeouts for which a new leader ignores priorities. The leader waits because the

@@ -26,5 +26,13 @@ func (l *Lag) Observe(now time.Time, done, goal uint64) {
 	}
 }
 
+// Waited returns how long the entry that is being timed has waited, or 0 if no entry waits.
+func (l *Lag) Waited(now time.Time) time.Duration {
+	if l.index == 0 {
+		return 0
+	}
+	return now.Sub(l.since)
+}
+
 // IsLate reports whether entries were waiting too long at the last call of Observe.
 func (l *Lag) IsLate() bool { return l.isLate || l.wasLate }
