@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/transport"
 )
 
@@ -24,7 +25,7 @@ var recoveryAdvice = withCommands("stop all servers, and run `raftctl recover DI
 func (v *view) advise(servers []Server, q quorum) (advice []string) {
 	advice = adviseDisputes(servers)
 	if q.active+q.unknown < q.need {
-		return append(advice, adviseWithoutMajority(servers, q)...)
+		return append(advice, v.adviseWithoutMajority(servers, q)...)
 	}
 	if !v.hasLeader() {
 		advice = append(advice, "Ask again in a few seconds: the servers are electing a leader.")
@@ -35,41 +36,92 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		return advice
 	}
 	for i := range servers {
-		s := &servers[i]
-		switch {
-		case s.isFull(): // adviseSpace gives the advice for this case
-		case s.defect == foreign:
-			advice = append(advice, v.adviseForeignMember(s))
-		case s.isDisputing(): // adviseDisputes gives the advice for this case
-		case s.defect == tooOld: // adviseVersions gives the advice for this case
-		case s.State == stateDiverged, s.State == stateUndecided: // adviseStates gives the advice for this case
-		case s.defect == rejecting:
-			advice = append(advice, fmt.Sprintf("%s at %s rejects the leader's entries, and its log messages say why. If this lasts, its history differs from the cluster's: "+
-				"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latest, "there")))
-		case s.Status != nil && s.State == certificateOf(s.Status).Error: // adviseCertificates gives the advice for this case
-		case s.Level == Bad && s.Status == nil && isAboutDates(s.Error):
-			advice = append(advice, adviseHandshake(s.ID, explainDates(s.Error)))
-		case s.Level == Bad && s.Status == nil && v.leader != nil: // the leader can't reach the server either
-			advice = append(advice, fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), quote(v.leader.Address)))
-		case s.Level == Bad && s.Status != nil && s.Restart:
-			advice = append(advice, fmt.Sprintf("Check %s: %s. You can stop this server without interrupting writes.", s.ID, s.State))
-		case s.Level == Warning && (!s.active || s.Staging):
-			advice = append(advice, fmt.Sprintf("Wait for %s to catch up.", s.ID))
-		case s.Level == Bad, s.Level == Warning && !s.lacksSpace():
-			advice = append(advice, fmt.Sprintf("Check %s: %s.", s.ID, s.State))
+		if s := &servers[i]; s.needsOwnAdvice() {
+			advice = append(advice, v.adviseServer(s))
 		}
 	}
 	return advice
 }
 
-// isDisputing reports whether the leader contradicts entries that this server knows to be committed.
-func (s *Server) isDisputing() bool { return s.Status != nil && s.Status.DisputedIndex > 0 }
+// worst returns the worst of a member's conditions that need attention, or 0.
+func (s *Server) worst() health.Conditions { return (s.conditions &^ health.Notices).Worst() }
+
+// needsOwnAdvice reports whether a member needs attention for a reason that the advice on disputes,
+// space, versions, states and certificates does not cover.
+func (s *Server) needsOwnAdvice() bool {
+	const covered = health.Disputing | health.TooOld | health.Diverged | health.StatesDiffer
+	return s.worst()&^covered != 0 && s.Level != Unknown && s.State != s.certificate.Error &&
+		!(s.lacksSpace() && (s.isFull() || s.worst() == health.DiskLow))
+}
+
+// remedies has the advice for the conditions that need no more than the server's ID and state.
+var remedies = map[health.Conditions]string{
+	health.LimitedStore:  "Give %s a stable store that accepts any key, or restart it if the error has passed: %s.",
+	health.Stranger:      "Stop the server that %s refuses, or correct its addresses, and keep its files: %s.",
+	health.SlowNetwork:   "Check the network of %s: %s. If the way is always that long, raise the timeouts of all servers.",
+	health.SnapshotsFail: "Mend the snapshots of %s before its disk fills up: %s. It tries again by itself.",
+	health.CannotForward: "Let %s connect to the leader's address, and check the firewalls between them: %s.",
+	health.FSMLags:       "Reduce the load, or speed up the state machine of %s: %s.",
+	health.Replaying:     "Wait for %s to apply its log: %s.",
+	health.Diverged:      "Find out why the state of %s differs, and start it on a new directory: %s.",
+	health.FSMHangs:      "Take a goroutine dump of %s to find the cause, then restart it: %s.",
+	health.NoMajority:    "Mend or remove the voters that take no entries from %s: %s.",
+	health.LogUnreadable: "Check the disk of %s: %s. If the log is damaged, stop the server and start it on a new directory.",
+	health.NoState:       "Mend the cause of the failed restore on %s: %s.",
+}
+
+// adviseServer says what to do about a member's worst condition. It returns "" if there is none.
+func (v *view) adviseServer(s *Server) string {
+	switch c := s.worst(); {
+	case c == 0 || s.Level == Unknown:
+		return ""
+	case c == health.OtherCluster:
+		return v.adviseForeignMember(s)
+	case c == health.Disputing:
+		return adviseDisputes([]Server{*s})[0]
+	case c == health.TooOld:
+		return adviseUpgrade(s.ID, v.latest.RequiredVersion)
+	case s.lacksSpace() && (s.isFull() || c == health.DiskLow):
+		return spaceAdvice(s.ID, s.Status.Space)
+	case c == health.Down && s.Status == nil && isAboutDates(s.Error):
+		return adviseHandshake(s.ID, explainDates(s.Error))
+	case c == health.Down && s.Status == nil && v.leader != nil: // the leader can't reach the server either
+		return fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), quote(v.leader.Address))
+	case c == health.NoEntries && strings.HasPrefix(s.State, stateLost):
+		return fmt.Sprintf("Check the network between %s and %s, where a wrong MTU or a firewall may drop large packets, and the disk of %[2]s: %s.",
+			v.latest.Leader.ID, s.ID, s.State)
+	case c == health.NoEntries && strings.HasPrefix(s.State, stateRejecting):
+		return fmt.Sprintf("%s at %s rejects the leader's entries, and its log messages say why. If they name no other cause, its history differs from the cluster's: "+
+			"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latest, "there"))
+	case remedies[c] != "":
+		return fmt.Sprintf(remedies[c], s.ID, s.State)
+	case s.Level == Bad && s.Status != nil && s.Restart:
+		return fmt.Sprintf("Check %s: %s. You can stop this server without interrupting writes.", s.ID, s.State)
+	case s.Level == Warning && c.Has(health.CatchingUp|health.LostLog|health.Staging):
+		return fmt.Sprintf("Wait for %s to catch up.", s.ID)
+	default:
+		return fmt.Sprintf("Check %s: %s.", s.ID, s.State)
+	}
+}
+
+// adviseNotices returns advice on the conditions that do not lower the cluster's health.
+func (v *view) adviseNotices(servers []Server) (advice []string) {
+	for _, s := range servers {
+		if s.isComparisonOverdue() {
+			advice = append(advice, v.adviseUncompared(&s))
+		}
+		for c := range (s.conditions & (health.LimitedStore | health.Stranger)).Each() {
+			advice = append(advice, fmt.Sprintf(remedies[c], s.ID, problemOf(s.Status, c).Error))
+		}
+	}
+	return advice
+}
 
 // adviseDisputes returns advice on each server that may have the last copy of committed entries. The operator must choose
 // between keeping those entries and keeping the cluster's later writes.
 func adviseDisputes(servers []Server) (advice []string) {
 	for _, s := range servers {
-		if s.isDisputing() {
+		if s.conditions.Has(health.Disputing) {
 			advice = append(advice, fmt.Sprintf("%[1]s may have the last copy of acknowledged writes: stop it and copy its directory, then choose. "+
 				withCommands("To keep those writes and lose all later ones, stop all servers, run `raftctl recover -yes DIR` on the directory of %[1]s alone, ")+
 				"and start the others on new directories only. "+
@@ -124,17 +176,19 @@ func spaceAdvice(id raft.ServerID, space *raft.Space) string {
 
 // adviseWithoutMajority returns the advice for a cluster with too few active voters. Because raftctl recover loses data,
 // the advice mentions that command only if the running voters can't become a majority.
-func adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
+func (v *view) adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 	var down []string
 	hasStranger := false
 	for _, s := range servers {
 		switch {
-		case !s.Voter || s.active || s.Level == Unknown || s.isFull() || s.isDisputing() || s.defect == tooOld:
-		case s.defect == emptied:
+		case !s.Voter || s.counts() || s.Level == Unknown || s.isFull() || s.conditions.Has(health.Disputing|health.TooOld):
+		case s.isEmptied():
 			advice = append(advice, fmt.Sprintf("%s runs without its data, and only a leader can add it again. If its old directory still exists, start the server on that directory.", s.ID))
-		case s.defect == foreign:
+		case s.conditions.Has(health.OtherCluster):
 			down, hasStranger = append(down, "the real "+string(s.ID)), true
-		case s.Level == Bad && s.Status == nil && !isAboutDates(s.Error):
+		case !s.conditions.Has(health.Down):
+			advice = append(advice, v.adviseServer(&s))
+		case s.Status == nil && !isAboutDates(s.Error):
 			down = append(down, string(s.ID))
 		default:
 			advice = append(advice, fmt.Sprintf("Check %s: %s.", s.ID, s.State))
@@ -163,7 +217,7 @@ func (v *view) adviseRestart(servers []Server) string {
 	last := ""
 	for _, s := range servers {
 		switch {
-		case !s.Restart || !s.active && s.Level != Unknown:
+		case !s.Restart || !s.counts() && s.Level != Unknown:
 		case s.ID == v.latest.Leader.ID:
 			last = string(s.ID)
 		default:

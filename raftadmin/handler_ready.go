@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 )
 
 // readyTimeout limits a readiness check. It is short because most readiness probes give up after one second.
@@ -29,25 +29,13 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 // has committed an entry of its own term.
 func checkReady(ctx context.Context, r *raft.Raft) error {
 	own := r.Status()
-	switch {
-	case own.Role == raft.RoleStopped, own.Role == raft.RoleRemoved:
-		return fmt.Errorf("this server is %s", own.Role)
-	case own.StoreError != "":
-		return errors.New(own.StoreError)
-	case own.Diverged:
-		return errors.New("this server's state differs from that of a majority of the voters")
-	case isTooOld(&own):
-		return fmt.Errorf("this server has version %d, and the cluster requires %d", own.Version, own.RequiredVersion)
-	case own.Leader.ID == "" && certificateOf(&own).Refused:
-		return fmt.Errorf("this server has no leader: %s", own.Certificate.Error)
-	case own.Leader.ID == "":
-		return errors.New("this server has no leader")
+	if err := checkServes(&own, shownByRead|health.Staging); err != nil {
+		return err
 	}
 	index, err := r.ReadIndex(ctx)
-	// A server that is not a voter yet must not report ready. An orchestrator would count on its vote, and might stop
-	// another server.
-	if err == nil && isStaging(r.Status()) {
-		return errors.New("this server is up to date, but is not a voter yet")
+	if err == nil { // a server learns that it is Staging only while it catches up
+		own = r.Status()
+		return checkServes(&own, shownByRead)
 	}
 	if errors.Is(err, raft.ErrNotLeader) { // the leader or the transport does not support forwarding
 		if index = r.Status().LeaderCommitIndex; index == 0 {
@@ -65,6 +53,30 @@ func checkReady(ctx context.Context, r *raft.Raft) error {
 	return fmt.Errorf("no leader has confirmed that this server is up to date: %w", err)
 }
 
-func isStaging(s raft.Status) bool {
-	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.ID && m.Staging })
+// shownByRead are the conditions whose effect on clients the read of checkReady measures directly.
+const shownByRead = health.OfFSM | health.DiskHangs | health.CannotForward | health.NoMajority
+
+// checkServes returns an error if a server's conditions, other than the ignored ones, keep it from
+// serving clients. That includes a server that is not a voter yet: an orchestrator would count on its
+// vote, and might stop another server.
+func checkServes(own *raft.Status, ignored health.Conditions) error {
+	d := diagnoseOwn(own)
+	switch c := (d.conditions() &^ ignored).Against(health.Serve).Worst(); {
+	case c == 0:
+		return nil
+	case c == health.Down, c == health.Removed:
+		return fmt.Errorf("this server is %s", own.Role)
+	case own.StoreError != "":
+		return errors.New(own.StoreError)
+	case c == health.Diverged:
+		return errors.New("this server's state differs from that of a majority of the voters")
+	case c == health.TooOld:
+		return fmt.Errorf("this server has version %d, and the cluster requires %d", own.Version, own.RequiredVersion)
+	case c == health.NoLeader && certificateOf(own).Refused:
+		return fmt.Errorf("this server has no leader: %s", own.Certificate.Error)
+	case c == health.Staging:
+		return errors.New("this server is up to date, but is not a voter yet")
+	default:
+		return fmt.Errorf("this server %s", d[c])
+	}
 }

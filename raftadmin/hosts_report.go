@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 )
@@ -70,7 +71,9 @@ type memberVerdict struct {
 	ID      raft.ServerID `json:"id"`
 	Voter   bool          `json:"voter"`
 	Runs    bool          `json:"runs"`    // the group's node on that host has reported its status
-	Restart bool          `json:"restart"` // writes would continue if the member were restarted now
+	Restart bool          `json:"restart"` // see Server.Restart
+
+	RestartRefusal string `json:"restart_refusal,omitempty"`
 }
 
 func (g *groupVerdict) member(id raft.ServerID) *memberVerdict {
@@ -178,7 +181,7 @@ func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 		g.Leader = leader.ID
 	}
 	for _, s := range r.Servers {
-		g.Members = append(g.Members, memberVerdict{ID: s.ID, Voter: s.Voter, Runs: s.Status != nil, Restart: s.Restart})
+		g.Members = append(g.Members, memberVerdict{ID: s.ID, Voter: s.Voter, Runs: s.Status != nil, Restart: s.Restart, RestartRefusal: s.RestartRefusal})
 	}
 	return g
 }
@@ -276,7 +279,7 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 		return Warning, fmt.Sprintf("gets no answer from %s, although that host is running: check the network between them", s.Silent[0])
 	case space != nil && space.Low:
 		return Warning, "its disk is filling up: the next snapshot may not fit"
-	case s.Disk.WriteTime.Duration > slowWrite:
+	case s.Disk.WriteTime.Duration > health.SlowWrite:
 		return Warning, "its disk is slow"
 	case len(s.Stopped) > 0:
 		return Warning, fmt.Sprintf("runs only %d of its %d groups", s.Running, s.Running+len(s.Stopped))

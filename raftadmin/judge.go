@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 )
 
 // This file turns the servers' answers into a Report. The verdict, the advice and the exit status of raftctl and
@@ -38,18 +39,6 @@ type view struct {
 	last    uint64         // the leader's last log index; if the leader's status is missing, the highest last index of any server
 }
 
-const (
-	// farBehind is the number of missing entries above which a server counts as behind. Under load a few
-	// thousand entries are in flight even to a healthy server.
-	farBehind = 10_000
-
-	// hungWrite is the minimum age of an unfinished write at which a disk counts as hung.
-	hungWrite = 300 * time.Millisecond
-)
-
-// slowWrite is the typical write time above which a disk counts as slow. It is a variable so that tests can raise it.
-var slowWrite = 100 * time.Millisecond
-
 // judge builds a report from the servers' answers. While there is a leader, a server counts as dead only if the
 // leader can't reach it either: a server that is behind a firewall or runs an older version may work perfectly.
 func judge(answers []answer, now time.Time) (r Report) {
@@ -70,20 +59,23 @@ func judge(answers []answer, now time.Time) (r Report) {
 		r.addFindings(found)
 		return r
 	}
+	states := v.compareStates()
 	for _, m := range v.latest.Members {
-		r.Servers = append(r.Servers, v.server(m))
+		r.Servers = append(r.Servers, v.server(m, states))
 	}
-	q, states := quorumOf(r.Servers), v.compareStates(r.Servers)
-	states.rate(r.Servers)
-	for i := range r.Servers {
-		s := &r.Servers[i]
-		s.Restart = v.hasLeader() && r.Conflict == "" && q.mayStop(s) && checkReconnect(r.Servers, s.ID) == nil
-	}
+	q := quorumOf(r.Servers)
 	r.Leader = v.describeLeader()
 	r.Health, r.Summary = v.summarize(r.Servers, q)
 	r.Summary += states.describe()
+	for i := range r.Servers {
+		s := &r.Servers[i]
+		if err := v.checkRestart(&r, s); err != nil {
+			s.RestartRefusal = err.Error()
+		}
+		s.Restart = s.RestartRefusal == ""
+	}
 	r.Advice = slices.Concat(v.adviseStates(states), v.adviseNonmembers(), adviseSpace(r.Servers), adviseVersions(r.Servers),
-		v.advise(r.Servers, q), adviseCertificates(r.Servers))
+		v.advise(r.Servers, q), adviseCertificates(r.Servers), v.adviseNotices(r.Servers))
 	if q.active+q.unknown >= q.need && v.hasLeader() && r.Conflict == "" {
 		r.Advice = append(r.Advice, v.adviseRestart(r.Servers))
 	}
@@ -138,24 +130,25 @@ func (v *view) hasLeader() bool {
 
 // isSettled reports whether the answers agree on a leader and on which servers are alive. The answers disagree during an
 // election. They also disagree just after a server has died, until the other servers notice. isSettled is also false if
-// there is a second leader, or if a follower rejects entries. These two conditions are normal for a moment after an
-// election, so the caller asks the servers again before it reports either as a problem.
+// there is a second leader, if the leader still probes a follower, or if a server has just begun to replay its log. These are
+// normal for a moment after an election, so the caller asks the servers again before it reports a problem.
 func (v *view) isSettled() bool {
-	if slices.ContainsFunc(v.answers, func(a answer) bool { return a.status != nil && (v.isRival(a.status) || v.hasDuplicateID(a)) }) {
+	if slices.ContainsFunc(v.answers, func(a answer) bool {
+		return a.status != nil && (v.isRival(a.status) || v.hasDuplicateID(a) || beginsReplay(a.status))
+	}) {
 		return false
 	}
 	if v.leader == nil {
 		return v.latest == nil || len(v.latest.Members) == 0 || v.hasLeader()
 	}
 	return !slices.ContainsFunc(v.leader.Members, func(m raft.Member) bool {
-		return v.isInDoubt(m.Replication, v.asked(m.ID, m.Address)) || isRejecting(m.Replication)
+		return v.isInDoubt(m.Replication, v.asked(m.ID, m.Address)) || isProbing(m.Replication)
 	})
 }
 
-// isRejecting reports whether a member answers the leader but rejects the leader's entries. In that case the leader is
-// still probing for the index at which the two logs match.
-func isRejecting(r *raft.Replication) bool {
-	return r != nil && r.Phase == phaseProbing && r.Behind > 0
+func beginsReplay(s *raft.Status) bool {
+	p := problemOf(s, health.Replaying)
+	return p.Condition != "" && p.Lasted.Duration < time.Second
 }
 
 // isInDoubt reports whether a member may have died without its leader noticing yet. That is the case if the leader still
@@ -202,49 +195,6 @@ var errNotAsked = errors.New("the server was not asked")
 // isAlive reports whether the server has answered, even if only by rejecting the request.
 func (a answer) isAlive() bool { return a.status != nil || errors.Is(a.err, errors.ErrUnsupported) }
 
-// server builds the report's entry for one member: its condition, and how far it is behind the leader.
-func (v *view) server(m raft.Member) Server {
-	a := v.asked(m.ID, m.Address)
-	s := Server{ID: m.ID, Address: m.Address, Voter: m.Voter, Staging: m.Staging, Status: a.status}
-	if a.status == nil {
-		s.Error = a.err.Error()
-	}
-	switch r := m.Replication; {
-	case r != nil && r.Phase != phaseUnreachable && (r.Match > 0 || r.Behind > 0):
-		s.Behind = &r.Behind
-	case a.status != nil && v.last > 0:
-		behind := v.last - min(v.last, a.status.DurableIndex)
-		s.Behind = &behind
-	}
-	s.Level, s.State = v.state(&s, m.Replication, a)
-	outdated := v.describeTooOld(m.Replication, a.status)
-	switch r := m.Replication; {
-	case a.status == nil && v.foreignAt(m.Address) != nil:
-		s.Level, s.State, s.defect = Bad, v.foreignAt(m.Address).state(), foreign
-	case isRefused(r):
-		s.Level, s.State, s.defect = Bad, otherCluster+", according to the leader", foreign
-	case s.Level == Bad:
-	case outdated != "":
-		s.Level, s.State, s.defect = Bad, outdated, tooOld
-	// If v.last is at most 1, the cluster is still being bootstrapped, and an empty log is normal.
-	case s.Voter && a.status != nil && a.status.LastIndex == 0 && v.last > 1 && !v.hasLeader():
-		s.Level, s.State, s.defect = Bad, "has lost its data, and with it its vote", emptied
-	case isRejecting(r):
-		s.Level, s.State, s.defect = Bad, "rejects the leader's entries", rejecting
-	case s.Level == Good && r != nil && r.Phase == phaseInstalling && r.Behind > 0:
-		s.Level, s.State = Warning, "waits for a snapshot"
-	}
-	isInstalling := m.Replication != nil && m.Replication.SnapshotSize > 0
-	if isInstalling {
-		s.Progress = float64(m.Replication.SnapshotSent) / float64(m.Replication.SnapshotSize)
-	} else if s.isBehind() {
-		s.Progress = 1 - float64(*s.Behind)/float64(max(v.last, *s.Behind))
-	}
-	needsSnapshot := isInstalling || m.Replication != nil && m.Replication.Phase == phaseInstalling
-	s.active = s.Level == Good || s.Level == Warning && !needsSnapshot && !s.isBehind()
-	return s
-}
-
 // These constants are values of raft.Replication.Phase.
 const (
 	phaseProbing     = "probing"
@@ -252,87 +202,18 @@ const (
 	phaseUnreachable = "unreachable"
 )
 
-func (s *Server) isBehind() bool { return s.Behind != nil && *s.Behind > farBehind }
+// counts reports whether a member is known to acknowledge entries in time, and so counts for writes.
+func (s *Server) counts() bool { return s.Level != Unknown && s.conditions.Allow(health.KeepUp) }
 
 // lacksSpace reports whether the server's disk is full or too small for the next snapshot.
 func (s *Server) lacksSpace() bool {
 	return s.Status != nil && s.Status.Space != nil && (s.Status.Space.Low || s.Status.Space.Full)
 }
 
-func (s *Server) isFull() bool { return s.lacksSpace() && s.Status.Space.Full }
+func (s *Server) isFull() bool { return s.conditions.Has(health.DiskFull) }
 
-// state rates a member as Good, Warning, Bad or Unknown, and describes its condition in a few words. r is the
-// leader's view of the member, or nil if the leader's status is not available.
-func (v *view) state(s *Server, r *raft.Replication, a answer) (Level, string) {
-	isReached := r != nil && r.Phase != phaseUnreachable
-	if a.status == nil {
-		switch {
-		case v.isInDoubt(r, a):
-			return Unknown, "unknown: the status request failed: " + cause(a.err)
-		case isReached && r.SnapshotSize > 0:
-			return Warning, installing(r)
-		case isReached && s.isBehind():
-			return Warning, fmt.Sprintf("is %d entries behind", *s.Behind)
-		case isReached && errors.Is(a.err, errors.ErrUnsupported):
-			return Good, "up to date; its release does not report a status"
-		case isReached:
-			return Good, "up to date; the status request failed: " + cause(a.err)
-		case v.leader == nil && s.ID == v.latest.Leader.ID && v.hasLeader():
-			return Good, "is the leader, according to its followers"
-		case errors.Is(a.err, errors.ErrUnsupported):
-			return Unknown, "unknown: its release does not report a status"
-		case v.leader == nil && v.hasLeader():
-			return Unknown, "unknown: the status request failed: " + cause(a.err)
-		default:
-			return Bad, "does not answer: " + cause(a.err)
-		}
-	}
-	own := a.status
-	isStuck := own.WriteAge.Duration > max(hungWrite, 10*own.WriteTime.Duration)
-	switch {
-	case own.Role == raft.RoleStopped:
-		return Bad, "has stopped: " + cmp.Or(own.StoreError, "it was shut down")
-	case s.isFull():
-		return Bad, "its disk is full"
-	case own.DisputedIndex > 0:
-		return Bad, fmt.Sprintf("may have the last copy of committed entries up to %d, which the leader lacks", own.DisputedIndex)
-	case own.StoreError != "":
-		return Bad, own.StoreError
-	case isStuck:
-		return Bad, "its disk hangs: a write has taken " + span(own.WriteAge.Duration) + " so far"
-	case r != nil && !isReached && certificateOf(own).Refused:
-		return Bad, own.Certificate.Error
-	case r != nil && !isReached:
-		return Bad, "does not answer the leader: " + cmp.Or(lastPart(r.LastError), "no connection")
-	case r != nil && r.SnapshotSize > 0:
-		return Warning, installing(r)
-	case s.isBehind():
-		return Warning, fmt.Sprintf("is %d entries behind", *s.Behind)
-	case own.CommitIndex > own.AppliedIndex+farBehind:
-		return Warning, fmt.Sprintf("its state machine has %d entries to apply", own.CommitIndex-own.AppliedIndex)
-	case s.Staging:
-		return Warning, "becomes a voter once it has kept up for a while"
-	case certificateOf(own).Error != "" && (own.Leader.ID != "" || !v.hasLeader()):
-		return Warning, own.Certificate.Error
-	case !v.hasLeader():
-		return Good, fmt.Sprintf("has %d entries, waits for a majority", own.LastIndex)
-	case own.Leader.ID == "":
-		return Bad, "has no contact with a leader"
-	case s.lacksSpace():
-		return Warning, "its disk is filling up: the next snapshot may not fit"
-	case own.WriteTime.Duration > slowWrite:
-		return Warning, "its disk is slow"
-	default:
-		return Good, "up to date"
-	}
-}
-
-func installing(r *raft.Replication) string {
-	if r.SnapshotSent < r.SnapshotSize {
-		return fmt.Sprintf("is catching up: has received %s of a %s snapshot", megabytes(r.SnapshotSent), megabytes(r.SnapshotSize))
-	}
-	return "is catching up: restoring a snapshot of " + megabytes(r.SnapshotSize)
-}
+// isEmptied reports whether a voter has lost its data, and there is no leader to resend the data.
+func (s *Server) isEmptied() bool { return s.State == stateEmptied }
 
 // quorum holds the number of voters, the size of a majority, and how many voters are active or in an unknown
 // state.
@@ -347,7 +228,7 @@ func quorumOf(servers []Server) (q quorum) {
 	for i := range servers {
 		if s := &servers[i]; s.Voter {
 			q.voters++
-			if s.active {
+			if s.counts() {
 				q.active++
 			} else if s.Level == Unknown {
 				q.unknown++
@@ -356,14 +237,6 @@ func quorumOf(servers []Server) (q quorum) {
 	}
 	q.need = q.voters/2 + 1
 	return q
-}
-
-// mayStop reports whether a majority is known to stay active without server s.
-func (q quorum) mayStop(s *Server) bool {
-	if s.Voter && s.active {
-		return q.active-1 >= q.need
-	}
-	return q.active >= q.need
 }
 
 // describeLeader returns a sentence that names the leader and the reason for the last change of leadership.
@@ -388,9 +261,13 @@ func (v *view) describeLeader() string {
 
 // summarize returns the overall health of the cluster, and one or two sentences on whether writes work.
 func (v *view) summarize(servers []Server, q quorum) (Health, string) {
-	out, trouble := idsAt(servers, Bad), idsAt(servers, Warning)
-	var full []string
+	var out, trouble, full []string
 	for _, s := range servers {
+		if s.Level == Bad && !s.counts() {
+			out = append(out, string(s.ID))
+		} else if s.Level == Bad || s.Level == Warning {
+			trouble = append(trouble, string(s.ID))
+		}
 		if s.Voter && s.isFull() {
 			full = append(full, string(s.ID))
 		}
@@ -404,13 +281,15 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	case q.active+q.unknown < q.need:
 		var missing []string
 		for i := range servers {
-			if s := &servers[i]; s.Voter && !s.active {
+			if s := &servers[i]; s.Voter && !s.counts() {
 				missing = append(missing, string(s.ID))
 			}
 		}
 		return Stopped, "Nothing can be written: " + subject(missing, "is", "are") + " missing."
 	case !v.hasLeader():
 		return Stopped, "Nothing can be written: there is no leader at the moment."
+	case !slices.ContainsFunc(servers, answersWrites):
+		return Stopped, "No write is answered in time: no server's state machine keeps up."
 	}
 	warning := ""
 	if q.active == q.need && q.active < q.voters && q.unknown == 0 {
@@ -430,10 +309,16 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	}
 }
 
+// answersWrites reports whether a write through a member may be answered. A diverged or slow state
+// machine still answers, and so does a server that has no vote yet.
+func answersWrites(s Server) bool {
+	return (s.conditions &^ (health.Diverged | health.FSMLags | health.Staging)).Allow(health.Serve)
+}
+
 // emptiedIn returns the IDs of the voters that are running but have lost their data.
 func emptiedIn(servers []Server) (names []string) {
 	for _, s := range servers {
-		if s.defect == emptied {
+		if s.isEmptied() {
 			names = append(names, string(s.ID))
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/pemfile"
 )
 
@@ -33,28 +34,55 @@ func orNone(c *raft.Certificate) raft.Certificate {
 	return *c
 }
 
-// checkReconnect returns an error if a bad certificate would keep the member id from reconnecting after a restart. That
+// certificateAt returns what is known about a member's certificate. A server checks its certificate
+// against its own authorities, so a failed handshake of another server, or of raftctl, may say more.
+func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
+	c := certificateOf(a.status)
+	if c.Error != "" {
+		return c
+	}
+	if a.status == nil && isReached(m.Replication) && isAboutCertificate(a.err.Error()) {
+		c.Error, c.Refused = "its TLS handshake with raftctl fails: "+cause(a.err), true
+	}
+	for _, other := range v.answers {
+		if other.status == nil || v.member(other.status.ID) == nil {
+			continue
+		}
+		for _, p := range other.status.Problems {
+			if p.Server == m.ID && p.Condition == health.CertificateRefused.String() {
+				c.Error, c.Refused = p.Error, true
+			}
+		}
+	}
+	return c
+}
+
+// isAboutCertificate reports whether the text of an error says that one end has rejected the other's certificate.
+func isAboutCertificate(text string) bool {
+	return strings.Contains(text, "x509: ") || strings.Contains(text, "remote error: tls: ")
+}
+
+// checkReconnect returns an error if a bad certificate would keep a member from reconnecting after a restart. That
 // is the case if the member's own certificate is bad, if the leader's is bad, or if the other voters with good
 // certificates are not a majority.
-func checkReconnect(servers []Server, id raft.ServerID) error {
+func checkReconnect(servers []Server, restarted *Server) error {
+	if restarted.certificate.Error != "" {
+		return cannotReconnect(restarted.ID, restarted.certificate)
+	}
 	var refused []Server
 	isNeeded, q := false, quorumOf(servers)
 	for _, s := range servers {
-		c := certificateOf(s.Status)
-		if s.ID == id && c.Error != "" {
-			return cannotReconnect(id, c)
+		if s.certificate.Refused && s.Voter {
+			refused, isNeeded = append(refused, s), isNeeded || s.Status != nil && s.Status.Role == raft.RoleLeader
 		}
-		if c.Refused && s.Voter {
-			refused, isNeeded = append(refused, s), isNeeded || s.Status.Role == raft.RoleLeader
-		}
-		if s.Voter && s.active && (c.Refused || s.ID == id) {
+		if s.Voter && s.counts() && (s.certificate.Refused || s.ID == restarted.ID) {
 			q.active--
 		}
 	}
 	if len(refused) == 0 || !isNeeded && q.active >= q.need {
 		return nil
 	}
-	return cannotReach(id, refused[0].ID, certificateOf(refused[0].Status))
+	return cannotReach(restarted.ID, refused[0].ID, refused[0].certificate)
 }
 
 func cannotReach(id, other raft.ServerID, c raft.Certificate) error {
@@ -67,7 +95,7 @@ func cannotReconnect(id raft.ServerID, c raft.Certificate) error {
 
 // hasCertificateError reports whether any server has a certificate that would keep it from reconnecting after a restart.
 func hasCertificateError(servers []Server) bool {
-	return slices.ContainsFunc(servers, func(s Server) bool { return certificateOf(s.Status).Error != "" })
+	return slices.ContainsFunc(servers, func(s Server) bool { return s.certificate.Error != "" })
 }
 
 // adviseCertificate returns the advice on one server's certificate, if it needs any.
@@ -86,7 +114,7 @@ func adviseCertificate(id raft.ServerID, c raft.Certificate) []string {
 
 func adviseCertificates(servers []Server) (advice []string) {
 	for _, s := range servers {
-		advice = append(advice, adviseCertificate(s.ID, certificateOf(s.Status))...)
+		advice = append(advice, adviseCertificate(s.ID, s.certificate)...)
 	}
 	return advice
 }

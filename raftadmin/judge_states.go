@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 )
 
 // This file evaluates the results of comparing the servers' state machines. A server whose state has diverged still takes
@@ -34,11 +35,17 @@ func differingSets(c *raft.Comparison, members []raft.Member) (sets [][]raft.Ser
 // latestComparison returns the newest comparison that any member has heard of, or nil.
 func latestComparison(servers []Server) (latest *raft.Comparison) {
 	for _, s := range servers {
-		if s.Status != nil && s.Status.Comparison != nil && (latest == nil || s.Status.Comparison.Index > latest.Index) {
-			latest = s.Status.Comparison
-		}
+		latest = newerComparison(latest, s.Status)
 	}
 	return latest
+}
+
+// newerComparison returns the comparison in a status, which may be nil, if it is newer than c.
+func newerComparison(c *raft.Comparison, s *raft.Status) *raft.Comparison {
+	if s != nil && s.Comparison != nil && (c == nil || s.Comparison.Index > c.Index) {
+		return s.Comparison
+	}
+	return c
 }
 
 // stateFindings holds the differences between the members' states.
@@ -51,11 +58,13 @@ type stateFindings struct {
 // compareStates summarizes the state comparisons that the servers report. A member counts as diverged if either its own
 // status or the latest comparison says so. The member's own status is not enough, because the member may have missed the
 // result of that comparison.
-func (v *view) compareStates(servers []Server) stateFindings {
-	f := stateFindings{latest: latestComparison(servers)}
-	for _, s := range servers {
-		if f.names(s.ID) || s.Status != nil && s.Status.Diverged {
-			f.diverged = append(f.diverged, s.ID)
+func (v *view) compareStates() (f stateFindings) {
+	for _, m := range v.latest.Members {
+		f.latest = newerComparison(f.latest, v.asked(m.ID, m.Address).status)
+	}
+	for _, m := range v.latest.Members {
+		if own := v.asked(m.ID, m.Address).status; f.names(m.ID) || own != nil && own.Diverged {
+			f.diverged = append(f.diverged, m.ID)
 		}
 	}
 	if f.latest != nil && len(f.latest.Diverged) == 0 {
@@ -69,24 +78,10 @@ func (f stateFindings) names(id raft.ServerID) bool {
 	return f.latest != nil && slices.Contains(f.latest.Diverged, id)
 }
 
-// These constants are the values of Server.State for a server whose state machine differs from those of other servers.
-const (
-	stateDiverged  = "its state differs from the majority's"
-	stateUndecided = "its state differs from that of another server"
-)
-
-// rate sets the level of the servers whose states differ to Warning. A server whose level is Bad or Unknown keeps its
-// level and its description.
-func (f stateFindings) rate(servers []Server) {
-	for i := range servers {
-		switch s := &servers[i]; {
-		case s.Level == Bad, s.Level == Unknown:
-		case slices.Contains(f.diverged, s.ID):
-			s.Level, s.State = Warning, stateDiverged
-		case s.Level == Good && slices.Contains(slices.Concat(f.undecided...), s.ID):
-			s.Level, s.State = Warning, stateUndecided
-		}
-	}
+// addTo adds to a member's diagnosis whether its state differs.
+func (f stateFindings) addTo(d diagnosis, id raft.ServerID) {
+	d.add(slices.Contains(f.diverged, id), health.Diverged, "")
+	d.add(slices.Contains(slices.Concat(f.undecided...), id), health.StatesDiffer, "")
 }
 
 // describe returns sentences about the members whose states differ, to be appended to the report's summary. Each sentence

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 )
 
 var (
@@ -118,7 +119,7 @@ func TestJudge(t *testing.T) {
 			[]string{"Check n3: its disk hangs: a write has taken 4 s so far. You can stop this server without interrupting writes."}},
 		{"a server with the last copy", healthy(3).change(3, func(s *raft.Status) { s.DisputedIndex = 7 }), Degraded,
 			"Writes work without n3. One more failure stops them.", "ggb*", []string{"n3 may have the last copy of acknowledged writes: stop it and copy its directory"}},
-		{"a slow disk", healthy(3).change(1, func(s *raft.Status) { s.WriteTime.Duration = slowWrite + time.Millisecond }), Degraded, "Writes work. n1 needs attention.", "w*g*g*", []string{"Check n1: its disk is slow."}},
+		{"a slow disk", healthy(3).change(1, func(s *raft.Status) { s.WriteTime.Duration = health.SlowWrite + time.Millisecond }), Degraded, "Writes work. n1 needs attention.", "w*g*g*", []string{"Check n1: its disk is slow."}},
 		{"a snapshot that is being installed", healthy(3).replication(1, func(r *raft.Replication) { r.Phase, r.SnapshotSent, r.SnapshotSize = "installing", 0, 5e8 }),
 			Degraded, "Writes work. n1 needs attention. One more failure stops them.", "w*gg", []string{"Wait for n1 to catch up.", "Restart no server"}},
 		{"two of three are dead", healthy(3).dead(2).dead(3).leaderless(), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb",

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 )
 
 // This file judges the versions of the service that the servers run; see [raft.Raft.RequireVersion].
@@ -14,32 +15,34 @@ import (
 // requires.
 func isTooOld(s *raft.Status) bool { return s.Version < s.RequiredVersion }
 
-// describeTooOld describes a member that gets no entries because its version is too low. It returns "" for any other
-// member. r is the leader's view of the member, and the argument own is the member's own status; either may be nil.
-// Servers of hashicorp/raft and of earlier releases don't know about required versions, so only the leader's view reveals
-// that they are too old.
-func (v *view) describeTooOld(r *raft.Replication, own *raft.Status) string {
-	const format = "gets no entries: it has version %d, and the cluster requires %d"
-	switch {
-	case own != nil && isTooOld(own):
-		return fmt.Sprintf(format, own.Version, own.RequiredVersion)
-	case r == nil || r.Phase == phaseUnreachable || own != nil && own.Version >= v.latest.RequiredVersion:
-		return ""
-	case r.Version < v.latest.RequiredVersion && strings.Contains(r.LastError, raft.ErrOldVersion.Error()):
-		return fmt.Sprintf(format, r.Version, v.latest.RequiredVersion)
-	default:
-		return ""
+func describeTooOld(version, required uint64) string {
+	return fmt.Sprintf("gets no entries: it has version %d, and the cluster requires %d", version, required)
+}
+
+// tooOldFor describes a member that the leader refuses because its version is too low. It returns ""
+// for any other member. r is the leader's view of the member, and own is the member's own status;
+// either may be nil. Servers of hashicorp/raft and of earlier releases don't know about required
+// versions, so only the leader's view reveals that they are too old.
+func (v *view) tooOldFor(r *raft.Replication, own *raft.Status) string {
+	required := v.latest.RequiredVersion
+	if isReached(r) && r.Version < required && (own == nil || own.Version < required) && strings.Contains(r.LastError, raft.ErrOldVersion.Error()) {
+		return describeTooOld(r.Version, required)
 	}
+	return ""
 }
 
 func adviseVersions(servers []Server) (advice []string) {
 	for _, s := range servers {
-		if s.defect == tooOld {
-			advice = append(advice, fmt.Sprintf("Upgrade %s to a binary with version %d or later. If it already runs such a binary, its log messages say why the version is not accepted.",
-				s.ID, requiredVersion(servers)))
+		if s.conditions.Has(health.TooOld) {
+			advice = append(advice, adviseUpgrade(s.ID, requiredVersion(servers)))
 		}
 	}
 	return advice
+}
+
+func adviseUpgrade(id raft.ServerID, required uint64) string {
+	return fmt.Sprintf("Upgrade %s to a binary with version %d or later. If it already runs such a binary, its log messages say why the version is not accepted.",
+		id, required)
 }
 
 // requiredVersion returns the highest version that any member knows to be required.

@@ -2,6 +2,7 @@ package raftadmin
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/raftgroups"
 )
 
@@ -185,7 +187,39 @@ func metricsText(s *raft.Status) string {
 			g.write(m.name, m.help, of.ID, value)
 		}
 	}
+	var found foundConditions
+	found.add(s)
+	found.write(&g)
 	return g.text.String()
+}
+
+// foundConditions collects the conditions that one or more statuses report.
+type foundConditions struct {
+	own     health.Conditions
+	members map[raft.ServerID]health.Conditions // the conditions that were observed on other servers
+}
+
+func (f *foundConditions) add(s *raft.Status) {
+	f.own |= diagnoseOwn(s).conditions()
+	for _, p := range s.Problems {
+		if p.Server != s.ID {
+			if f.members == nil {
+				f.members = map[raft.ServerID]health.Conditions{}
+			}
+			f.members[p.Server] |= health.Named(p.Condition) & health.Observed
+		}
+	}
+}
+
+func (f *foundConditions) write(g *gaugeWriter) {
+	for c := range (health.All &^ health.Preferences).Each() {
+		g.writeLabeled("raft_condition", "1 if this server is in that condition.", `condition="`+c.String()+`"`, number(f.own.Has(c)))
+	}
+	for _, id := range slices.Sorted(maps.Keys(f.members)) {
+		for c := range f.members[id].Each() {
+			g.writeLabeled("raft_member_condition", "1 while this server sees the other in that condition.", memberLabel(id)+`,condition="`+c.String()+`"`, 1)
+		}
+	}
 }
 
 // These help texts belong to metrics that both a host and a single server report.
@@ -202,6 +236,7 @@ type groupFaults struct {
 	hasStoreError bool
 	disputedIndex uint64             // the highest DisputedIndex of any group
 	fsm           map[string]float64 // for each metric in fsmMetrics, the highest value among the groups
+	conditions    foundConditions
 }
 
 func faultsOf(host *raftgroups.Host) (f groupFaults) {
@@ -210,6 +245,7 @@ func faultsOf(host *raftgroups.Host) (f groupFaults) {
 	for _, group := range host.Groups() {
 		if node := host.Node(group); node != nil {
 			s := node.Status()
+			f.conditions.add(&s)
 			f.hasStoreError, f.disputedIndex = f.hasStoreError || s.StoreError != "", max(f.disputedIndex, s.DisputedIndex)
 			for _, m := range ofFSM {
 				if value, isKnown := m.value(&s); isKnown {
@@ -253,6 +289,7 @@ func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
 		g.write("raft_write_time_seconds", helpWriteTime, "", s.Disk.WriteTime.Seconds())
 	}
 	g.write("raft_store_failed", helpStoreFailed, "", number(s.Disk.Error != "" || faults.hasStoreError || len(s.Failed) > 0))
+	faults.conditions.write(&g)
 	return g.text.String()
 }
 
@@ -264,12 +301,25 @@ type gaugeWriter struct {
 
 // write adds one sample of a Prometheus gauge, labeled with member unless that is empty.
 func (g *gaugeWriter) write(name, help string, member raft.ServerID, value float64) {
+	g.writeLabeled(name, help, memberLabel(member), value)
+}
+
+// memberLabel returns the label that names a member, or "" for an empty ID.
+func memberLabel(id raft.ServerID) string {
+	if id == "" {
+		return ""
+	}
+	return `member="` + labelValue(string(id)) + `"`
+}
+
+// writeLabeled adds one sample of a Prometheus gauge with the given labels, which may be empty.
+func (g *gaugeWriter) writeLabeled(name, help, labels string, value float64) {
 	if name != g.last {
 		fmt.Fprintf(&g.text, "# HELP %s %s\n# TYPE %s gauge\n", name, help, name)
 		g.last = name
 	}
-	if member != "" {
-		name += `{member="` + labelValue(string(member)) + `"}`
+	if labels != "" {
+		name += "{" + labels + "}"
 	}
 	fmt.Fprintln(&g.text, name, strconv.FormatFloat(value, 'f', -1, 64))
 }

@@ -1,7 +1,6 @@
 package raftadmin
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -35,27 +34,6 @@ func (r *Report) checkMember(id raft.ServerID) error {
 		ids = append(ids, quote(s.ID))
 	}
 	return lineErrorf("no member has the ID %s: the members are %s", quote(id), and(ids))
-}
-
-// mayRestart returns nil if the server may be restarted now, or else the reason why not.
-func (r *Report) mayRestart(id raft.ServerID) error {
-	if r.Conflict != "" {
-		return fmt.Errorf("do not restart any server now: %s", r.Conflict)
-	}
-	if err := r.checkMember(id); err != nil {
-		return err
-	}
-	if err := checkReconnect(r.Servers, id); err != nil {
-		return err
-	}
-	switch s := r.Find(id); {
-	case !s.Restart && r.Health == Well:
-		return fmt.Errorf("writes would stop without %s", id)
-	case !s.Restart:
-		return fmt.Errorf("writes would stop without %s. Current state of the cluster: %s", id, r.Summary)
-	default:
-		return nil
-	}
 }
 
 // checkChangeable returns an error if the group has no leader, or if the hosts disagree on its members or its leader.
@@ -102,16 +80,23 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 		return cannotReconnect(id, c)
 	}
 	var dependent []string
+	why := ""
 	for _, g := range r.Groups {
 		if m := g.member(id); m != nil && !m.Restart || g.Health == Stopped {
-			dependent = append(dependent, g.Name)
+			if dependent = append(dependent, g.Name); why == "" && m != nil {
+				why = m.RestartRefusal
+			}
 		}
 	}
 	if len(dependent) > 0 {
 		if i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return orNone(h.Certificate).Refused }); i >= 0 {
 			return cannotReach(id, r.Hosts[i].ID, *r.Hosts[i].Certificate)
 		}
-		return lineErrorf("without %s, writes would not work in %s: %s", id, countGroups(len(dependent)), listFirstFew(dependent))
+		groups := countGroups(len(dependent)) + ": " + listFirstFew(dependent)
+		if why != "" && !strings.HasPrefix(why, "writes would stop") {
+			return lineErrorf("%s is needed in %s. For example, %s", id, groups, why)
+		}
+		return lineErrorf("without %s, writes would not work in %s. Mend the other hosts first; raftctl status says how", id, groups)
 	}
 	return nil
 }

@@ -47,6 +47,7 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 			printLine(c.out, "%v", err)
 			return 1, nil
 		}
+		printLine(c.out, "%s may be restarted now.", *restart)
 		return 0, nil
 	case *asJSON:
 		e := json.NewEncoder(c.out)

@@ -1,0 +1,144 @@
+package raftadmin
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
+)
+
+// This file tests the alert rules of docs/monitoring.md with promtool, on the metrics that the handler serves.
+
+// alerting returns the answers of a cluster in which n1 is in a condition, and the alert that must fire.
+func alerting(c health.Conditions) (cluster, string) {
+	all := healthy(3)
+	own, reporter, alert := all[0].status, all[0].status, "RaftCondition"
+	switch c {
+	case health.NoEntries, health.OtherCluster:
+		reporter = all[1].status
+	case health.CatchingUp:
+		reporter, alert = all[1].status, "RaftConditionLasts"
+	case health.Replaying, health.FSMLags, health.Staging, health.LostLog, health.Uncompared:
+		alert = "RaftConditionLasts"
+	case health.Disputing:
+		own.DisputedIndex, alert = 7, "RaftLastCopy"
+	case health.DiskFails, health.NoState:
+		own.StoreError, alert = "failed", "RaftStoreFailed"
+	case health.DiskHangs:
+		own.WriteAge.Duration, alert = time.Minute, "RaftDiskSlow"
+	case health.DiskSlow:
+		own.WriteTime.Duration, alert = time.Second, "RaftDiskSlow"
+	case health.DiskLow:
+		own.Space, alert = &raft.Space{Low: true}, "RaftDiskFillingUp"
+	case health.DiskFull:
+		own.Space, alert = &raft.Space{Full: true}, "RaftDiskFull"
+	case health.TooOld:
+		own.RequiredVersion, alert = 2, "RaftServerTooOld"
+	case health.Diverged:
+		all, alert = all.compared("n1", "n2 n3", "n1"), "RaftDiverged"
+	case health.StatesDiffer:
+		all, alert = all.compared("", "n1", "n2", "n3"), "RaftStatesDiffer"
+	case health.CertificateExpires:
+		own.Certificate, alert = &raft.Certificate{Expires: time.Now().Add(time.Hour)}, "RaftCertificateExpires"
+	}
+	reporter.Problems = []raft.Problem{{Server: "n1", Condition: c.String()}}
+	return all, alert
+}
+
+// alertTest returns a test for promtool. In it the metrics of a cluster stay the same for four hours,
+// after which the given alert must fire, or none if that is empty.
+func alertTest(name string, c cluster, alert string) string {
+	text := fmt.Sprintf("  - name: %s\n    interval: 4m\n    input_series:\n", name)
+	for _, a := range c {
+		samples := "up 0\n"
+		if a.status != nil {
+			samples = "up 1\n" + metricsText(a.status)
+		}
+		for line := range strings.Lines(samples) {
+			series, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+			if metric, labels, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{"); metric != "#" {
+				text += fmt.Sprintf("      - {series: '%s{job=\"raft\",instance=\"%s\",%s}', values: '%s+0x60'}\n", metric, a.address, labels, value)
+			}
+		}
+	}
+	expr := `count(ALERTS{alertname="` + alert + `",alertstate="firing"}) > bool 0`
+	if alert == "" {
+		expr = "absent(ALERTS)"
+	}
+	return text + fmt.Sprintf("    promql_expr_test:\n      - {expr: '%s', eval_time: 4h, exp_samples: [{labels: '{}', value: 1}]}\n", expr)
+}
+
+// Every condition makes an alert fire, every alert fires for something, and all are quiet in a healthy cluster.
+func TestAlertRules(t *testing.T) {
+	needTools(t, "promtool")
+	_, rules, _ := strings.Cut(readManual(t), "# raft-rules.yml\n")
+	rules, _, _ = strings.Cut(rules, "```")
+	tests, quiet := "rule_files: [rules.yml]\nevaluation_interval: 20m\ntests:\n", captures(`alert: (\w+)`, rules)
+	add := func(name string, c cluster, alert string) {
+		tests, quiet = tests+alertTest(name, c, alert), slices.DeleteFunc(quiet, func(a string) bool { return a == alert })
+	}
+	for c := range (health.All &^ health.Preferences).Each() {
+		all, alert := alerting(c)
+		add(c.String(), all, alert)
+	}
+	add("an election", healthy(3).leaderless(), "RaftNoLeader")
+	add("a dead server", healthy(3).dead(1), "RaftServerDown")
+	add("a cut", healthy(3).replication(1, func(r *raft.Replication) { r.Phase = phaseUnreachable }), "RaftServerUnreachable")
+	add("a bad certificate", healthy(3).change(1, func(s *raft.Status) { s.Certificate = &raft.Certificate{Error: "bad"} }), "RaftCertificateFailed")
+	add("a missed comparison", healthy(3).compared("", "n1 n2").change(1, func(s *raft.Status) {
+		s.Comparison.Missing = map[raft.ServerID]string{"n3": "no digest"}
+	}), "RaftNotCompared")
+	well := healthy(3).compared("", "n1 n2 n3").versioned(2)
+	for _, a := range well {
+		a.status.Space, a.status.Certificate = new(raft.Space), &raft.Certificate{Expires: time.Now().AddDate(1, 0, 0)}
+	}
+	add("all is well", well, "")
+	if len(quiet) > 0 {
+		t.Errorf("no test makes %v fire", quiet)
+	}
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(rules), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "tests.yml"), []byte(tests), 0o600))
+	if out, err := exec.Command("promtool", "test", "rules", filepath.Join(dir, "tests.yml")).CombinedOutput(); err != nil {
+		t.Errorf("promtool: %v\n%s", err, out)
+	}
+}
+
+// The manual's table has each condition, the worst first, with the abilities that it takes away.
+func TestManualConditions(t *testing.T) {
+	var want []string
+	for c := range (health.All &^ health.Preferences).Each() {
+		var lost, left []string
+		for i, name := range []string{"store", "keep up", "vote", "serve", "lead", "return"} {
+			if c.Allow(1 << i) {
+				left = append(left, name)
+			} else {
+				lost = append(lost, name)
+			}
+		}
+		if !c.Allow(health.Acknowledge) {
+			lost = []string{"all but " + strings.Join(left, ", ")}
+		}
+		want = append(want, strings.TrimSpace(fmt.Sprintf("%v: %s", c, strings.Join(lost, ", "))))
+		if descriptions[c] == "" {
+			t.Errorf("the condition %v has no description", c)
+		}
+	}
+	_, table, _ := strings.Cut(readManual(t), "| Condition | Meaning |")
+	table, _, _ = strings.Cut(table, "\n\n")
+	var got []string
+	for _, row := range strings.Split(table, "\n")[2:] {
+		cells := strings.Split(row, "|")
+		got = append(got, strings.TrimSpace(strings.Trim(cells[1], " `")+": "+strings.TrimSpace(cells[3])))
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the manual has\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}

@@ -1,0 +1,336 @@
+package raftadmin
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
+)
+
+// This file finds the conditions of one member, from its own status and from its leader's. Package
+// internal/health says which abilities they take away.
+
+const (
+	// farBehind is the number of waiting entries above which a server of an earlier release counts as
+	// behind. Later releases measure how long entries wait.
+	farBehind = 10_000
+
+	// hungWrite is the minimum age of an unfinished write at which a disk counts as hung.
+	hungWrite = 300 * time.Millisecond
+
+	// storeErrors are the conditions that Status.StoreError may describe.
+	storeErrors = health.Down | health.Disputing | health.DiskFails | health.NoState | health.LogUnreadable | health.LostLog
+)
+
+// descriptions has the words for the conditions that servers report in Status.Problems.
+var descriptions = map[health.Conditions]string{
+	health.Uncompared:         "its state has not been compared since it started",
+	health.CertificateExpires: "its certificate expires soon",
+	health.LimitedStore:       "its stable store refuses this library's keys",
+	health.Stranger:           "refuses a server that is not a member",
+	health.SlowNetwork:        "gets answers too late for its timeouts",
+	health.DiskSlow:           "its disk is slow",
+	health.DiskLow:            "its disk is filling up: the next snapshot may not fit",
+	health.StatesDiffer:       "its state differs from that of another server",
+	health.SnapshotsFail:      "its log keeps growing",
+	health.NoLeader:           "has no leader",
+	health.CertificateRefused: "new connections would fail",
+	health.Staging:            "becomes a voter once it has kept up for a while",
+	health.CannotForward:      "can't reach the leader",
+	health.FSMLags:            "entries wait long for its state machine",
+	health.Replaying:          "its state machine is catching up with its log",
+	health.DiskFull:           "its disk is full",
+	health.CatchingUp:         "is catching up",
+	health.Diverged:           "its state differs from the majority's",
+	health.FSMHangs:           "its state machine hangs",
+	health.NoMajority:         "leads, but too few voters take its entries",
+	health.LostLog:            "has lost entries, and is getting them again",
+	health.LogUnreadable:      "can't read its log",
+	health.NoState:            "its state machine has no usable state",
+	health.NoEntries:          "takes no entries",
+	health.TooOld:             "gets no entries: its version is too low",
+	health.DiskHangs:          "its disk hangs",
+	health.DiskFails:          "its disk fails",
+	health.Disputing:          "disputes the leader's log",
+	health.Removed:            "was removed from the cluster",
+	health.Down:               "does not answer",
+	health.OtherCluster:       otherCluster,
+}
+
+// diagnosis holds a server's conditions, each with a description in a few words.
+type diagnosis map[health.Conditions]string
+
+func (d diagnosis) conditions() (all health.Conditions) {
+	for c := range d {
+		all |= c
+	}
+	return all
+}
+
+// add records a condition if it holds, and replaces its earlier description.
+func (d diagnosis) add(holds bool, c health.Conditions, text string) {
+	if holds {
+		d[c] = cmp.Or(text, descriptions[c])
+	}
+}
+
+// addProblems records the wanted conditions that the status of a reporter lists for a server.
+func (d diagnosis) addProblems(reporter *raft.Status, id raft.ServerID, wanted health.Conditions) {
+	for _, p := range reporter.Problems {
+		if c := health.Named(p.Condition) & wanted; p.Server == id && c != 0 && d[c] == "" {
+			d[c] = strings.TrimSuffix(descriptions[c]+": "+p.Error, ": ")
+		}
+	}
+}
+
+// level rates a server by its conditions.
+func (d diagnosis) level() Level {
+	switch c := d.conditions(); {
+	case !c.Allow(health.Acknowledge), c.Has(health.DiskFull | health.NoState | health.LogUnreadable):
+		return Bad
+	case c&^health.Notices != 0:
+		return Warning
+	default:
+		return Good
+	}
+}
+
+// state describes the worst condition that needs attention. It returns "" if there is none.
+func (d diagnosis) state() string { return d[(d.conditions() &^ health.Notices).Worst()] }
+
+// problemOf returns the entry of a server's own status for one of its conditions, or the zero value.
+func problemOf(s *raft.Status, c health.Conditions) raft.Problem {
+	if s != nil {
+		if i := slices.IndexFunc(s.Problems, func(p raft.Problem) bool { return p.Server == s.ID && p.Condition == c.String() }); i >= 0 {
+			return s.Problems[i]
+		}
+	}
+	return raft.Problem{}
+}
+
+// listsProblems reports whether a server runs a release that fills in Status.Problems.
+func listsProblems(s *raft.Status) bool { return s != nil && s.CompareInterval.Duration != 0 }
+
+// diagnoseOwn returns the conditions that a server's own status shows. The other fields of the
+// status add details to Status.Problems, and are all that earlier releases report.
+func diagnoseOwn(s *raft.Status) diagnosis {
+	d := diagnosis{}
+	d.addProblems(s, s.ID, health.All)
+	d.add(s.Role == raft.RoleStopped, health.Down, "has stopped: "+cmp.Or(s.StoreError, "it was shut down"))
+	d.add(s.Role == raft.RoleRemoved, health.Removed, "")
+	d.add(s.Leader.ID == "", health.NoLeader, "")
+	d.add(isStaging(s), health.Staging, "")
+	if s.DisputedIndex > 0 {
+		d[health.Disputing] = fmt.Sprintf("may have the last copy of committed entries up to %d, which the leader lacks", s.DisputedIndex)
+	} else if s.StoreError != "" && s.Role != raft.RoleStopped {
+		d[cmp.Or((d.conditions()&storeErrors).Worst(), health.DiskFails)] = s.StoreError
+	}
+	if s.WriteAge.Duration > max(hungWrite, 10*s.WriteTime.Duration) || d[health.DiskHangs] != "" {
+		d[health.DiskHangs] = "its disk hangs: a write has taken " + span(s.WriteAge.Duration) + " so far"
+	}
+	d.add(s.WriteTime.Duration > health.SlowWrite, health.DiskSlow, "")
+	if s.Space != nil {
+		d.add(s.Space.Low, health.DiskLow, "")
+		d.add(s.Space.Full, health.DiskFull, "")
+		d.add(s.Space.Full && d[health.DiskFails] != "", health.DiskFails, descriptions[health.DiskFull])
+	}
+	if s.Version < s.RequiredVersion {
+		d[health.TooOld] = describeTooOld(s.Version, s.RequiredVersion)
+	}
+	d.add(s.Diverged, health.Diverged, "")
+	d.add(certificateOf(s).Error != "", health.CertificateRefused, certificateOf(s).Error)
+	d.add(certificateOf(s).Warning != "", health.CertificateExpires, "")
+	d.addWaiting(s)
+	return d
+}
+
+// addWaiting adds to the conditions of a state machine how many entries wait for it.
+func (d diagnosis) addWaiting(s *raft.Status) {
+	waiting := s.CommitIndex - min(s.CommitIndex, s.AppliedIndex)
+	text := fmt.Sprintf("its state machine has %d entries to apply", waiting)
+	d.add(waiting > farBehind && !listsProblems(s) || waiting > 1 && d[health.Replaying] != "", health.Replaying, text)
+	if p := problemOf(s, health.FSMHangs); p.Condition != "" {
+		d[health.FSMHangs] = fmt.Sprintf("its state machine hangs after entry %d", s.AppliedIndex)
+	}
+}
+
+func isStaging(s *raft.Status) bool {
+	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.ID && m.Staging })
+}
+
+// server builds the report's entry for one member: its condition, and how far it is behind the leader.
+func (v *view) server(m raft.Member, states stateFindings) Server {
+	a, r := v.asked(m.ID, m.Address), m.Replication
+	s := Server{ID: m.ID, Address: m.Address, Voter: m.Voter, Staging: m.Staging, Status: a.status, certificate: v.certificateAt(m, a)}
+	if a.status == nil {
+		s.Error = a.err.Error()
+	}
+	switch {
+	case isReached(r) && (r.Match > 0 || r.Behind > 0):
+		s.Behind = &r.Behind
+	case a.status != nil && v.last > 0:
+		behind := v.last - min(v.last, a.status.DurableIndex)
+		s.Behind = &behind
+	}
+	d := v.diagnose(&s, r, a)
+	states.addTo(d, s.ID)
+	s.conditions, s.Level, s.State = d.conditions(), d.level(), d.state()
+	switch level, state := v.describeUnasked(&s, r, a); {
+	case s.Level == Bad:
+	case level == Unknown:
+		s.Level, s.State = level, state
+	case s.Level == Warning:
+		if s.conditions.Has(health.LostLog) && a.status != nil && (!v.hasLeader() || a.status.StoreError != "") {
+			s.Level = Bad
+		}
+	case a.status == nil:
+		s.State = state
+	case !v.hasLeader():
+		s.State = fmt.Sprintf("has %d entries, waits for a majority", a.status.LastIndex)
+	case s.conditions.Has(health.Uncompared):
+		s.State = "up to date; " + descriptions[health.Uncompared]
+	default:
+		s.State = "up to date"
+	}
+	if r != nil && r.SnapshotSize > 0 {
+		s.Progress = float64(r.SnapshotSent) / float64(r.SnapshotSize)
+	} else if s.conditions.Has(health.CatchingUp) && s.Behind != nil && *s.Behind > 0 {
+		s.Progress = 1 - float64(*s.Behind)/float64(max(v.last, *s.Behind))
+	}
+	return s
+}
+
+func isReached(r *raft.Replication) bool { return r != nil && r.Phase != phaseUnreachable }
+
+// describeUnasked describes a member that has reported no status, for the case that nothing is known
+// to be wrong with it. The level is Unknown if nobody can vouch for the member either.
+func (v *view) describeUnasked(s *Server, r *raft.Replication, a answer) (Level, string) {
+	isOld := errors.Is(a.err, errors.ErrUnsupported)
+	switch {
+	case a.status != nil:
+		return Good, ""
+	case v.isInDoubt(r, a):
+	case isReached(r) && isOld:
+		return Good, "up to date; its release does not report a status"
+	case isReached(r):
+		return Good, "up to date; the status request failed: " + cause(a.err)
+	case v.leader == nil && s.ID == v.latest.Leader.ID && v.hasLeader():
+		return Good, "is the leader, according to its followers"
+	case isOld:
+		return Unknown, "unknown: its release does not report a status"
+	}
+	return Unknown, "unknown: the status request failed: " + cause(a.err)
+}
+
+// diagnose returns the conditions of a member. r is the leader's view of the member, or nil if the
+// leader's status is not available.
+func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
+	d, own, fromLeader := diagnosis{}, a.status, health.All
+	if own != nil {
+		d, fromLeader = diagnoseOwn(own), health.Observed
+		delete(d, health.Removed) // the most up-to-date configuration lists the server
+		delete(d, health.NoLeader)
+		delete(d, health.StatesDiffer) // stateFindings says which servers differ
+	}
+	// What the leader sees follows from a fault that the server itself reports, which is then the better description.
+	fault := ""
+	if d.level() == Bad {
+		fault = d.state()
+	}
+	if v.leader != nil && r != nil {
+		d.addProblems(v.leader, s.ID, fromLeader&^(health.Down|health.OtherCluster))
+		v.addProgress(d, s, r)
+		d.add(d[health.NoEntries] != "" || !listsProblems(v.leader) && isProbing(r), health.NoEntries, cmp.Or(fault, describeNoEntries(r)))
+	}
+	if text := v.tooOldFor(r, own); text != "" {
+		d[health.TooOld] = text
+	}
+	d.add(s.Staging, health.Staging, "")
+	d.add(s.certificate.Error != "", health.CertificateRefused, s.certificate.Error)
+	d.add(own != nil && r == nil && s.Behind != nil && *s.Behind > farBehind, health.CatchingUp, behindBy(s))
+	// If v.last is at most 1, the cluster is still being bootstrapped, and an empty log is normal.
+	d.add(s.Voter && own != nil && own.LastIndex == 0 && v.last > 1 && !v.hasLeader(), health.LostLog, stateEmptied)
+	if text := v.describeDown(s, r, a); text != "" {
+		d[health.Down] = cmp.Or(fault, text)
+	}
+	if stranger := v.foreignAt(s.Address); own == nil && stranger != nil {
+		d[health.OtherCluster] = stranger.state()
+	} else {
+		d.add(isRefused(r), health.OtherCluster, otherCluster+", according to the leader")
+	}
+	if !v.willCompare(own) {
+		delete(d, health.Uncompared)
+	}
+	return d
+}
+
+const stateEmptied = "has lost its data, and with it its vote"
+
+// describeDown describes a member that is down or cut off, and returns "" for any other.
+func (v *view) describeDown(s *Server, r *raft.Replication, a answer) string {
+	switch own := a.status; {
+	case own == nil && (isReached(r) || a.isAlive() || v.leader == nil && v.hasLeader()):
+		return ""
+	case own == nil:
+		return "does not answer: " + cause(a.err)
+	case r != nil && !isReached(r) && s.certificate.Refused:
+		return s.certificate.Error
+	case r != nil && !isReached(r):
+		return "does not answer the leader: " + cmp.Or(lastPart(r.LastError), "no connection")
+	case own.Leader.ID == "" && v.hasLeader() && !s.Staging:
+		return "has no contact with a leader"
+	default:
+		return ""
+	}
+}
+
+// addProgress records whether the leader is still bringing a member's log up to date.
+func (v *view) addProgress(d diagnosis, s *Server, r *raft.Replication) {
+	switch {
+	case !isReached(r):
+	case r.SnapshotSent < r.SnapshotSize:
+		d[health.CatchingUp] = fmt.Sprintf("is catching up: has received %s of a %s snapshot", megabytes(r.SnapshotSent), megabytes(r.SnapshotSize))
+	case r.SnapshotSize > 0:
+		d[health.CatchingUp] = "is catching up: restoring a snapshot of " + megabytes(r.SnapshotSize)
+	case r.Phase == phaseInstalling:
+		d[health.CatchingUp] = "waits for a snapshot"
+	case d[health.CatchingUp] != "", r.Behind > farBehind, isProbing(r):
+		d[health.CatchingUp] = behindBy(s)
+	}
+}
+
+func behindBy(s *Server) string {
+	if s.Behind == nil {
+		return descriptions[health.CatchingUp]
+	}
+	return fmt.Sprintf("is %d entries behind", *s.Behind)
+}
+
+// isProbing reports whether a member answers the leader, but has not acknowledged the entries that it lacks.
+func isProbing(r *raft.Replication) bool {
+	return r != nil && r.Phase == phaseProbing && r.Behind > 0
+}
+
+// describeNoEntries says why a member takes no entries, from the last error that the leader has seen.
+func describeNoEntries(r *raft.Replication) string {
+	if isLost(r.LastError) {
+		return stateLost + lastPart(r.LastError)
+	}
+	return strings.TrimSuffix(stateRejecting+": "+r.LastError, ": ")
+}
+
+const (
+	stateLost      = "answers heartbeats, but the requests with entries get no answer: "
+	stateRejecting = "rejects the leader's entries"
+)
+
+// isLost reports whether the text of an error is about the network, and not a server's answer.
+func isLost(text string) bool {
+	return slices.ContainsFunc([]string{"timeout", "timed out", "deadline", "connection", "broken pipe", "EOF"},
+		func(word string) bool { return strings.Contains(text, word) })
+}

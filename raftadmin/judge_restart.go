@@ -1,0 +1,165 @@
+package raftadmin
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
+)
+
+// This file decides whether a member may be restarted now.
+
+// checkRestart returns nil if the other members will serve clients while s is down, and s can come
+// back. Otherwise the error gives the reason and the next step.
+func (v *view) checkRestart(r *Report, s *Server) error {
+	if r.Conflict != "" {
+		return fmt.Errorf("do not restart any server now: %s", r.Conflict)
+	}
+	if err := checkReconnect(r.Servers, s); err != nil {
+		return fmt.Errorf("%w. Correct the certificates or their authorities first", err)
+	}
+	if !s.conditions.Allow(health.Return) {
+		return fmt.Errorf("%s might not start again: %s. %s", s.ID, s.State, v.nextStep(s))
+	}
+	if !v.hasLeader() {
+		return fmt.Errorf("writes would stop without %s. Current state of the cluster: %s Ask again when there is a leader; raftctl status says more", s.ID, r.Summary)
+	}
+	if err := v.checkOthersServe(r, s); err != nil {
+		return err
+	}
+	return v.checkStatesProven(r.Servers, s)
+}
+
+// serves reports whether a member acknowledges entries in time, and would serve clients after a
+// change of leader. A diverged state is judged by checkStatesProven, and a lag by checkOthersServe.
+func (s *Server) serves() bool {
+	const ignored = health.Diverged | health.FSMLags | health.CannotForward | health.NoMajority
+	return s.counts() && (s.conditions &^ ignored).Allow(health.Serve)
+}
+
+// checkOthersServe returns an error unless clients would be served without s.
+func (v *view) checkOthersServe(r *Report, s *Server) error {
+	need, leader := quorumOf(r.Servers).need, r.Find(v.latest.Leader.ID)
+	others := slices.DeleteFunc(slices.Clone(r.Servers), func(o Server) bool { return !o.Voter || o.ID == s.ID })
+	// lacking returns the first of the other voters that fails a test, if too few pass it.
+	lacking := func(least int, passes func(*Server) bool) *Server {
+		failing := slices.DeleteFunc(slices.Clone(others), func(o Server) bool { return passes(&o) })
+		if len(others)-len(failing) >= least || len(failing) == 0 {
+			return nil
+		}
+		return &failing[0]
+	}
+	const slow = "clients would have to wait without %s, because of %s: %s. %s"
+	if len(others) < need {
+		return fmt.Errorf("writes would stop without %s: the cluster has too few voters. Add voters until there are three, or accept the pause", s.ID)
+	}
+	o := lacking(need, (*Server).counts)
+	if o == nil && leader != nil && leader != s && !leader.counts() {
+		o = leader
+	}
+	if o != nil {
+		return fmt.Errorf("writes would stop without %s, because of %s: %s. %s", s.ID, o.ID, o.State, v.nextStep(o))
+	}
+	if leader != nil && leader.serves() && !(s.Voter && s.serves()) {
+		return nil // the clients lose nothing with s
+	}
+	if o := lacking(need, (*Server).serves); o != nil {
+		return fmt.Errorf(slow, s.ID, o.ID, o.State, v.nextStep(o))
+	}
+	isPrompt := func(o *Server) bool { return o.serves() && !o.conditions.Has(health.FSMLags) }
+	if o := lacking(1, isPrompt); o != nil && isPrompt(s) {
+		return fmt.Errorf(slow, s.ID, o.ID, o.State, v.nextStep(o))
+	}
+	return nil
+}
+
+// checkStatesProven returns an error if s has a state that is known to be good, while the state of
+// another running member is diverged or awaits its comparison. A restart may be what damages a
+// state, and each further one would replace a good copy.
+func (v *view) checkStatesProven(servers []Server, s *Server) error {
+	const unproven = health.Diverged | health.Uncompared
+	i := slices.IndexFunc(servers, func(o Server) bool { return o.conditions.Has(unproven) && o.runs() })
+	if i < 0 || s.conditions.Has(unproven) {
+		return nil
+	}
+	o := &servers[i]
+	if o.conditions.Has(health.Diverged) {
+		return fmt.Errorf("the state of %s differs from the majority's, and a restart of %s may spread the fault. "+
+			"Find the cause, then stop %[1]s and start it on a new directory; raftctl status says more", o.ID, s.ID)
+	}
+	return fmt.Errorf("the state of %s has not been compared since it started. %s", o.ID, v.adviseUncompared(o))
+}
+
+func (s *Server) runs() bool {
+	if s.Status != nil {
+		return s.Status.Role != raft.RoleStopped
+	}
+	return !s.conditions.Has(health.Down | health.OtherCluster)
+}
+
+// usualComparison is how long a server that has started normally waits at most for its comparison.
+const usualComparison = time.Minute
+
+// willCompare reports whether the leader is going to compare the state of the member with the given
+// status, which may be nil. A leader of an earlier release does not say so. If it has compared
+// states before, it gets the usual time.
+func (v *view) willCompare(own *raft.Status) bool {
+	switch {
+	case v.leader == nil:
+		return false
+	case listsProblems(v.leader):
+		return v.leader.CompareInterval.Duration > 0
+	default:
+		return v.leader.Comparison != nil && problemOf(own, health.Uncompared).Lasted.Duration < usualComparison
+	}
+}
+
+// isComparisonOverdue reports whether a member's comparison has failed, or takes unusually long.
+func (s *Server) isComparisonOverdue() bool {
+	p := problemOf(s.Status, health.Uncompared)
+	return s.conditions.Has(health.Uncompared) && (p.Error != "" || p.Lasted.Duration >= usualComparison && !s.conditions.Has(health.Replaying))
+}
+
+// adviseUncompared says what to do about a member that awaits its comparison.
+func (v *view) adviseUncompared(s *Server) string {
+	if !s.isComparisonOverdue() {
+		return "Wait for the comparison, which follows by itself."
+	}
+	reason := problemOf(s.Status, health.Uncompared).Error
+	if reason == "" {
+		reason = s.State
+	}
+	return fmt.Sprintf(withCommands("The comparison of %[1]s has not finished: %[2]s. Mend that, and run `raftctl compare -timeout 1h %[3]s`. "+
+		"To do without it, stop %[1]s, or start it with a negative CompareInterval."), s.ID, reason, quote(v.latest.Address))
+}
+
+// nextStep returns the advice on one member as plain text.
+func (v *view) nextStep(s *Server) string {
+	advice := []string{v.adviseServer(s)}
+	if advice[0] == "" {
+		return "raftctl status says what to do."
+	}
+	finishAdvice(advice)
+	return plainAdvice(advice)[0]
+}
+
+// mayRestart returns nil if the server may be restarted now, or else the reason why not.
+func (r *Report) mayRestart(id raft.ServerID) error {
+	if r.Conflict != "" {
+		return fmt.Errorf("do not restart any server now: %s", r.Conflict)
+	}
+	if err := r.checkMember(id); err != nil {
+		return err
+	}
+	switch s := r.Find(raft.ServerID([]rune(id))); {
+	case s != nil && s.Restart:
+		return nil
+	case s != nil && s.RestartRefusal != "":
+		return errors.New(s.RestartRefusal)
+	default: // the report comes from the handler of an earlier release
+		return fmt.Errorf("%s may not be restarted now. Current state of the cluster: %s raftctl status says what to do", id, r.Summary)
+	}
+}

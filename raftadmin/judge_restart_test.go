@@ -1,0 +1,65 @@
+package raftadmin
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
+)
+
+// in makes server i report a condition that has lasted for the given time.
+func (c cluster) in(i int, condition health.Conditions, lasted time.Duration) cluster {
+	return c.change(i, func(s *raft.Status) {
+		s.CompareInterval.Duration = time.Hour
+		s.Problems = append(s.Problems, raft.Problem{Server: s.ID, Condition: condition.String(), Lasted: raft.Duration{Duration: lasted}})
+	})
+}
+
+// comparing sets the CompareInterval that the leader reports.
+func (c cluster) comparing(interval time.Duration) cluster {
+	return c.change(2, func(s *raft.Status) { s.CompareInterval.Duration = interval })
+}
+
+func TestRestartGate(t *testing.T) {
+	const second, hour = time.Second, time.Hour
+	for _, tt := range []struct {
+		about   string
+		cluster cluster
+		health  Health
+		may     string
+		refusal string // a part of the refusal for the leader, n2
+	}{
+		{"a replay", healthy(3).in(1, health.Replaying, hour), Degraded, "n1", "Wait for n1 to apply its log"},
+		{"a replay among five", healthy(5).in(1, health.Replaying, hour), Degraded, "n1 n2 n3 n4 n5", ""},
+		{"two hung followers", healthy(3).in(1, health.FSMHangs, hour).in(3, health.FSMHangs, hour), Degraded, "n1 n3", "then restart it"},
+		{"all hang", healthy(3).in(1, health.FSMHangs, hour).in(2, health.FSMHangs, hour).in(3, health.FSMHangs, hour), Stopped, "", "then restart it"},
+		{"all lag", healthy(3).in(1, health.FSMLags, hour).in(2, health.FSMLags, hour).in(3, health.FSMLags, hour), Degraded, "n1 n2 n3", ""},
+		{"only the leader is prompt", healthy(3).in(1, health.FSMLags, hour).in(3, health.FSMLags, hour), Degraded, "n1 n3", "Reduce the load"},
+		{"no follower can forward", healthy(3).in(1, health.CannotForward, hour).in(3, health.CannotForward, hour), Degraded, "n1 n2 n3", ""},
+		{"an unreadable log", healthy(5).in(2, health.LogUnreadable, hour), Degraded, "n1 n3 n4 n5", "might not start again"},
+		{"a diverged state", healthy(5).compared("n1", "n2 n3 n4 n5", "n1"), Degraded, "n1", "start it on a new directory"},
+		{"a diverged server is down", healthy(5).compared("n1", "n2 n3 n4 n5", "n1").dead(1), Degraded, "n1 n2 n3 n4 n5", ""},
+		{"the majority comes first", healthy(3).compared("n1", "n2 n3", "n1").dead(3), Degraded, "", "writes would stop"},
+		{"a comparison is awaited", healthy(3).comparing(hour).in(1, health.Uncompared, second), Well, "n1", "Wait for the comparison"},
+		{"a comparison is overdue", healthy(3).comparing(hour).in(1, health.Uncompared, hour), Well, "n1", "negative CompareInterval"},
+		{"two await it", healthy(3).comparing(hour).in(1, health.Uncompared, second).in(3, health.Uncompared, second), Well, "n1 n3", "n1 has not been compared"},
+		{"the leader never compares", healthy(3).comparing(-1).in(1, health.Uncompared, second), Well, "n1 n2 n3", ""},
+		{"an earlier release leads", healthy(3).in(1, health.Uncompared, second), Well, "n1 n2 n3", ""},
+		{"it has compared before", healthy(3).compared("", "n1 n2 n3").in(1, health.Uncompared, second), Well, "n1", "Wait for the comparison"},
+		{"it does not compare again", healthy(3).compared("", "n1 n2 n3").in(1, health.Uncompared, hour), Well, "n1 n2 n3", ""},
+	} {
+		r := judge(tt.cluster, now)
+		var may []string
+		for _, s := range r.Servers {
+			if s.Restart {
+				may = append(may, string(s.ID))
+			}
+		}
+		err := r.mayRestart("n2")
+		if r.Health != tt.health || strings.Join(may, " ") != tt.may || (err == nil) != (tt.refusal == "") || err != nil && !strings.Contains(err.Error(), tt.refusal) {
+			t.Errorf("%s: %s, %q may restart, and n2 gets %v; want %s, %q and %q", tt.about, r.Health, may, err, tt.health, tt.may, tt.refusal)
+		}
+	}
+}
