@@ -53,6 +53,7 @@ var historyKinds = map[string]historyKind{
 	"members":   {inBubble(playMembers), memberEvents, 1},
 	"refounded": {inBubble(playRefounded), refoundedEvents, 1},
 	"restores":  {inBubble(playRestores), restoreEvents, 1},
+	"health":    {playHealth, healthEvents(), 1},
 	"hosts":     {playHosts, hostEvents(), 1},
 }
 
