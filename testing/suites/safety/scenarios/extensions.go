@@ -4,9 +4,14 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"log/slog"
+	"runtime"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/raftnode"
 )
 
 const hasExtensions = true
@@ -18,6 +23,8 @@ var extensions = []history{
 	{"O26", "a server that has required a version alone is added to an older cluster", versionRequiredAlone},
 	{"O27", "the servers restart one by one at new addresses, and nobody tells the leader", onEveryCluster(allMove)},
 	{"W13", "a follower proposes 2,000 commands at once on lines of 125 KB/s", forwardedBurst},
+	{"W14a", "a group takes small commands beside eight groups whose FSMs hang", besideBlockedGroups},
+	{"W14b", "a group replays its log while the FSMs of 60 others are busy", replayBesideBusyGroups},
 }
 
 // soon returns a context for a call that must not take long.
@@ -118,5 +125,85 @@ func forwardedBurst(d *deployment) {
 		if err := <-results; err != nil {
 			d.stalls("Propose fails: %v", err)
 		}
+	}
+}
+
+// host is a host of groups, each of which has no other member.
+type host struct {
+	*raftgroups.Host
+	stage *stage
+}
+
+func (s *stage) host(dir string) host {
+	h, err := raftgroups.Open(raftgroups.Config{ID: "h", Dir: dir, Stream: s.net.listen("h"), Logger: slog.New(slog.NewTextHandler(s.log, nil))})
+	s.must(err)
+	return host{h, s}
+}
+
+// group opens a group, and founds it if it is new.
+func (h host) group(number int, fsm raft.FSM) *raftnode.Node {
+	n, err := h.Open(fmt.Sprint("group", number), fsm, h.Address())
+	h.stage.must(err)
+	h.stage.await("the group to lead", func() bool { return n.State() == raft.Leader })
+	return n
+}
+
+func blockedMachine() *machine {
+	m := new(machine)
+	m.applying.shut()
+	return m
+}
+
+// besideBlockedGroups counts the commands that can share a flush and a round trip.
+func besideBlockedGroups(d *deployment) {
+	h := d.host(d.dir())
+	for i := range 8 {
+		blocked := h.group(1+i, blockedMachine())
+		for begin, sent := time.Now(), 0; time.Since(begin) < time.Second && sent < 256; sent++ {
+			begin = time.Now()
+			blocked.Apply(make([]byte, 64<<10), time.Second)
+		}
+	}
+	fsm := blockedMachine()
+	healthy := h.group(0, fsm)
+	var futures []raft.Future
+	for range 100 {
+		futures = append(futures, healthy.Apply(make([]byte, 100), time.Second))
+	}
+	fsm.applying.open()
+	for i, f := range futures {
+		if f.Error() != nil {
+			d.stalls("the healthy group takes only %d of 100 small commands at a time", i)
+		}
+	}
+}
+
+// replayBesideBusyGroups measures allocated bytes, which grow with each entry that is read.
+func replayBesideBusyGroups(d *deployment) {
+	const others, entries, size = 60, 1000, 200
+	dir := d.dir()
+	h := d.host(dir)
+	for i := range others {
+		d.succeed(h.group(1+i, new(machine)).Apply([]byte("x"), 0))
+	}
+	long := h.group(0, new(machine))
+	for range entries {
+		long.Apply(make([]byte, size), 0)
+	}
+	d.succeed(long.Barrier(0))
+	d.must(h.Close(soon()))
+
+	h = d.host(dir)
+	for i := range others {
+		fsm := blockedMachine()
+		h.group(1+i, fsm)
+		d.await("the FSM to be busy", fsm.applying.held)
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	d.succeed(h.group(0, new(machine)).Barrier(0))
+	runtime.ReadMemStats(&after)
+	if used := after.TotalAlloc - before.TotalAlloc; used > 50*entries*size {
+		d.stalls("the replay of %d KiB allocates %d MiB", entries*size>>10, used>>20)
 	}
 }
