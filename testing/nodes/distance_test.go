@@ -162,13 +162,12 @@ func TestDistantLargeBatchOnAThinLine(t *testing.T) {
 		_, follower := plainTCP.Start(t, network, distant.Continents.Flush)
 		distant.Arrive(t, follower, distant.Write, 1_000_000, 200) // these show that the line is fast
 		time.AfterFunc(time.Millisecond, func() { network.SetConnRate(distant.ThinLine) })
-		write := func(r *raft.Raft) error {
-			_, _, err := r.Propose(t.Context(), make([]byte, 60<<10))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		distant.Arrive(t, follower, func(r *raft.Raft) error {
+			_, _, err := r.Propose(ctx, make([]byte, 60<<10))
 			return err
-		}
-		if longest := slices.Max(distant.Arrive(t, follower, write, 1_000_000, 8)); longest > time.Minute {
-			t.Errorf("a write took %v", longest)
-		}
+		}, 1_000_000, 8)
 	})
 }
 
