@@ -42,7 +42,7 @@ const maxKeySize = 1024
 // The client chooses a unique key of 1 to 1,024 bytes. For the time keep after the first call with
 // that key, an equal command gets the first call's result or rejection, and is not applied again.
 // A different command is rejected with [ErrKeyReused]. After a rejection, a client therefore needs a
-// new key to try again.
+// new key to try again. A key of another length is rejected too.
 //
 // The key and the outcome take memory until a timer removes them; see [Tx.After] for its precision.
 // The restore of a backup forgets later keys, along with the effects of their commands. An error
@@ -50,7 +50,7 @@ const maxKeySize = 1024
 func CallOnce[S, R any](ctx context.Context, r *Replica[S], key string, keep time.Duration, command Command[S, R]) (result R, err error) {
 	switch {
 	case key == "" || len(key) > maxKeySize:
-		return result, notProposedError{fmt.Errorf("raftstate: the key of CallOnce has %d bytes, and needs 1 to %d", len(key), maxKeySize)}
+		return result, &rejection{text: fmt.Sprintf("raftstate: the key of CallOnce has %d bytes, and needs 1 to %d", len(key), maxKeySize)}
 	case keep <= 0:
 		return result, notProposedError{fmt.Errorf("raftstate: CallOnce cannot keep a key for %v: pass the time for which clients retry", keep)}
 	}

@@ -28,7 +28,9 @@ func (r *Replica[S]) Read(ctx context.Context) (state S, err error) {
 //
 // Wait may skip states, so wait for a condition that lasts, such as a version number above a known
 // one. Each concurrent call of Wait delays the wakeups of all by 20 µs, up to a second. A server
-// that is cut off from the leader sees no changes, so give ctx a deadline.
+// that is cut off from the leader sees no changes, so give ctx a deadline. When ctx ends, Wait
+// returns its error and no state. A long poll can then call Read with a new context, to tell an
+// unchanged state from a lost leader.
 func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err error) {
 	watchers := &r.fsm.watchers
 	watchers.count.Add(1)
