@@ -164,14 +164,14 @@ func adviseSpace(servers []Server) (advice []string) {
 func spaceAdvice(id raft.ServerID, space *raft.Space) string {
 	if space.OutOfInodes && space.Free >= space.Needed {
 		return fmt.Sprintf("The file system of %s is out of inodes, although it has %s free: delete files of other programs there, or enlarge it. "+
-			"Delete none of the server's files; it needs no restart.", id, megabytes(space.Free))
+			"Delete none of the server's files; it needs no restart.", id, byteCount(space.Free))
 	}
 	if space.OutOfInodes {
 		return fmt.Sprintf("Give %s more disk space and more inodes: it has %s free and needs %s. Delete none of its files; it needs no restart.",
-			id, megabytes(space.Free), megabytes(space.Needed))
+			id, byteCount(space.Free), byteCount(space.Needed))
 	}
 	return fmt.Sprintf("Give %s more disk space: it has %s free and needs %s. Delete none of its files; it needs no restart.",
-		id, megabytes(space.Free), megabytes(space.Needed))
+		id, byteCount(space.Free), byteCount(space.Needed))
 }
 
 // adviseWithoutMajority returns the advice for a cluster with too few active voters. Because raftctl recover loses data,

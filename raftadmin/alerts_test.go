@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/raftgroups"
 )
 
 // This file tests the alert rules of docs/monitoring.md with promtool, on the metrics that the handler serves.
@@ -52,19 +53,27 @@ func alerting(c health.Conditions) (cluster, string) {
 	return all, alert
 }
 
+// scrape returns the samples that Prometheus gets from each server of a cluster.
+func (c cluster) scrape() (scraped []string) {
+	for _, a := range c {
+		if a.status == nil {
+			scraped = append(scraped, "up 0\n")
+		} else {
+			scraped = append(scraped, "up 1\n"+metricsText(a.status))
+		}
+	}
+	return scraped
+}
+
 // alertTest returns a test for promtool. In it the metrics of a cluster stay the same for four hours,
 // after which the given alert must fire, or none if that is empty.
-func alertTest(name string, c cluster, alert string) string {
+func alertTest(name string, scraped []string, alert string) string {
 	text := fmt.Sprintf("  - name: %s\n    interval: 4m\n    input_series:\n", name)
-	for _, a := range c {
-		samples := "up 0\n"
-		if a.status != nil {
-			samples = "up 1\n" + metricsText(a.status)
-		}
+	for instance, samples := range scraped {
 		for line := range strings.Lines(samples) {
 			series, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 			if metric, labels, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{"); metric != "#" {
-				text += fmt.Sprintf("      - {series: '%s{job=\"raft\",instance=\"%s\",%s}', values: '%s+0x60'}\n", metric, a.address, labels, value)
+				text += fmt.Sprintf("      - {series: '%s{job=\"raft\",instance=\"%d\",%s}', values: '%s+0x60'}\n", metric, instance, labels, value)
 			}
 		}
 	}
@@ -81,9 +90,13 @@ func TestAlertRules(t *testing.T) {
 	_, rules, _ := strings.Cut(readManual(t), "# raft-rules.yml\n")
 	rules, _, _ = strings.Cut(rules, "```")
 	tests, quiet := "rule_files: [rules.yml]\nevaluation_interval: 20m\ntests:\n", captures(`alert: (\w+)`, rules)
-	add := func(name string, c cluster, alert string) {
-		tests, quiet = tests+alertTest(name, c, alert), slices.DeleteFunc(quiet, func(a string) bool { return a == alert })
+	addScraped := func(name string, scraped []string, alert string) {
+		tests, quiet = tests+alertTest(name, scraped, alert), slices.DeleteFunc(quiet, func(a string) bool { return a == alert })
 	}
+	add := func(name string, c cluster, alert string) { addScraped(name, c.scrape(), alert) }
+	host := func(s raftgroups.Status) []string { return []string{"up 1\n" + hostMetricsText(&s, groupFaults{})} }
+	addScraped("a healthy host", host(raftgroups.Status{Running: 1, Leading: 1}), "")
+	addScraped("a group at risk", host(raftgroups.Status{Running: 1, Leading: 1, AtRisk: 1}), "RaftGroupsAtRisk")
 	for c := range (health.All &^ health.Preferences).Each() {
 		all, alert := alerting(c)
 		add(c.String(), all, alert)

@@ -22,10 +22,11 @@ type httpClient struct {
 	http     *http.Client
 	token    string
 	opts     *options
-	named    []string // the URLs as the operator has given them
-	handlers []*url.URL
-	chosen   *url.URL  // the URL that delivered the latest status report; changes are sent there
-	hostURLs []hostURL // the handlers that have answered, if the servers are hosts of many groups
+	named    []string   // the URLs as the operator has given them
+	mounts   []*url.URL // the same URLs, parsed
+	handlers []*url.URL // the same URLs, extended by the path of the selected group
+	chosen   *url.URL   // the URL that delivered the latest status report; changes are sent there
+	hostURLs []hostURL  // the handlers that have answered, if the servers are hosts of many groups
 }
 
 func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
@@ -50,6 +51,7 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 		if err != nil {
 			return nil, err
 		}
+		c.mounts = append(c.mounts, u)
 		if opts.group != "" {
 			u = u.JoinPath(groupPath(opts.group))
 		}

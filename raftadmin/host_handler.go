@@ -25,11 +25,12 @@ import (
 //	GET  hosts        the verdict on all hosts as JSON, as raftctl status -json prints it
 //	GET  status       this host's [raftgroups.Status] as JSON
 //	GET  metrics      this host's metrics for Prometheus
+//	GET  ready        200 if every group of this host runs, is up to date and has a leader, otherwise 503
 //	POST drain        drains any host: a form with id=ID, or with undo=ID to end the drain
 //	groups/NAME/…     the routes of a Handler for one group; NAME is escaped as by [url.PathEscape]
 //	groups-hex/HEX/…  the same with the name in hexadecimal, for names such as ".." or "a/b" that proxies rewrite
 //
-// The first four routes are public, and reveal the names of the groups.
+// The first five routes are public, and reveal the names of the groups.
 type HostHandler struct {
 	Host *raftgroups.Host
 
@@ -64,11 +65,13 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		serveJSON(w, h.report(r.Context()))
 	case "status":
 		serveJSON(w, h.Host.Status())
+	case "ready":
+		h.ready(w)
 	case "metrics":
 		status := h.Host.Status()
 		serveMetrics(w, hostMetricsText(&status, faultsOf(h.Host)))
 	default:
-		http.Error(w, "no such route: a host serves hosts, status, metrics, drain and groups/NAME/", http.StatusNotFound)
+		http.Error(w, "no such route: a host serves hosts, status, ready, metrics, drain and groups/NAME/", http.StatusNotFound)
 	}
 }
 

@@ -82,15 +82,15 @@ type hostURL struct {
 func (c *httpClient) findHosts() (found []hostURL, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
-	statuses, failures := make([]raftgroups.Status, len(c.handlers)), make([]error, len(c.handlers))
+	statuses, failures := make([]raftgroups.Status, len(c.mounts)), make([]error, len(c.mounts))
 	var requests sync.WaitGroup
-	for i, handler := range c.handlers {
+	for i, handler := range c.mounts {
 		requests.Go(func() { failures[i] = c.fetch(ctx, handler.JoinPath("status"), &statuses[i]) })
 	}
 	requests.Wait()
 	for i, s := range statuses {
 		if s.ID != "" {
-			found = append(found, hostURL{s.ID, c.handlers[i]})
+			found = append(found, hostURL{s.ID, c.mounts[i]})
 		}
 	}
 	if len(found) == 0 {

@@ -24,7 +24,8 @@ type hostsReport struct {
 	Health  Health         `json:"health"`
 	Summary string         `json:"summary"`
 	Hosts   []hostVerdict  `json:"hosts"`
-	Groups  []groupVerdict `json:"groups"` // sorted by compareNatural, because hostsReport.group uses binary search
+	Groups  []groupVerdict `json:"groups"`  // sorted by compareNatural, because hostsReport.group uses binary search
+	AtRisk  int            `json:"at_risk"` // the number of groups that one more failure would stop
 	Advice  []string       `json:"advice"`
 	At      time.Time      `json:"at"`
 }
@@ -49,6 +50,8 @@ type hostVerdict struct {
 	Certificate *raft.Certificate `json:"certificate,omitempty"` // nil without TLS, or if the host has not answered
 
 	troubled    int      // the number of groups in which this host's replica is not rated Good
+	worst       string   // the worst of those groups, with the state of the replica
+	isWorstBad  bool     // that replica is rated Bad
 	hasBadDates bool     // the TLS handshake with the host fails because a certificate has expired or is not valid yet
 	damaged     []string // the groups whose data on the host is damaged
 }
@@ -68,12 +71,12 @@ type groupVerdict struct {
 
 // memberVerdict describes a member of a group.
 type memberVerdict struct {
-	ID      raft.ServerID `json:"id"`
-	Voter   bool          `json:"voter"`
-	Runs    bool          `json:"runs"`    // the group's node on that host has reported its status
-	Restart bool          `json:"restart"` // see Server.Restart
-
-	RestartRefusal string `json:"restart_refusal,omitempty"`
+	ID             raft.ServerID `json:"id"`
+	Voter          bool          `json:"voter"`
+	Runs           bool          `json:"runs"`                      // the group's node on that host has reported its status
+	Lapses         bool          `json:"lapses,omitempty"`          // the member is not known to acknowledge entries in time
+	Restart        bool          `json:"restart"`                   // the member may be restarted now
+	RestartRefusal string        `json:"restart_refusal,omitempty"` // why not, and the next step
 }
 
 func (g *groupVerdict) member(id raft.ServerID) *memberVerdict {
@@ -181,7 +184,8 @@ func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 		g.Leader = leader.ID
 	}
 	for _, s := range r.Servers {
-		g.Members = append(g.Members, memberVerdict{ID: s.ID, Voter: s.Voter, Runs: s.Status != nil, Restart: s.Restart, RestartRefusal: s.RestartRefusal})
+		g.Members = append(g.Members, memberVerdict{ID: s.ID, Voter: s.Voter, Runs: s.Status != nil, Lapses: !s.counts(),
+			Restart: s.Restart, RestartRefusal: s.RestartRefusal})
 	}
 	return g
 }
@@ -199,28 +203,30 @@ func (r *hostsReport) addHosts(answers []hostcall.Answer) {
 			if r.host(s.ID) == nil {
 				r.Hosts = append(r.Hosts, silentHost(&s, errorAt(answers, s.Address)))
 			}
-			r.host(s.ID).count(&s, g.Leader)
+			r.host(s.ID).count(&s, &g)
 		}
 	}
 	for i := range r.Hosts {
 		if h := &r.Hosts[i]; h.Level == Good && h.troubled > 0 {
-			h.Level, h.State = Warning, "needs attention in "+countGroups(h.troubled)
+			h.Level, h.State = Warning, "needs attention in "+countGroups(h.troubled)+"; in "+h.worst
 		}
 	}
 	slices.SortFunc(r.Hosts, func(a, b hostVerdict) int { return compareNatural(a.ID, b.ID) })
 }
 
 // count adds the host's membership in one group to the host's totals.
-func (h *hostVerdict) count(s *Server, leader raft.ServerID) {
+func (h *hostVerdict) count(s *Server, g *groupVerdict) {
 	h.Groups++
-	if s.ID == leader {
+	if s.ID == g.Leader {
 		h.Leading++
 	}
 	if s.Behind != nil {
 		h.Behind += *s.Behind
 	}
 	if s.Level != Good {
-		h.troubled++
+		if h.troubled++; h.troubled == 1 || s.Level == Bad && !h.isWorstBad {
+			h.worst, h.isWorstBad = quote(g.Name)+": "+s.State, s.Level == Bad
+		}
 	}
 }
 
@@ -300,6 +306,7 @@ func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	for _, g := range r.Groups {
 		groups[g.Health]++
 	}
+	r.AtRisk = len(r.groupsAtRisk(""))
 	r.Health, r.Advice = Degraded, append(r.adviseFailures(), r.advise()...)
 	switch {
 	case len(r.Hosts) == 0:
@@ -318,6 +325,9 @@ func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	}
 	if len(unwell) > 0 {
 		r.Summary += " " + subject(unwell, "needs", "need") + " attention."
+	}
+	if r.AtRisk > 0 {
+		r.Summary += " One more failure would stop " + countGroups(r.AtRisk) + "."
 	}
 	finishAdvice(r.Advice)
 }

@@ -119,7 +119,7 @@ func (h hostVerdict) DiskText() string {
 	}
 	text := span(h.Disk.WriteTime.Round(100 * time.Microsecond))
 	if h.Disk.Space != nil {
-		text += ", " + megabytes(h.Disk.Space.Free) + " free"
+		text += ", " + byteCount(h.Disk.Space.Free) + " free"
 	}
 	return text
 }

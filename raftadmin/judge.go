@@ -50,6 +50,7 @@ func judge(answers []answer, now time.Time) (r Report) {
 		r.Advice = adviseWithoutStatus(answers)
 		return r
 	}
+	r.Group = v.latest.Group
 	found := v.findStrangers()
 	r.Conflict = conflictOf(found)
 	if len(v.latest.Members) == 0 {
@@ -76,7 +77,7 @@ func judge(answers []answer, now time.Time) (r Report) {
 	}
 	r.Advice = slices.Concat(v.adviseStates(states), v.adviseNonmembers(), adviseSpace(r.Servers), adviseVersions(r.Servers),
 		v.advise(r.Servers, q), adviseCertificates(r.Servers), v.adviseNotices(r.Servers))
-	if q.active+q.unknown >= q.need && v.hasLeader() && r.Conflict == "" {
+	if q.active+q.unknown >= q.need && v.hasLeader() && r.Conflict == "" && r.Group == "" {
 		r.Advice = append(r.Advice, v.adviseRestart(r.Servers))
 	}
 	r.addFindings(found)

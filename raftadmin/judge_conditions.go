@@ -294,9 +294,9 @@ func (v *view) addProgress(d diagnosis, s *Server, r *raft.Replication) {
 	switch {
 	case !isReached(r):
 	case r.SnapshotSent < r.SnapshotSize:
-		d[health.CatchingUp] = fmt.Sprintf("is catching up: has received %s of a %s snapshot", megabytes(r.SnapshotSent), megabytes(r.SnapshotSize))
+		d[health.CatchingUp] = fmt.Sprintf("is catching up: has received %s of a %s snapshot", byteCount(r.SnapshotSent), byteCount(r.SnapshotSize))
 	case r.SnapshotSize > 0:
-		d[health.CatchingUp] = "is catching up: restoring a snapshot of " + megabytes(r.SnapshotSize)
+		d[health.CatchingUp] = "is catching up: restoring a snapshot of " + byteCount(r.SnapshotSize)
 	case r.Phase == phaseInstalling:
 		d[health.CatchingUp] = "waits for a snapshot"
 	case d[health.CatchingUp] != "", r.Behind > farBehind, isProbing(r):

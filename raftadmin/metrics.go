@@ -264,6 +264,7 @@ func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
 	g.write("raft_groups_running", "The number of groups that run on this host.", "", float64(s.Running))
 	g.write("raft_groups_leading", "The number of groups that this host leads.", "", float64(s.Leading))
 	g.write("raft_groups_leaderless", "The number of running groups that know no leader.", "", float64(len(s.Leaderless)))
+	g.write("raft_groups_at_risk", "The number of groups led by this host that one more failure would stop.", "", float64(s.AtRisk))
 	g.write("raft_groups_stopped", "The number of stored groups that do not run.", "", float64(len(s.Stopped)))
 	g.write("raft_groups_log_bytes", "The size of the shared log.", "", float64(s.Disk.LogBytes))
 	g.write("raft_groups_live_bytes", "The part of the shared log that groups still need.", "", float64(s.Disk.LiveBytes))

@@ -39,10 +39,3 @@ func (j *archiveJob) showProgress(verb string) (end func()) {
 		show()
 	}
 }
-
-func byteCount(bytes int64) string {
-	if bytes < 1e6 {
-		return fmt.Sprintf("%d bytes", bytes)
-	}
-	return megabytes(bytes)
-}

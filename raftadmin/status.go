@@ -3,6 +3,7 @@ package raftadmin
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"time"
 
@@ -43,12 +44,7 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 	}
 	switch {
 	case restart != nil:
-		if err := r.mayRestart(raft.ServerID(*restart)); err != nil {
-			printLine(c.out, "%v", err)
-			return 1, nil
-		}
-		printLine(c.out, "%s may be restarted now.", *restart)
-		return 0, nil
+		return c.answerRestart(client, r, raft.ServerID(*restart)), nil
 	case *asJSON:
 		e := json.NewEncoder(c.out)
 		e.SetIndent("", "  ")
@@ -56,6 +52,25 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 	default:
 		return r.ExitStatus(), r.Write(c.out)
 	}
+}
+
+// answerRestart prints whether a server may be restarted now, and returns the exit status. A restart
+// stops all groups of a host, so the verdict on one group gives way to that on the hosts.
+func (c *command) answerRestart(client client, r verdict, id raft.ServerID) (exit int) {
+	err, scope := r.mayRestart(id), ""
+	if one, ok := r.(*Report); ok && one.Group != "" && err == nil {
+		if all, failure := client.hosts(); failure == nil && all.host(id) != nil && all.host(id).Disk != nil {
+			err = all.mayRestart(id)
+		} else {
+			scope = fmt.Sprintf(" That holds for the group %s alone: the other groups of its host could not be checked.", quote(one.Group))
+		}
+	}
+	if err != nil {
+		printLine(c.out, "%v", err)
+		return 1
+	}
+	printLine(c.out, "%s may be restarted now.%s", id, scope)
+	return 0
 }
 
 // verdict is the result of raftctl status: a Report for a cluster, or a hostsReport for hosts.

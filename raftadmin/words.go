@@ -50,7 +50,17 @@ func lastPart(text string) string {
 	return strings.TrimSpace(text[strings.LastIndex(text, ": ")+1:])
 }
 
-func megabytes(bytes int64) string { return fmt.Sprintf("%.0f MB", float64(bytes)/1e6) }
+// byteCount formats a size in its largest decimal unit, such as "1.5 kB" or "81 GB".
+func byteCount(bytes int64) string {
+	n, units := float64(bytes), []string{"bytes", "kB", "MB", "GB", "TB"}
+	for n >= 999.5 && len(units) > 1 {
+		n, units = n/1000, units[1:]
+	}
+	if n < 10 {
+		return strings.TrimSuffix(fmt.Sprintf("%.1f", n), ".0") + " " + units[0]
+	}
+	return fmt.Sprintf("%.0f %s", n, units[0])
+}
 
 // span formats a duration in its largest unit, such as "2.5 ms" or "3 min".
 func span(d time.Duration) string {

@@ -1,0 +1,59 @@
+package raftadmin
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+func (h *HostHandler) ready(w http.ResponseWriter) {
+	if err := checkHostReady(h.Host); err != nil {
+		serveError(w, err, http.StatusServiceUnavailable)
+		return
+	}
+	fmt.Fprintln(w, "ready")
+}
+
+// checkHostReady returns nil if every group that a host stores runs and can serve clients. Unlike
+// checkReady it makes no read, because each probe would wake all idle groups on all hosts.
+func checkHostReady(host *raftgroups.Host) error {
+	select {
+	case <-host.Done():
+		return errors.Join(errors.New("this host has stopped"), host.Err())
+	default:
+	}
+	var unready []string
+	var first error
+	for _, group := range host.Groups() {
+		if err := checkReplicaReady(host, group); err != nil {
+			if unready = append(unready, group); first == nil {
+				first = err
+			}
+		}
+	}
+	if first == nil {
+		return nil
+	}
+	return fmt.Errorf("this host is not ready in %s (%s); in %s, %w", countGroups(len(unready)), listFirstFew(unready), quote(unready[0]), first)
+}
+
+func checkReplicaReady(host *raftgroups.Host, group string) error {
+	node := host.Node(group)
+	if node == nil {
+		return errors.New("no server runs on this host")
+	}
+	own := node.Status()
+	if own.Role == raft.RoleRemoved && own.Leader.ID == "" {
+		return nil // the group has no clients here
+	}
+	if err := checkServes(&own, 0); err != nil {
+		return err
+	}
+	if own.Role != raft.RoleLeader && (own.LeaderCommitIndex == 0 || own.LeaderCommitIndex > own.LastIndex) {
+		return fmt.Errorf("this server has yet to receive the committed entries of its leader, %s", own.Leader.ID)
+	}
+	return nil
+}
