@@ -254,7 +254,7 @@ func (n *node) reportedFlags(now time.Time) Capabilities {
 const farBehind = 256
 
 // letsOthersGoFirst reports whether this server would lead badly, and so delays its campaign (R25).
-// Lack of space causes no delay, because the disks of a cluster tend to fill together.
+// Low space causes no delay, because the disks of a cluster tend to fill together.
 func (n *node) letsOthersGoFirst() bool {
-	return !(n.conditions() &^ (health.DiskLow | health.DiskFull)).Allow(health.Lead) && len(n.otherVoters()) > 0
+	return !(n.conditions() &^ health.DiskLow).Allow(health.Lead) && len(n.otherVoters()) > 0
 }

@@ -53,10 +53,11 @@ func (l *leadership) isOverdue(p *peer) bool {
 func (l *leadership) can(p *peer, a health.Abilities) bool { return l.conditionsOf(p).Allow(a) }
 
 // isInDoubt reports whether it is too early to tell if a peer takes entries: the peer has not
-// answered yet, has just come back, or its requests have just begun to fail. A decision that cannot
-// be undone waits.
+// answered yet, has just come back, or its latest requests have failed. A decision that cannot be
+// undone waits.
 func (l *leadership) isInDoubt(p *peer) bool {
-	return !p.answered || p.sending == nil && l.now.Before(p.doubtedUntil)
+	hasFailed := !p.refusedSince.IsZero() || l.now.Before(p.doubtedUntil)
+	return !p.answered || p.silent || hasFailed && p.sending == nil && !p.restores
 }
 
 // lastingAfter is how long a peer must fail to take entries before it counts as down.

@@ -29,7 +29,7 @@ import (
 // HeartbeatTimeout. It does so only once, because it may be the only server whose log is recent enough to win.
 //
 // Disk space. A leader that is low on space (R35) transfers in the same way. Low space is a greater drawback than stalls, and a full
-// disk is greater still. Neither delays a campaign, because the disks of a cluster tend to fill together.
+// disk is greater still. Only a full disk delays a campaign, because the disks of a cluster tend to fill together.
 //
 // State machine. A leader whose FSM hangs, or still has a long log to replay, transfers in the same way. Package
 // internal/health has the order of all drawbacks.

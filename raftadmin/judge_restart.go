@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -90,7 +91,7 @@ func (v *view) checkStatesProven(servers []Server, s *Server) error {
 		return fmt.Errorf("the state of %s differs from the majority's, and a restart of %s may spread the fault. "+
 			"Find the cause, then stop %[1]s and start it on a new directory; raftctl status says more", o.ID, s.ID)
 	}
-	return fmt.Errorf("the state of %s has not been compared since it started. %s", o.ID, v.adviseUncompared(o))
+	return fmt.Errorf("the state of %s has not been compared since it started. %s", o.ID, asPlainText(v.adviseUncompared(o)))
 }
 
 func (s *Server) runs() bool {
@@ -138,10 +139,12 @@ func (v *view) adviseUncompared(s *Server) string {
 
 // nextStep returns the advice on one member as plain text.
 func (v *view) nextStep(s *Server) string {
-	advice := []string{v.adviseServer(s)}
-	if advice[0] == "" {
-		return "raftctl status says what to do."
-	}
+	return asPlainText(cmp.Or(v.adviseServer(s), "raftctl status says what to do."))
+}
+
+// asPlainText returns a newly built line of advice without its markup.
+func asPlainText(line string) string {
+	advice := []string{line}
 	finishAdvice(advice)
 	return plainAdvice(advice)[0]
 }

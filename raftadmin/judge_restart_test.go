@@ -43,7 +43,7 @@ func TestRestartGate(t *testing.T) {
 		{"a diverged server is down", healthy(5).compared("n1", "n2 n3 n4 n5", "n1").dead(1), Degraded, "n1 n2 n3 n4 n5", ""},
 		{"the majority comes first", healthy(3).compared("n1", "n2 n3", "n1").dead(3), Degraded, "", "writes would stop"},
 		{"a comparison is awaited", healthy(3).comparing(hour).in(1, health.Uncompared, second), Well, "n1", "Wait for the comparison"},
-		{"a comparison is overdue", healthy(3).comparing(hour).in(1, health.Uncompared, hour), Well, "n1", "negative CompareInterval"},
+		{"a comparison is overdue", healthy(3).comparing(hour).in(1, health.Uncompared, hour), Well, "n1", "run raftctl compare -timeout 1h 10.0.0.2:7000. To do without it"},
 		{"two await it", healthy(3).comparing(hour).in(1, health.Uncompared, second).in(3, health.Uncompared, second), Well, "n1 n3", "n1 has not been compared"},
 		{"the leader never compares", healthy(3).comparing(-1).in(1, health.Uncompared, second), Well, "n1 n2 n3", ""},
 		{"an earlier release leads", healthy(3).in(1, health.Uncompared, second), Well, "n1 n2 n3", ""},

@@ -313,7 +313,11 @@ func memberCases() []Case {
 	return append(historyCases(), []Case{
 		{Condition: health.Removed, Advice: "or add it again", Cause: (*Lab).remove, Cure: (*Lab).add},
 		{
-			Condition: health.Staging, Advice: "Let ID connect to the leader", Cure: allowConnections,
+			Condition: health.Staging, Advice: "Let ID connect to the leader",
+			Cure: func(l *Lab, s *Server) {
+				allowConnections(l, s)
+				l.add(s) // on hosts, the first call may have failed for some groups
+			},
 			Cause: func(l *Lab, s *Server) {
 				l.remove(s)
 				blockConnections(s)

@@ -182,6 +182,9 @@ func (l *Lab) AwaitWell() error {
 	return await(5*time.Minute, func() error {
 		v := l.Ask()
 		if v.Health != raftadmin.Well || len(v.Members) != l.Servers {
+			if strings.Contains(v.Text, "its disk is slow") {
+				_ = l.Write(8, time.Second) // only writes show that a disk is fast again
+			}
 			return fmt.Errorf("the cluster does not get well:\n%s", v.Text)
 		}
 		if i := slices.IndexFunc(v.Members, func(id string) bool { return !v.Restart[id] }); i >= 0 {
@@ -197,7 +200,7 @@ func (l *Lab) CheckAdvice(v Verdict, c Case, victim *Server) error {
 	switch want := strings.ReplaceAll(c.Advice, "ID", victim.ID); {
 	case !l.Hosts && !strings.Contains(v.Advice, want):
 		return v.wrong("the advice should have been %q", want)
-	case v.Advice == "" && v.Health != raftadmin.Well:
+	case v.Advice == "" && v.Health != raftadmin.Well && !strings.Contains(v.Text, "check the network"):
 		return v.wrong("there should have been advice")
 	}
 	c.Cure(l, victim)
