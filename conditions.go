@@ -16,7 +16,8 @@ import (
 // selfCheck holds what a server records only in order to know its conditions.
 type selfCheck struct {
 	findings      *findings
-	replayTo      uint64 // the first commit index that a leader has confirmed since the start; 0 before
+	replayTo      uint64 // the leader's commit index after the start or the last restore; 0 until that is known
+	replayBegan   time.Time
 	fsmLag        health.Lag
 	compactionErr error // why the last compaction failed; nil if it succeeded
 	refusedKeys   error // why the StableStore refuses a key that this library adds; nil if it accepts all
@@ -50,7 +51,7 @@ func (n *node) fsmConditions() health.Conditions {
 }
 
 // isReplaying reports whether the FSM is restoring a snapshot, or has not yet applied the entries
-// that were committed when this server started. Until a leader has said which entries those are,
+// that were committed at this server's start or last restore. Until a leader has said which entries those are,
 // the whole log counts.
 func (n *node) isReplaying(applied uint64) bool {
 	switch {
@@ -189,18 +190,27 @@ func (f *findings) problems(of ServerID, now time.Time) (all []Problem) {
 // conditions have changed or isDue is set, so that an ordinary step allocates nothing.
 func (n *node) examine(isDue bool) {
 	s := &n.self
-	if s.replayTo == 0 {
-		s.replayTo = n.forwarding.commit
-		if l := n.leading; l != nil && l.commit >= l.start {
-			s.replayTo = l.commit
-		}
-	}
 	if n.work.restore != nil {
-		n.comparisons.isProven = false
+		s.replayTo, n.comparisons.isProven = 0, false
+	} else if l := n.leading; l != nil && l.commit >= l.start {
+		s.hearCommit(n.now, l.commit, n.applied())
+	} else {
+		s.hearCommit(n.now, n.forwarding.commit, n.applied())
 	}
 	s.fsmLag.Observe(n.now, n.applied(), min(n.commit, n.log.durable))
 	if c := n.conditions() &^ health.Preferences; isDue || c != s.findings.set() {
 		s.findings = s.findings.with(c, n.now, n.cause)
+	}
+}
+
+// hearCommit fixes the end of a replay from the leader's commit index. The first requests of a session
+// understate that index, so the end may still move for a moment.
+func (s *selfCheck) hearCommit(now time.Time, commit, applied uint64) {
+	switch {
+	case s.replayTo == 0 && commit >= applied:
+		s.replayTo, s.replayBegan = commit, now
+	case applied < s.replayTo && now.Sub(s.replayBegan) < time.Second:
+		s.replayTo = max(s.replayTo, commit)
 	}
 }
 
