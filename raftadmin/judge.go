@@ -117,14 +117,15 @@ func isNewer(a, b *raft.Status) bool {
 	return cmp.Or(cmp.Compare(a.Leader.Term, b.Leader.Term), cmp.Compare(a.LastIndex, b.LastIndex)) > 0
 }
 
-// hasLeader reports whether the cluster has a live leader: the leader has answered, or a follower has heard from the
-// leader while the statuses were being collected.
+// hasLeader reports whether the cluster has a live leader: the leader has answered, if only with a certificate
+// that was refused, or a follower has heard from the leader while the statuses were being collected.
 func (v *view) hasLeader() bool {
 	l := v.latest.Leader
 	if v.leader != nil || l.ID == "" {
 		return v.leader != nil
 	}
-	return v.asked(l.ID, l.Address).isAlive() || slices.ContainsFunc(v.answers, func(a answer) bool {
+	a := v.asked(l.ID, l.Address)
+	return a.isAlive() || isAboutCertificate(a.err.Error()) || slices.ContainsFunc(v.answers, func(a answer) bool {
 		return a.status != nil && a.status.Leader.ID == l.ID && a.status.LastContact.Duration < a.askedAfter
 	})
 }
