@@ -254,19 +254,23 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 	}
 }
 
-// A voter that has lost its log is not suspended while the other voters need it to commit entries (R30).
+// A voter that has lost its log is suspended, unless the other voter has long been silent, so that
+// nothing could be committed without the first (R30).
 func TestNeededVoterKeepsItsVote(t *testing.T) {
-	s := newStage(t)
-	s.do([]string{"cluster", "3"})
-	s.do([]string{"lead", "n1"})
-	l := s.node("n1").raft.leading
-	wiped := l.peer("n2")
-	l.noteLoss(wiped, 2, 0)
-	if !l.isSuspended(wiped) {
-		t.Error("n2 counts, although n3 is live and has yet to confirm the leader")
-	}
-	l.peer("n3").contact = l.now.Add(-l.conf().HeartbeatTimeout)
-	if l.isSuspended(wiped) {
-		t.Error("n2 is suspended, although n3 is silent")
+	for _, isLongSilent := range []bool{false, true} {
+		s := newStage(t)
+		s.do([]string{"cluster", "3"})
+		s.do([]string{"lead", "n1"})
+		l := s.node("n1").raft.leading
+		wiped, other, longAgo := l.peer("n2"), l.peer("n3"), l.now.Add(-l.conf().HeartbeatTimeout)
+		l.handleSilentPeer(other, nil)
+		if isLongSilent {
+			other.contact = longAgo
+		}
+		l.noteLoss(wiped, 2, 0)
+		other.contact = longAgo // a suspension must last until the leader steps down
+		if got := l.isSuspended(wiped); got == isLongSilent {
+			t.Errorf("n3 has long been silent: %v; n2 is suspended: %v", isLongSilent, got)
+		}
 	}
 }
