@@ -26,22 +26,31 @@ type Recovery struct {
 
 const recordSize = 5 * 8
 
-// Encode returns the record as five big-endian numbers of 8 bytes, followed by the recalled servers.
+// Encode returns the record as five big-endian numbers of 8 bytes, followed by the recalled
+// servers, if there are any, after their length as a uvarint.
 func (r Record) Encode() []byte {
 	b := make([]byte, 0, recordSize)
 	for _, v := range [...]uint64{uint64(r.Tag), r.Term, uint64(r.Recovery.Former), r.Recovery.Index, r.Recovery.Term} {
 		b = binary.BigEndian.AppendUint64(b, v)
 	}
-	return append(b, r.Recalled...)
+	if r.Recalled != "" {
+		b = append(binary.AppendUvarint(b, uint64(len(r.Recalled))), r.Recalled...)
+	}
+	return b
 }
 
-// Decode parses the result of Encode. ok is false if b is too short.
+// Decode parses the result of Encode, and ignores any bytes after it. ok is false if b is too short.
 func Decode(b []byte) (r Record, ok bool) {
 	if len(b) < recordSize {
 		return Record{}, false
 	}
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
-	return Record{Tag(at(0)), at(1), Recovery{ID(at(2)), at(3), at(4)}, Servers(b[recordSize:])}, true
+	r = Record{Tag: Tag(at(0)), Term: at(1), Recovery: Recovery{ID(at(2)), at(3), at(4)}}
+	rest := b[recordSize:]
+	if length, n := binary.Uvarint(rest); n > 0 && length <= uint64(len(rest)-n) {
+		r.Recalled = Servers(rest[n:][:length])
+	}
+	return r, true
 }
 
 // AtStart returns the record that a starting server must use in place of the stored record r. term is the server's current
