@@ -58,7 +58,7 @@ func (n *node) mayStartOverFor(cmd any) bool {
 		return false
 	}
 	theirs, isLeaders := tagOf(cmd)
-	if !isLeaders && !isInvitation(cmd) || n.checkHeader(RPC{Command: cmd}) != nil {
+	if !isLeaders && !isInvitation(cmd) || n.checkHeader(RPC{Command: cmd}) != nil || isMalformed(cmd) {
 		return false
 	}
 	from, term := n.senderOf(cmd), requestedTerm(cmd)
@@ -88,6 +88,18 @@ func (n *node) inviteVoter(id ServerID, err error) {
 	}
 	if voter, ok := n.configs.latest().config.find(id); ok {
 		n.out.ask(voter, &RequestPreVoteRequest{RPCHeader: n.header, Cluster: n.ownTag.Load(), Term: n.hard.term + 1}, nil)
+	}
+}
+
+// isMalformed reports whether a leader's request contradicts itself (R17).
+func isMalformed(cmd any) bool {
+	switch req := cmd.(type) {
+	case *AppendEntriesRequest:
+		return checkAppend(req) != nil
+	case *InstallSnapshotRequest:
+		return req.checkIndexes() != nil
+	default:
+		return false
 	}
 }
 
