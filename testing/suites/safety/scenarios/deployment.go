@@ -182,7 +182,8 @@ func (d *deployment) settle() *server {
 	}
 	d.heals(func() string {
 		for _, id := range d.all() {
-			if n := d.running[id]; n.Leader() == "" || n.AppliedIndex() < index {
+			n := d.running[id]
+			if address, _ := n.LeaderWithID(); address == "" || n.AppliedIndex() < index {
 				return "a server does not catch up"
 			}
 		}
