@@ -3,6 +3,7 @@ package nodes
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -176,6 +177,21 @@ func TestLoneServerWithoutCommandsJoinsInAnyTerm(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Both servers have led the same term. The second gets entries of that term in one request, and the
+// configuration that adds it only in a later one.
+func TestLoneServerJoinsALongLogOfItsOwnTerm(t *testing.T) {
+	bubble(t, options{size: 1, latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.stopAll()
+		second, first := c.beginAlone(1), c.beginAlone(1)
+		commands := slices.Repeat([]string{"a"}, 200)
+		for _, command := range commands {
+			first.apply(command)
+		}
+		c.must(first.AddVoter(second.id, second.addr, 0, 0))
+		c.expect(commands...)
+	})
 }
 
 func TestLoneServersWithoutCommandsAddEachOther(t *testing.T) {
