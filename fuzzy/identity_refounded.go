@@ -26,6 +26,7 @@ type refounded struct {
 	*site
 	lineage  *lineage
 	founders raft.Configuration
+	renewed  []*server // the majority that was bootstrapped last
 }
 
 func playRefounded(h *history) {
@@ -47,8 +48,12 @@ func playRefounded(h *history) {
 			return
 		}
 	}
+	// The first command must reach the whole new majority. Otherwise the rest of it may follow an old
+	// member, and the server with the command stays out on purpose (R38).
 	if h.oneIn(2) {
-		r.beginWrites()
+		if r.beginWrites(); !h.settle(replicas(r.renewed)) {
+			return
+		}
 	}
 	h.takeSteps(6, work, r.heal, r.heal, r.crash, r.restart, r.partition, r.transfer)
 	if r.repair(); !h.settle(replicas(r.servers)) || h.oneIn(2) && !r.addLone() {
@@ -94,14 +99,16 @@ func (r *refounded) refound() bool {
 	all := slices.Clone(r.servers)
 	r.rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	renewed, kept := all[:len(all)/2+1], all[len(all)/2+1:]
+	r.renewed = renewed
 	r.note(refounding, renewed)
 	r.network.Heal()
-	for _, srv := range kept {
-		r.network.Isolate(raft.ServerAddress(srv.name))
-	}
 	for _, srv := range renewed {
 		r.stop(srv)
 		srv.drive = r.emptyDrive(r.lineage, srv.id)
+		r.connect(srv) // Isolate cuts only the links to disks that have joined the network
+	}
+	for _, srv := range kept {
+		r.network.Isolate(raft.ServerAddress(srv.name))
 	}
 	return r.bootstrap(renewed, r.founders)
 }
