@@ -237,7 +237,7 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 		delete(d, health.NoLeader)
 		delete(d, health.StatesDiffer) // stateFindings says which servers differ
 	}
-	// What the leader sees follows from a fault that the server itself reports, which is then the better description.
+	// The leader's findings follow from a fault that the server itself reports, which is then the better description.
 	fault := ""
 	if d.level() == Bad {
 		fault = d.state()
