@@ -34,7 +34,8 @@ func openTable(dir string) (*table, error) {
 		return nil, err
 	}
 	// A large initial memory map lets bbolt accept writes while a snapshot is being read.
-	db, err := bbolt.Open(filepath.Join(dir, "table.db"), 0o600, &bbolt.Options{Timeout: time.Second, InitialMmapSize: 1 << 30})
+	// On a 64-bit platform, make the map larger than the table will ever be.
+	db, err := bbolt.Open(filepath.Join(dir, "table.db"), 0o600, &bbolt.Options{Timeout: time.Second, InitialMmapSize: 128 << 20})
 	if err != nil {
 		return nil, err
 	}
