@@ -12,14 +12,20 @@ import (
 
 // distruster is a transport that tests whether it and a peer would accept each other's certificates.
 type distruster interface {
-	distrust(Member) error
+	CheckPeerTrust(ServerID, ServerAddress) error
 }
 
-func (n *NetworkTransport) distrust(m Member) error {
-	return n.core.Distrust(string(m.ID), string(m.Address))
+// CheckPeerTrust returns an error if this server and the given one rejected each other's certificates
+// on the latest new connection. It never waits, and tries another connection in the background if the
+// result is older than 30 seconds. Without TLS it returns nil.
+func (n *NetworkTransport) CheckPeerTrust(id ServerID, addr ServerAddress) error {
+	return n.core.Probes().Distrust(string(id), string(addr))
 }
 
-func (g *GroupTransport) distrust(m Member) error { return g.net.distrust(m) }
+// CheckPeerTrust is like [NetworkTransport.CheckPeerTrust].
+func (g *GroupTransport) CheckPeerTrust(id ServerID, addr ServerAddress) error {
+	return g.net.CheckPeerTrust(id, addr)
+}
 
 // addCertificate adds the server's certificate to a status, and the problems with it. If new
 // connections with a majority of the voters fail, the problem is this server's. Otherwise it is that
@@ -63,7 +69,7 @@ func (s *shared) distrusted(status *Status) (peers []Problem, isMajority bool) {
 	for _, m := range status.Members {
 		var err error
 		if m.ID != s.localID {
-			err = t.distrust(m)
+			err = t.CheckPeerTrust(m.ID, m.Address)
 		}
 		if err != nil {
 			reason := fmt.Sprintf("%s and %s do not accept each other's certificates: %v", s.localID, m.ID, err)

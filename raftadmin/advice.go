@@ -56,18 +56,21 @@ func (s *Server) needsOwnAdvice() bool {
 
 // remedies has the advice for the conditions that need no more than the server's ID and state.
 var remedies = map[health.Conditions]string{
-	health.LimitedStore:  "Give %s a stable store that accepts any key, or restart it if the error has passed: %s.",
-	health.Stranger:      "Stop the server that %s refuses, or correct its addresses, and keep its files: %s.",
-	health.SlowNetwork:   "Check the network of %s: %s. If the way is always that long, raise the timeouts of all servers.",
-	health.SnapshotsFail: "Mend the snapshots of %s before its disk fills up: %s. It tries again by itself.",
-	health.CannotForward: "Let %s connect to the leader's address, and check the firewalls between them: %s.",
-	health.FSMLags:       "Reduce the load, or speed up the state machine of %s: %s.",
-	health.Replaying:     "Wait for %s to apply its log: %s.",
-	health.Diverged:      "Find out why the state of %s differs, and start it on a new directory: %s.",
-	health.FSMHangs:      "Take a goroutine dump of %s to find the cause, then restart it: %s.",
-	health.NoMajority:    "Mend or remove the voters that take no entries from %s: %s.",
-	health.LogUnreadable: "Check the disk of %s: %s. If the log is damaged, stop the server and start it on a new directory.",
-	health.NoState:       "Mend the cause of the failed restore on %s: %s.",
+	health.Misconfigured:    "Correct the set-up of %s: %s.",
+	health.ShedsConnections: "Find out what opens so many connections to %s, and check its limit of open files: %s.",
+	health.DiskDamaged:      "Check the disk of %s, and replace it if damage recurs: %s.",
+	health.LimitedStore:     "Give %s a stable store that accepts any key, or restart it if the error has passed: %s.",
+	health.Stranger:         "Stop the server that %s refuses, or correct its addresses, and keep its files: %s.",
+	health.SlowNetwork:      "Check the network of %s: %s. If the way is always that long, raise the timeouts of all servers.",
+	health.SnapshotsFail:    "Mend the snapshots of %s before its disk fills up: %s. It tries again by itself.",
+	health.CannotForward:    "Let %s connect to the leader's address, and check the firewalls between them: %s.",
+	health.FSMLags:          "Reduce the load, or speed up the state machine of %s: %s.",
+	health.Replaying:        "Wait for %s to apply its log: %s.",
+	health.Diverged:         "Find out why the state of %s differs, and start it on a new directory: %s.",
+	health.FSMHangs:         "Take a goroutine dump of %s to find the cause, then restart it: %s.",
+	health.NoMajority:       "Mend or remove the voters that take no entries from %s: %s.",
+	health.LogUnreadable:    "Check the disk of %s: %s. If the log is damaged, stop the server and start it on a new directory.",
+	health.NoState:          "Mend the cause of the failed restore on %s: %s.",
 }
 
 // adviseServer says what to do about a member's worst condition. It returns "" if there is none.
@@ -110,11 +113,20 @@ func (v *view) adviseNotices(servers []Server) (advice []string) {
 		if s.isComparisonOverdue() {
 			advice = append(advice, v.adviseUncompared(&s))
 		}
-		for c := range (s.conditions & (health.LimitedStore | health.Stranger)).Each() {
-			advice = append(advice, fmt.Sprintf(remedies[c], s.ID, problemOf(s.Status, c).Error))
+		for c := range s.plainNotices().Each() {
+			advice = append(advice, s.adviseNotice(c))
 		}
 	}
 	return advice
+}
+
+// plainNotices returns a member's notices, except those that the advice on comparisons and certificates covers.
+func (s *Server) plainNotices() health.Conditions {
+	return s.conditions & health.Notices &^ (health.Uncompared | health.CertificateExpires)
+}
+
+func (s *Server) adviseNotice(c health.Conditions) string {
+	return fmt.Sprintf(remedies[c], s.ID, problemOf(s.Status, c).Error)
 }
 
 // adviseDisputes returns advice on each server that may have the last copy of committed entries. The operator must choose

@@ -26,7 +26,7 @@ func alerting(c health.Conditions) (cluster, string) {
 		reporter = all[1].status
 	case health.CatchingUp:
 		reporter, alert = all[1].status, "RaftConditionLasts"
-	case health.Replaying, health.FSMLags, health.Staging, health.LostLog, health.Uncompared:
+	case health.Replaying, health.FSMLags, health.Staging, health.LostLog, health.Uncompared, health.Misconfigured:
 		alert = "RaftConditionLasts"
 	case health.Disputing:
 		own.DisputedIndex, alert = 7, "RaftLastCopy"
@@ -97,6 +97,7 @@ func TestAlertRules(t *testing.T) {
 	host := func(s raftgroups.Status) []string { return []string{"up 1\n" + hostMetricsText(&s, groupFaults{})} }
 	addScraped("a healthy host", host(raftgroups.Status{Running: 1, Leading: 1}), "")
 	addScraped("a group at risk", host(raftgroups.Status{Running: 1, Leading: 1, AtRisk: 1}), "RaftGroupsAtRisk")
+	addScraped("a stopped group", host(raftgroups.Status{Running: 1, Leading: 1, Stopped: []string{"g2"}}), "RaftGroupsStopped")
 	for c := range (health.All &^ health.Preferences).Each() {
 		all, alert := alerting(c)
 		add(c.String(), all, alert)

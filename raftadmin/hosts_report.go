@@ -49,11 +49,15 @@ type hostVerdict struct {
 
 	Certificate *raft.Certificate `json:"certificate,omitempty"` // nil without TLS, or if the host has not answered
 
-	troubled    int      // the number of groups in which this host's replica is not rated Good
-	worst       string   // the worst of those groups, with the state of the replica
-	isWorstBad  bool     // that replica is rated Bad
-	hasBadDates bool     // the TLS handshake with the host fails because a certificate has expired or is not valid yet
-	damaged     []string // the groups whose data on the host is damaged
+	troubled    int             // the number of groups in which this host's replica is not rated Good
+	worst       string          // the worst of those groups, with the state of the replica
+	isWorstBad  bool            // that replica is rated Bad
+	hasBadDates bool            // the TLS handshake with the host fails because a certificate has expired or is not valid yet
+	damaged     []string        // the groups whose data on the host is damaged
+	unheard     []raft.ServerID // the running hosts that do not answer this one
+	distrust    string          // why the host and its peers refuse each other's certificates; empty if they don't
+
+	notices map[health.Conditions]string // the advice on each notice, from the first group that has it
 }
 
 // groupVerdict is the part of a group's Report that the commands for hosts need.
@@ -223,6 +227,17 @@ func (h *hostVerdict) count(s *Server, g *groupVerdict) {
 	if s.Behind != nil {
 		h.Behind += *s.Behind
 	}
+	if s.certificate.Refused {
+		h.distrust = s.certificate.Error
+	}
+	for c := range s.plainNotices().Each() {
+		if h.notices == nil {
+			h.notices = map[health.Conditions]string{}
+		}
+		if h.notices[c] == "" {
+			h.notices[c] = s.adviseNotice(c)
+		}
+	}
 	if s.Level != Good {
 		if h.troubled++; h.troubled == 1 || s.Level == Bad && !h.isWorstBad {
 			h.worst, h.isWorstBad = quote(g.Name)+": "+s.State, s.Level == Bad
@@ -245,7 +260,7 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 	if h.Level, h.State = judgeHost(&status); h.Level == Good && h.Draining {
 		h.State = "is drained"
 	}
-	h.Failed = status.Failed
+	h.Failed, h.unheard = status.Failed, status.Silent
 	slices.SortFunc(h.Failed, func(a, b raftgroups.Fault) int { return compareNatural(a.Group, b.Group) })
 	return h
 }

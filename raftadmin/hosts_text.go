@@ -10,6 +10,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/internal/hostcall"
 	"github.com/hashicorp/raft/internal/printable"
 )
@@ -75,14 +77,25 @@ func (r *hostsReport) advise() (advice []string) {
 			advice = append(advice, fmt.Sprintf("Upgrade %s. Until then, ask about one group at a time, with -group NAME.", h.ID))
 		case h.Disk == nil && h.hasBadDates:
 			advice = append(advice, adviseHandshake(h.ID, h.Error))
+		case h.distrust != "" && orNone(h.Certificate).Error == "":
+			advice = append(advice, adviseCertificate(h.ID, raft.Certificate{Error: h.distrust})...)
 		case h.Disk == nil:
 			advice = append(advice, fmt.Sprintf(withCommands("Start %s again. If it is gone for good, replace it, or remove it: `raftctl remove %s %s`"), h.ID, operands(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
 			advice = append(advice, spaceAdvice(h.ID, h.Disk.Space))
 		case len(h.damaged) > 0:
 			advice = append(advice, fmt.Sprintf("Have the service on %s call Host.Remove and then Host.Join for each damaged group, such as %s, or replace the disk.", h.ID, quote(h.damaged[0])))
+		case h.Disk.Error != "" || h.Disk.Stalled || h.Disk.WriteTime.Duration > health.SlowWrite:
+			advice = append(advice, fmt.Sprintf("Check the disk of %s: %s.", h.ID, h.State))
+		case len(h.unheard) > 0:
+			advice = append(advice, fmt.Sprintf("Check the network and the firewalls between %s and %s.", h.ID, h.unheard[0]))
 		case h.Draining:
 			advice = append(advice, fmt.Sprintf(withCommands("To let %s lead again: `raftctl drain -undo %s %s`"), h.ID, operands(h.ID), address))
+		}
+		for c := range health.Notices.Each() {
+			if h.notices[c] != "" {
+				advice = append(advice, h.notices[c])
+			}
 		}
 	}
 	if troubles := r.troubles(); len(troubles) > 0 {

@@ -41,7 +41,7 @@ func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
 	if c.Error != "" {
 		return c
 	}
-	if a.status == nil && isReached(m.Replication) && isAboutCertificate(a.err.Error()) {
+	if a.status == nil && isReached(m.Replication) && attest.IsRefusal(a.err.Error()) {
 		c.Error, c.Refused = "its TLS handshake with raftctl fails: "+cause(a.err), true
 	}
 	for _, other := range v.answers {
@@ -55,11 +55,6 @@ func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
 		}
 	}
 	return c
-}
-
-// isAboutCertificate reports whether the text of an error says that one end has rejected the other's certificate.
-func isAboutCertificate(text string) bool {
-	return strings.Contains(text, "x509: ") || strings.Contains(text, "remote error: tls: ")
 }
 
 // checkReconnect returns an error if a bad certificate would keep a member from reconnecting after a restart. That

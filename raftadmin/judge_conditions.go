@@ -31,6 +31,9 @@ const (
 var descriptions = map[health.Conditions]string{
 	health.Uncompared:         "its state has not been compared since it started",
 	health.CertificateExpires: "its certificate expires soon",
+	health.Misconfigured:      "its settings or its directory need a correction",
+	health.ShedsConnections:   "keeps refusing or closing connections",
+	health.DiskDamaged:        "its disk has damaged a file",
 	health.LimitedStore:       "its stable store refuses this library's keys",
 	health.Stranger:           "refuses a server that is not a member",
 	health.SlowNetwork:        "gets answers too late for its timeouts",

@@ -220,7 +220,8 @@ func (s *site) run(t *testing.T, dir, block string) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-euc", prelude+block)
 	cmd.Dir, cmd.WaitDelay = dir, time.Minute
-	cmd.Env = append(cmd.Environ(), "GOBIN="+s.dir, "SITE="+s.web, "no_proxy=127.0.0.1")
+	// go install refuses to put a program for another architecture into GOBIN.
+	cmd.Env = append(cmd.Environ(), "GOARCH=", "GOBIN="+s.dir, "SITE="+s.web, "no_proxy=127.0.0.1")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s%v\n%s", block, err, out)
 	}

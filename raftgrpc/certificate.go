@@ -1,6 +1,7 @@
 package raftgrpc
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -9,11 +10,14 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 )
 
 // WithCertificateWatch tells the transport which certificate its gRPC credentials use, since gRPC does not reveal that.
 // [raft.Status] then warns before the certificate expires, and raftctl advises against restarting a server whose
-// certificate would keep it from reconnecting. Only Config, Skipped and the file names of source are used, so the result of
+// certificate would keep it from reconnecting, or that its peers would refuse.
+//
+// Only Config, Skipped and the file names of source are used, so the result of
 // raftnode.TLSFiles can be passed. The option does not enable TLS on any connection.
 func WithCertificateWatch(source *raft.TransportTLS) grpc.DialOption {
 	return option{set: func(s *settings) { s.watched = source }}
@@ -21,7 +25,45 @@ func WithCertificateWatch(source *raft.TransportTLS) grpc.DialOption {
 
 // CheckCertificate is like [raft.NetworkTransport.CheckCertificate]. It returns nil without [WithCertificateWatch].
 func (t *Transport) CheckCertificate(id raft.ServerID, patience time.Duration) *raft.Certificate {
+	t.probes.Reprobe(patience)
 	return (*raft.Certificate)(t.certificate.State(string(id), patience))
+}
+
+// CheckPeerTrust is like [raft.NetworkTransport.CheckPeerTrust]. It returns nil without [WithCertificateWatch].
+func (t *Transport) CheckPeerTrust(id raft.ServerID, addr raft.ServerAddress) error {
+	return t.probes.Distrust(string(id), string(addr))
+}
+
+// shakeHands opens a connection and ends it. It returns only errors about certificates. gRPC gives the
+// reason for a failed connection only to a call, which then fails without being sent.
+func (t *Transport) shakeHands(id, addr string) error {
+	c, err := t.conns.dial(raft.ServerID(id), t.reach(raft.ServerID(id), raft.ServerAddress(addr)), false)
+	if err != nil {
+		return nil
+	}
+	defer t.conns.discard(c)
+	ctx, cancel := context.WithTimeout(t.open, attest.ProbeTimeout)
+	defer cancel()
+	c.Connect()
+	for state := c.GetState(); state != connectivity.TransientFailure; state = c.GetState() {
+		if state == connectivity.Ready || !c.WaitForStateChange(ctx, state) {
+			return nil
+		}
+	}
+	_, err = c.NewStream(ctx, new(grpc.StreamDesc), "/", grpc.WaitForReady(false))
+	if err != nil && attest.IsRefusal(err.Error()) {
+		return err
+	}
+	return nil
+}
+
+// spawn runs a function on a goroutine that Close waits for, unless the transport is closed.
+func (t *Transport) spawn(f func()) bool {
+	if t.isClosed() {
+		return false
+	}
+	t.workers.run(f)
+	return true
 }
 
 var errNoConfig = errors.New("WithCertificateWatch needs a Config that returns the server's certificate")
@@ -40,14 +82,9 @@ func (t *Transport) watchCertificate(source raft.TransportTLS) {
 			}
 			return config, err
 		},
-		Spawn: func(f func()) bool {
-			if t.isClosed() {
-				return false
-			}
-			t.workers.run(f)
-			return true
-		},
+		Spawn: t.spawn,
 	}
+	t.probes = &attest.Probes{Shake: t.shakeHands, Spawn: t.spawn, Logger: t.logger}
 	if t.serverIDs != nil {
 		t.certificate.ServerIDs = func(cert *x509.Certificate) (ids []string) {
 			for _, id := range t.serverIDs(cert) {

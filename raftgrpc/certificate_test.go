@@ -2,6 +2,7 @@ package raftgrpc_test
 
 import (
 	"crypto/tls"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/hashicorp/raft/raftgrpc"
 	"github.com/hashicorp/raft/testing/rafttest"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 )
 
@@ -48,5 +50,47 @@ func TestCertificateInStatus(t *testing.T) {
 		if !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+// A server's own authorities can't show that a peer lacks its authority, or has a certificate from another.
+func TestPeerTrust(t *testing.T) {
+	ours, err := certs.NewAuthority("ours")
+	must(t, err)
+	other, err := certs.NewAuthority("other")
+	must(t, err)
+	configOf := func(issuer, trusted *certs.Authority) *tls.Config {
+		cert, err := issuer.IssueUntil(time.Now().AddDate(1, 0, 0), "peer")
+		must(t, err)
+		pool := certs.Pool(trusted)
+		return &tls.Config{Certificates: []tls.Certificate{cert}, ServerName: "peer", RootCAs: pool, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert}
+	}
+	own := configOf(ours, ours)
+	oldTLS := configOf(ours, other)
+	oldTLS.MaxVersion = tls.VersionTLS12 // refuses within the handshake, so that no write of gRPC can fail first
+	for name, tt := range map[string]struct {
+		peer      *tls.Config
+		isRefused bool
+	}{
+		"same authority":                {own, false},
+		"peer from another authority":   {configOf(other, ours), true},
+		"peer that lacks our authority": {oldTLS, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			listener, err := net.Listen("tcp", "127.0.0.1:0")
+			must(t, err)
+			server := grpc.NewServer(grpc.Creds(credentials.NewTLS(tt.peer)))
+			go server.Serve(listener)
+			defer server.Stop()
+			trans := raftgrpc.New("n1:0", grpc.WithTransportCredentials(credentials.NewTLS(own)), raftgrpc.WithLogger(hclog.NewNullLogger()),
+				raftgrpc.WithCertificateWatch(&raft.TransportTLS{Config: func() (*tls.Config, error) { return own, nil }}))
+			defer trans.Close()
+			addr := raft.ServerAddress(listener.Addr().String())
+			_ = trans.CheckPeerTrust("n2", addr) // starts the test
+			trans.CheckCertificate("n1", time.Minute)
+			if err := trans.CheckPeerTrust("n2", addr); (err != nil) != tt.isRefused {
+				t.Errorf("got %v", err)
+			}
+		})
 	}
 }

@@ -93,6 +93,11 @@ func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
 	return nil
 }
 
+// problem describes a foreign log beside which the server runs.
+func (f foreignLog) problem() error {
+	return fmt.Errorf("the log %s is ignored: if raftwal.Move has converted it, move it out of the directory, and restart", f.Path)
+}
+
 // markDefaultLog records with a marker file in dir whether the server uses the default log store. The file lets raftctl
 // inspect distinguish a lost log from a log in a custom store. Errors are ignored, because the server itself does not
 // need the file.

@@ -3,6 +3,7 @@ package raftnode_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -104,6 +105,9 @@ func TestOpenBesideOtherFiles(t *testing.T) {
 		var lines bytes.Buffer
 		node, err := raftnode.Open(raftnode.Config{Dir: dir, Logger: slog.New(slog.NewTextHandler(&lines, nil))}, new(rafttest.MockFSM))
 		must(t, err)
+		if problems := fmt.Sprint(node.Status().Problems); strings.Contains(problems, "is ignored") != isForeign {
+			t.Errorf("a problem with another log is expected: %v; the Status has %s", isForeign, problems)
+		}
 		stop(t, node)
 		if strings.Contains(lines.String(), "has another log") != isForeign {
 			t.Errorf("a warning about another log is expected: %v; the log messages are:\n%s", isForeign, &lines)

@@ -321,3 +321,18 @@ func TestOpenRefuses(t *testing.T) {
 	propose(t, running, "still there")
 	propose(t, open(t, raftnode.Config{Dir: kept}), "a")
 }
+
+// A server that has a cluster of its own although Join lists others says so, until another has joined.
+func TestLoneServerWithJoinIsMisconfigured(t *testing.T) {
+	addrs, dir := freeAddrs(t, 2), t.TempDir()
+	stop(t, open(t, raftnode.Config{Dir: dir, Listen: addrs[0]}))
+	first := open(t, raftnode.Config{Dir: dir, Listen: addrs[0], Join: addrs})
+	isReported := func() bool { return strings.Contains(fmt.Sprint(first.Status().Problems), "has a cluster of its own") }
+	if !isReported() {
+		t.Errorf("the Status has %v", first.Status().Problems)
+	}
+	second := open(t, raftnode.Config{Dir: t.TempDir(), Listen: addrs[1], Join: addrs})
+	if propose(t, second, "x"); isReported() {
+		t.Error("the problem outlasts the join")
+	}
+}

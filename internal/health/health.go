@@ -38,8 +38,11 @@ const (
 	DiskStalled
 	Uncompared
 	CertificateExpires
+	Misconfigured
 	LimitedStore
 	Stranger
+	ShedsConnections
+	DiskDamaged
 	SlowNetwork
 	DiskSlow
 	DiskLow
@@ -78,7 +81,7 @@ const (
 	Preferences = AvoidsLeadership | DiskStalled
 
 	// Notices are reported, but need no action at once. A server that has no others is well.
-	Notices = Uncompared | CertificateExpires | LimitedStore | Stranger
+	Notices = Uncompared | CertificateExpires | Misconfigured | LimitedStore | Stranger | ShedsConnections | DiskDamaged
 
 	// OfFSM are the conditions in which committed entries wait for the state machine.
 	OfFSM = FSMLags | Replaying | FSMHangs
@@ -97,8 +100,11 @@ var list = map[Conditions]struct {
 	DiskStalled:        {"disk_stalled", Lead},
 	Uncompared:         {"not_compared", 0},
 	CertificateExpires: {"certificate_expires", 0},
+	Misconfigured:      {"misconfigured", 0},
 	LimitedStore:       {"limited_store", 0},
 	Stranger:           {"stranger", 0},
+	ShedsConnections:   {"sheds_connections", 0},
+	DiskDamaged:        {"disk_damaged", 0},
 	SlowNetwork:        {"slow_network", 0},
 	DiskSlow:           {"disk_slow", 0},
 	DiskLow:            {"disk_low", Lead},
@@ -142,6 +148,11 @@ var takers = func() (takers [2 * Return]Conditions) {
 
 // SlowWrite is the usual duration of a write above which a disk is slow. Tests on real disks raise it.
 var SlowWrite = 100 * time.Millisecond
+
+// Watch makes a *raft.Raft report a condition in its Status whenever cause returns an error. It is
+// for problems that only the packages around a node can see. The condition must take no ability away,
+// because the node's own decisions do not see it, and cause must not block. Package raft sets Watch.
+var Watch func(node any, c Conditions, cause func() error)
 
 // If returns c if holds is true, and otherwise no condition.
 func If(holds bool, c Conditions) Conditions {

@@ -83,6 +83,7 @@ func (l *Log) needsCleaning() bool {
 // that cleaning keeps up with the growth of the log.
 func (l *Log) clean(written int64) error {
 	if !l.needsCleaning() {
+		l.cleaningErr.Store(nil)
 		return nil
 	}
 	if l.planCleaning(); !l.needsCleaning() {
@@ -92,6 +93,12 @@ func (l *Log) clean(written int64) error {
 	if vfs.IsFull(err) && l.reclaim() {
 		return nil
 	}
+	if err == nil {
+		l.cleaningErr.Store(nil)
+	} else {
+		growth := fmt.Errorf("the oldest file of the shared log can't be emptied: %w", err)
+		l.cleaningErr.Store(&growth)
+	}
 	if err != nil && l.dir.Err() == nil && !l.cleaning.failed {
 		l.cleaning.failed = true
 		l.logLater(func() {
@@ -100,6 +107,14 @@ func (l *Log) clean(written int64) error {
 		})
 	}
 	return err
+}
+
+// CleaningError returns why the latest attempt to empty the oldest segment failed, or nil.
+func (l *Log) CleaningError() error {
+	if err := l.cleaningErr.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // planCleaning lists the groups with live data in the oldest segment. It asks the groups that have a lot of data there

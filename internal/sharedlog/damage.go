@@ -188,3 +188,15 @@ func (l *Log) reportDamage() {
 		}
 	}
 }
+
+// Damage returns an error while the log has a segment in which Open found and tolerated damage.
+func (l *Log) Damage() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range l.segments {
+		if s.IsMended {
+			return fmt.Errorf("the file %s of the shared log is damaged", s.Name)
+		}
+	}
+	return nil
+}

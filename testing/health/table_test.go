@@ -46,7 +46,7 @@ func (c cell) String() string {
 func cellsOf(c healthlab.Case) (row []cell) {
 	for _, trial := range []string{"advice", "restart", "removal", "wipe"} {
 		for _, layout := range []healthlab.Layout{{Servers: 3}, {Servers: 3, Hosts: true}, {Servers: 5}} {
-			if layout.TLS = c.NeedsTLS; !layout.Hosts || !c.NeedsStore {
+			if layout.TLS = c.NeedsTLS; layout.Hosts && !c.NeedsStore || !layout.Hosts && !c.NeedsHosts {
 				row = append(row, cell{Case: c, layout: layout, trial: trial}, cell{Case: c, layout: layout, trial: trial, onLeader: true})
 			}
 		}
@@ -82,7 +82,7 @@ func (c cell) play(t *testing.T) (wrong error) {
 // checkReported returns an error unless the condition is in a Status, and lowers the verdict as it should.
 func (c cell) checkReported(l *healthlab.Lab, v healthlab.Verdict) error {
 	// The groups of a host share its disk and its connections, so these faults show as others.
-	const seenByHost = health.CannotForward | health.SlowNetwork | health.DiskFails | health.NoEntries | health.LostLog
+	const seenByHost = health.CannotForward | health.SlowNetwork | health.DiskFails | health.NoEntries | health.LostLog | health.NoMajority
 	switch all := l.Conditions(); {
 	case !strings.Contains(all, ":"+c.Condition.String()) && !(l.Hosts && c.Condition.Has(seenByHost)):
 		return fmt.Errorf("no Status has the condition, only %q:\n%s", all, v.Text)

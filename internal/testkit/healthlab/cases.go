@@ -2,6 +2,7 @@ package healthlab
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -19,6 +20,7 @@ type Case struct {
 
 	NeedsTLS   bool
 	NeedsStore bool // the cause lies in a service's own store, which a host does not have
+	NeedsHosts bool // the cause lies in a part that only a host has
 	IsBrief    bool // the server stops by itself if the condition lasts
 	IsAnytime  bool // Cause and Cure work in any state of the cluster, so random histories can use them
 }
@@ -28,7 +30,7 @@ const Lasting = 30 * time.Second
 
 // Cases returns one Case for each condition that a server reports.
 func Cases() []Case {
-	return append(append(diskCases(), fsmCases()...), append(networkCases(), memberCases()...)...)
+	return slices.Concat(diskCases(), fsmCases(), networkCases(), memberCases(), partCases())
 }
 
 // toggle returns a Case that turns one switch on, and off again.
@@ -48,12 +50,6 @@ func wait(*Lab, *Server) {}
 
 func diskCases() []Case {
 	fails := toggle(health.DiskFails, "Check ID: ", func(s *Server) *atomic.Bool { return &s.failsWrites })
-	refuseKey := func(refuses bool) func(*Lab, *Server) {
-		return func(_ *Lab, s *Server) {
-			s.refusesVersionKey.Store(refuses)
-			s.Restart()
-		}
-	}
 	return []Case{
 		fails,
 		toggle(health.DiskHangs, "Check ID: its disk hangs", func(s *Server) *atomic.Bool { return &s.hangsWrites }),
@@ -68,7 +64,7 @@ func diskCases() []Case {
 			},
 		},
 		{
-			Condition: health.NoMajority, Advice: "Check ", NeedsStore: true,
+			Condition: health.NoMajority, Advice: "Check ",
 			Cause: func(l *Lab, _ *Server) {
 				for _, o := range l.Others(l.Leader()) {
 					fails.Cause(l, o)
@@ -81,7 +77,7 @@ func diskCases() []Case {
 			},
 		},
 		{
-			Condition: health.LogUnreadable, Advice: "Check the disk of ID", NeedsStore: true, IsBrief: true,
+			Condition: health.LogUnreadable, Advice: "Check the disk of ID", IsBrief: true,
 			Cause: func(l *Lab, s *Server) {
 				l.burst(100)
 				s.Restart()
@@ -95,12 +91,28 @@ func diskCases() []Case {
 		},
 		{Condition: health.LimitedStore, Advice: "Give ID a stable store", NeedsStore: true, Cause: refuseKey(true), Cure: refuseKey(false)},
 		{
-			Condition: health.TooOld, Advice: "Upgrade ID", NeedsStore: true, Cure: refuseKey(false),
+			Condition: health.TooOld, Advice: "Upgrade ID",
 			Cause: func(l *Lab, s *Server) {
 				l.must(l.onLeaders(func(n *raftnode.Node) error { return n.RequireVersion(context.Background(), 1) }))
-				refuseKey(true)(l, s)
+				if s.isOutdated = l.Hosts; l.Hosts {
+					replaceDisk(l, s) // a group does not open on data that requires a higher version
+				} else {
+					refuseKey(true)(l, s)
+				}
+			},
+			Cure: func(l *Lab, s *Server) {
+				s.isOutdated = false
+				refuseKey(false)(l, s)
 			},
 		},
+	}
+}
+
+// refuseKey restarts a server with a stable store that refuses the key of the required version, or accepts it.
+func refuseKey(refuses bool) func(*Lab, *Server) {
+	return func(_ *Lab, s *Server) {
+		s.refusesVersionKey.Store(refuses)
+		s.Restart()
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/health"
 	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -194,13 +195,17 @@ func (l *Lab) AwaitWell() error {
 	})
 }
 
-// CheckAdvice follows the advice on a Case, after which all must be well. The view of hosts leaves
-// most advice to the views of their groups, so it only has to give some.
+// ofWholeHost are the conditions on which the view of hosts gives the same advice as that of a cluster.
+// For the others it may refer to the view of a group.
+const ofWholeHost = health.Misconfigured | health.DiskDamaged | health.ShedsConnections | health.Stranger | health.DiskFull |
+	health.DiskLow | health.CertificateExpires | health.CertificateRefused | health.Down
+
+// CheckAdvice follows the advice on a Case, after which all must be well.
 func (l *Lab) CheckAdvice(v Verdict, c Case, victim *Server) error {
 	switch want := strings.ReplaceAll(c.Advice, "ID", victim.ID); {
-	case !l.Hosts && !strings.Contains(v.Advice, want):
+	case (!l.Hosts || c.Condition.Has(ofWholeHost)) && !strings.Contains(v.Advice, want):
 		return v.wrong("the advice should have been %q", want)
-	case v.Advice == "" && v.Health != raftadmin.Well && !strings.Contains(v.Text, "check the network"):
+	case v.Advice == "" && v.Health != raftadmin.Well:
 		return v.wrong("there should have been advice")
 	}
 	c.Cure(l, victim)

@@ -179,7 +179,7 @@ func newHostDisk(files *crashtest.Disk, faults *Faults, ended <-chan struct{}) h
 		switch {
 		case hasEnded(ended):
 			return crashtest.ErrCrashed
-		case op == "sync" && faults.failsWrites.Load():
+		case op == "sync" && faults.failsWrites.Load(), op == "read" && faults.failsReads.Load():
 			return syscall.EIO
 		}
 		return nil

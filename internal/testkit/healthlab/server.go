@@ -28,8 +28,10 @@ type Server struct {
 	join         []string
 	isFounder    bool // the next start founds the groups; later starts on an empty disk join them
 	certificate  atomic.Pointer[tls.Config]
-	isDistrusted bool     // the certificate comes from an authority that the others do not trust
-	mends        []func() // end the cuts of the server's lines
+	isDistrusted bool          // the certificate comes from an authority that the others do not trust
+	isOutdated   bool          // the service's version is below the usual one
+	extraSilence time.Duration // how much longer this host's Silence is than usual
+	mends        []func()      // end the cuts of the server's lines
 	process      atomic.Pointer[process]
 
 	// A single server has a store and a directory of snapshots, and a host has files.
@@ -105,6 +107,9 @@ func (s *Server) Start() {
 
 func (s *Server) tune(c *raft.Config) {
 	c.Version, c.ShutdownOnRemove = 1, false
+	if s.isOutdated {
+		c.Version = 0
+	}
 	c.SnapshotThreshold, c.TrailingLogs = 1<<20, 10
 	if s.lab.Tune != nil {
 		s.lab.Tune(c)
@@ -137,7 +142,7 @@ func (s *Server) openSingle(p *process) error {
 func (s *Server) openHost(p *process) error {
 	host, err := hostcall.OpenHost(raftgroups.Config{
 		ID: s.ID, Dir: hostDir, Stream: line{p.port, s}, TLS: s.lab.tlsOf(s.certificate.Load), Logger: s.lab.Logger.With("server", s.ID),
-		Silence: time.Second, BalanceDisabled: true, Tune: func(_ string, c *raft.Config) { s.tune(c) },
+		Silence: time.Second + s.extraSilence, BalanceDisabled: true, Tune: func(_ string, c *raft.Config) { s.tune(c) },
 	}, newHostDisk(s.files, &s.Faults, p.ended))
 	if err != nil {
 		return err
