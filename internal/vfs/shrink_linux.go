@@ -1,0 +1,59 @@
+package vfs
+
+import (
+	"os"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// shrinkStep is how many bytes of a large file are freed at a time.
+	shrinkStep = 16 << 20
+
+	// shrinkTime bounds the time of all steps. The rest of the file is then freed at once.
+	shrinkTime = 2 * time.Second
+)
+
+// RemoveInSteps removes a large file, and frees its blocks a few at a time. A file system that
+// discards freed blocks otherwise holds up the syncs of other files for as long as the whole file takes.
+// A file that is still open elsewhere, or has another hard link, keeps its contents.
+//
+// RemoveInSteps does nothing with a small file, or after an error. The caller must remove the file afterwards.
+func RemoveInSteps(fsys FS, name string) {
+	if _, isReal := fsys.(OS); !isReal {
+		return
+	}
+	f, err := os.OpenFile(name, os.O_WRONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil || info.Size() <= shrinkStep || os.Remove(name) != nil || !isLastReference(f) {
+		return
+	}
+	end := time.Now().Add(shrinkTime)
+	for size := info.Size() - shrinkStep; size > 0 && time.Now().Before(end); size -= shrinkStep {
+		began := time.Now()
+		if f.Truncate(size) != nil || f.Sync() != nil {
+			return
+		}
+		time.Sleep(min(time.Since(began), time.Until(end))) // leaves the disk to the log for as long
+	}
+}
+
+// isLastReference reports whether a file has no name, and no other descriptor or mapping in any
+// process. Linux grants a write lease only in the latter case.
+func isLastReference(f *os.File) bool {
+	var stat unix.Stat_t
+	if unix.Fstat(int(f.Fd()), &stat) != nil || stat.Nlink > 0 {
+		return false
+	}
+	if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+		return false
+	}
+	_, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_UNLCK)
+	return err == nil
+}

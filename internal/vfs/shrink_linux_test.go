@@ -1,0 +1,44 @@
+package vfs
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+// A follower may still be receiving an old snapshot, and an operator may have linked it into a backup.
+func TestRemoveInStepsSparesOtherUsers(t *testing.T) {
+	const size = 3 * shrinkStep
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := t.TempDir()
+	open, linked, link := filepath.Join(dir, "open"), filepath.Join(dir, "linked"), filepath.Join(dir, "link")
+	alone := filepath.Join(dir, "alone")
+	names := []string{open, linked, alone}
+	for _, name := range names {
+		check(os.WriteFile(name, nil, 0o600))
+		check(os.Truncate(name, size))
+	}
+	check(os.Link(linked, link))
+	reader, err := os.Open(open)
+	check(err)
+	defer reader.Close()
+	for _, name := range names {
+		RemoveInSteps(OS{}, name)
+		if _, err := os.Stat(name); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s is still there: %v", name, err)
+		}
+	}
+	if _, err := reader.ReadAt(make([]byte, 1), size-1); err != nil {
+		t.Errorf("the open file has lost its end: %v", err)
+	}
+	if info, err := os.Stat(link); err != nil || info.Size() != size {
+		t.Errorf("the other link has changed: %v, %v", info, err)
+	}
+}
