@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/health"
 )
 
@@ -125,7 +126,7 @@ func (v *view) hasLeader() bool {
 		return v.leader != nil
 	}
 	a := v.asked(l.ID, l.Address)
-	return a.isAlive() || isAboutCertificate(a.err.Error()) || slices.ContainsFunc(v.answers, func(a answer) bool {
+	return a.isAlive() || attest.IsRefusal(a.err.Error()) || slices.ContainsFunc(v.answers, func(a answer) bool {
 		return a.status != nil && a.status.Leader.ID == l.ID && a.status.LastContact.Duration < a.askedAfter
 	})
 }

@@ -99,6 +99,9 @@ func (d *hostCalls) describe(after string) (page hostcall.Page, err error) {
 		if node := d.host.Node(group); node != nil {
 			status := node.Status()
 			r.Status = &status
+			if join := d.host.joinOf(group); join != nil && len(status.Members) == 0 {
+				r.Joins = join.hosts
+			}
 		}
 		page.Replicas = append(page.Replicas, r)
 	}

@@ -47,6 +47,9 @@ type Page struct {
 type Replica struct {
 	Group  []byte       `json:"group"`
 	Status *raft.Status `json:"status,omitempty"` // nil if the group does not run
+
+	// Joins has the addresses of the hosts through which a replica joins its group, while it knows no members.
+	Joins []string `json:"joins,omitempty"`
 }
 
 // Caller sends a request to the host at an address.

@@ -82,7 +82,8 @@ func (c cell) play(t *testing.T) (wrong error) {
 // checkReported returns an error unless the condition is in a Status, and lowers the verdict as it should.
 func (c cell) checkReported(l *healthlab.Lab, v healthlab.Verdict) error {
 	// The groups of a host share its disk and its connections, so these faults show as others.
-	const seenByHost = health.CannotForward | health.SlowNetwork | health.DiskFails | health.NoEntries | health.LostLog | health.NoMajority
+	const seenByHost = health.CannotForward | health.SlowNetwork | health.DiskFails | health.NoEntries | health.LostLog |
+		health.NoMajority | health.LogUnreadable
 	switch all := l.Conditions(); {
 	case !strings.Contains(all, ":"+c.Condition.String()) && !(l.Hosts && c.Condition.Has(seenByHost)):
 		return fmt.Errorf("no Status has the condition, only %q:\n%s", all, v.Text)

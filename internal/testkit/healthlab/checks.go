@@ -253,7 +253,7 @@ func (l *Lab) CheckWipe(s *Server) error {
 	hasRefused := !slices.ContainsFunc(l.Others(s), func(o *Server) bool {
 		return o.Node() != nil && len(o.join) == l.Servers && o.Node().State() == raft.Leader && !isVoter(o.Node())
 	})
-	if hasRefused && s.Node() != nil && s.Node().LastIndex() == 0 {
+	if n := s.Node(); hasRefused && (n != nil && n.LastIndex() == 0 || n == nil && s.failsWrites.Load()) {
 		return nil
 	}
 	if err := await(catchUp, func() error { return l.writeGroup(l.groups[0], 8, inTime) }); err != nil {
