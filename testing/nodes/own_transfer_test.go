@@ -217,9 +217,13 @@ func TestNodeSlowWriteAddsNoEntry(t *testing.T) {
 		lead.apply("a")
 		c.converge()
 		term, last := lead.CurrentTerm(), lead.LastIndex()
-		lead.disk.slow.Store(int64(700 * time.Millisecond))
+		hold := func(n *node, d time.Duration) {
+			n.disk.gate.Hold()
+			time.AfterFunc(d, n.disk.gate.Release)
+		}
+		hold(lead, 700*time.Millisecond)
 		for _, n := range others {
-			n.disk.slow.Store(int64(400 * time.Millisecond))
+			hold(n, 400*time.Millisecond)
 		}
 		lead.apply("slow")
 		time.Sleep(5 * time.Second)
