@@ -140,6 +140,9 @@ func (s *Server) openSingle(p *process) error {
 }
 
 func (s *Server) openHost(p *process) error {
+	if s.hangsWrites.Load() {
+		return errors.New("the start would hang in the first sync of the shared log")
+	}
 	host, err := hostcall.OpenHost(raftgroups.Config{
 		ID: s.ID, Dir: hostDir, Stream: line{p.port, s}, TLS: s.lab.tlsOf(s.certificate.Load), Logger: s.lab.Logger.With("server", s.ID),
 		Silence: time.Second + s.extraSilence, BalanceDisabled: true, Tune: func(_ string, c *raft.Config) { s.tune(c) },
