@@ -164,7 +164,7 @@ func (c *Coordinator) foundingTimeout() time.Duration {
 // for the other servers to join, but shorter than the long HeartbeatTimeout that groups use.
 func (m *groupMember) campaignSoon() {
 	if m != nil {
-		m.node.election.at = sooner(m.node.election.at, m.node.now.Add(2*foundingPause))
+		m.node.election.checkAt(sooner(m.node.election.at, m.node.now.Add(2*foundingPause)))
 	}
 }
 

@@ -263,6 +263,6 @@ func (n *node) campaignIfFormerLeader(q voteQuestion) {
 	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hard.vote.is(serverRef{n.localID, n.localAddr})
 	soon := n.now.Add(firstQuestionWait)
 	if hasLed && !q.last.atLeast(n.log.last) && soon.Before(n.election.at) {
-		n.election.heard, n.election.at = time.Time{}, soon
+		n.election.expire(soon)
 	}
 }

@@ -84,7 +84,8 @@ func (f *forks) load(isJoined bool, stored uint64) {
 	f.lastCommit = min(stored, f.log.last.index)
 	f.isTentative = !isJoined && f.marks.confirmed != base && max(f.lastCommit, f.fsm.last.index) <= base.index
 	if d := f.marks.disputed; d.index > 0 && f.log.contains(d) {
-		f.commit, f.isTentative, f.dispute = max(f.commit, d.index), false, &disputeError{d}
+		f.commitment.holdInDispute(d.index)
+		f.isTentative, f.dispute = false, &disputeError{d}
 	}
 }
 
@@ -227,7 +228,7 @@ func (f *forks) planAppend(req *AppendEntriesRequest, from serverRef) (appendPla
 			f.note.contradicted(from, req, f.log.snap, commit)
 		}
 		if last := f.lastCommitted(); !f.mayYield() {
-			f.commit = max(f.commit, last.index)
+			f.commitment.holdInDispute(last.index)
 			return plan, f.beginDispute(last)
 		}
 		f.yield()
@@ -334,7 +335,8 @@ func (f *forks) discardLog() {
 func (f *forks) rebase(id entryID) {
 	isKnown := f.log.contains(id)
 	if f.yieldsIn != 0 || f.isTentative && !isKnown { // the old commit index belongs to the abandoned history
-		f.commit, f.lastCommit = 0, 0
+		f.commitment.abandonAfter(0)
+		f.lastCommit = 0
 	}
 	if isKnown {
 		f.isTentative = f.isTentative && id == f.log.snap
@@ -342,7 +344,8 @@ func (f *forks) rebase(id entryID) {
 		f.isTentative = id.index > f.commit
 		f.unproven = 0
 	}
-	f.commit, f.hasRestored = max(f.commit, id.index), true
+	f.commitment.adoptSnapshot(id.index)
+	f.hasRestored = true
 	f.agree()
 }
 

@@ -79,7 +79,9 @@ func (f *forks) beginSwitchover(id entryID, config configEntry, sink SnapshotSin
 // startLogAt discards all entries, and restarts the log after the unconfirmed snapshot that ends at id.
 func (f *forks) startLogAt(id entryID, config configEntry) {
 	f.log.reset(id)
-	f.configs, f.commit, f.lastCommit = newConfigurations(config), id.index, 0
+	f.commitment.abandonAfter(0)
+	f.commitment.adoptSnapshot(id.index)
+	f.configs, f.lastCommit = newConfigurations(config), 0
 	f.discardLog()
 }
 

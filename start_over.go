@@ -133,14 +133,15 @@ func (n *node) startOver(sender serverRef, term uint64) {
 		"server-id", sender.id, "address", sender.addr, "last-index", n.log.last.index)
 	n.become(Follower, n.hard.term, string(n.localID)+" joins the cluster of "+sender.String())
 	n.dropSettled(math.MaxUint64)
-	n.commit, n.forwarding.commit = min(n.commit, first.index), 0
+	n.commitment.abandonAfter(first.index)
+	n.forwarding.commit = 0
 	n.forks.startOver()
 	if n.log.last.index > first.index {
 		n.truncate(first.index + 1)
 	}
 	n.rewindFSM(first)
 	if term < n.hard.term && n.isAloneIn(n.configs.list) { // the leader will step down, and must be elected again before this server is
-		n.election.at = n.now.Add(n.cluster.patience())
+		n.election.checkAt(n.now.Add(n.cluster.patience()))
 	}
 	n.cluster.isStartingOver = true
 	n.writer.whenSynced(func(err error) {

@@ -1,0 +1,84 @@
+package raft
+
+import (
+	"go/ast"
+	"go/token"
+	"go/types"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// owners lists, for each field of the protocol's state, the functions that may assign it.
+var owners = map[string][]string{
+	"state":   {"node.become"},
+	"hard":    {"node.setHard", "node.load"},
+	"leader":  {"node.become", "node.setLeader"},
+	"configs": {"forks.startLogAt", "node.loadLog", "node.rebase"},
+	"commit":  {"commitment.abandonAfter", "commitment.adoptSnapshot", "commitment.holdInDispute", "commitment.load", "commitment.raise"},
+
+	"election.at":    nil, // only the methods of electionTimer
+	"election.heard": nil,
+}
+
+// namesakes are the functions, with their targets, that assign fields of other types that have one of those names.
+var namesakes = []string{
+	"node.noteLeaderCommit n.forwarding.commit", "node.startOver n.forwarding.commit", "writer.flush w.inFlightBatch.commit",
+	"node.publish s.leader", "writer.holdBack p.hard", "loadedLog.joinAbove l.configs",
+}
+
+// The fields are recognized by their names, because checking the types would take seconds.
+func TestOnlyOwnersAssignProtocolState(t *testing.T) {
+	names, err := filepath.Glob("*.go")
+	must(t, err)
+	found := map[string]map[string]bool{}
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
+		for _, decl := range parse(t, token.NewFileSet(), name, nil).Decls {
+			f, ok := decl.(*ast.FuncDecl)
+			if !ok {
+				continue
+			}
+			for _, target := range assignedIn(f) {
+				for field := range owners {
+					if strings.HasSuffix(target, "."+field) && !slices.Contains(namesakes, nameOf(f)+" "+target) {
+						if found[field] == nil {
+							found[field] = map[string]bool{}
+						}
+						found[field][nameOf(f)] = true
+					}
+				}
+			}
+		}
+	}
+	for field, want := range owners {
+		if got := slices.Sorted(maps.Keys(found[field])); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+			t.Errorf("%s is assigned in %v, but its owners are %v", field, got, want)
+		}
+	}
+}
+
+// assignedIn returns the text of each expression that a function assigns, increments or decrements.
+func assignedIn(f *ast.FuncDecl) (targets []string) {
+	ast.Inspect(f, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.AssignStmt:
+			for _, target := range n.Lhs {
+				targets = append(targets, types.ExprString(target))
+			}
+		case *ast.IncDecStmt:
+			targets = append(targets, types.ExprString(n.X))
+		}
+		return true
+	})
+	return targets
+}
+
+// nameOf returns a function's name, after that of its receiver's type if it has one.
+func nameOf(f *ast.FuncDecl) string {
+	if f.Recv == nil {
+		return f.Name.Name
+	}
+	return strings.TrimPrefix(types.ExprString(f.Recv.List[0].Type), "*") + "." + f.Name.Name
+}

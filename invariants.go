@@ -1,0 +1,49 @@
+package raft
+
+import "fmt"
+
+// This file states how a node's indexes, terms and roles relate between two steps. The simulators and
+// scripts check that after every step.
+
+// An invariant is one named relation, and whether it holds.
+type invariant struct {
+	name  string
+	holds bool
+}
+
+// checkInvariants returns an error that names the first invariant that does not hold.
+func (n *node) checkInvariants() error {
+	log, l := &n.log, n.leading
+	isSelf := func(s serverRef) bool { return s.id == n.localID }
+	for _, i := range [...]invariant{
+		{"the snapshot lies within the log", log.floor.index <= log.snap.index && log.snap.index <= log.last.index},
+		{"only entries of the log are durable", log.floor.index <= log.durable && log.durable <= log.last.index},
+		{"only entries of the log are committed", n.commit <= log.last.index},
+		{"the commit index covers the snapshot", n.commit >= log.snap.index},
+		{"nothing is committed after a tentative snapshot", !n.forks.isTentative || n.commit == log.snap.index},
+		{"a disputed entry stays committed", n.forks.dispute == nil || n.work.lost != nil || n.commit >= n.forks.dispute.entry.index},
+		{"the latest configuration is in the log", n.configs.latest().index <= log.last.index},
+		{"no entry is of a later term than the node", log.last.term <= n.hard.term},
+		{"exactly a candidate has a campaign", (n.campaign != nil) == (n.state == Candidate)},
+		{"a candidate knows no leader", n.state != Candidate || n.leader == serverRef{}},
+		{"a candidate past its pre-vote has voted for itself", n.campaign == nil || n.campaign.pre || isSelf(n.hard.vote)},
+		{"exactly a leader has a leadership", (l != nil) == (n.state == Leader)},
+		{"exactly a leader is its own leader", isSelf(n.leader) == (n.state == Leader)},
+		{"a leader has voted for itself in its term", l == nil || l.term == n.hard.term && isSelf(n.hard.vote)},
+		{"a leader's log ends in its term", l == nil || log.last.term == l.term},
+		{"a leader counts only entries that it has", l == nil || l.highestMatch() <= log.last.index},
+	} {
+		if !i.holds {
+			return fmt.Errorf("%s breaks the invariant %q: %v in term %d, snapshot %v, durable %d, commit %d, last %v",
+				n.localID, i.name, n.state, n.hard.term, log.snap, log.durable, n.commit, log.last)
+		}
+	}
+	return nil
+}
+
+func (l *leadership) highestMatch() (highest uint64) {
+	for _, p := range l.peers {
+		highest = max(highest, p.progress.Match)
+	}
+	return highest
+}
