@@ -16,7 +16,8 @@ import (
 // selfCheck holds what a server records only in order to know its conditions.
 type selfCheck struct {
 	findings      *findings
-	replayTo      uint64 // the leader's commit index after the start or the last restore; 0 until that is known
+	examinedAt    time.Time // when findings was last brought up to date
+	replayTo      uint64    // the leader's commit index after the start or the last restore; 0 until that is known
 	replayBegan   time.Time
 	fsmLag        health.Lag
 	compactionErr error // why the last compaction failed; nil if it succeeded
@@ -198,9 +199,22 @@ func (n *node) examine(isDue bool) {
 		s.hearCommit(n.now, n.forwarding.commit, n.applied())
 	}
 	s.fsmLag.Observe(n.now, n.applied(), min(n.commit, n.log.durable))
+	if !isDue && n.mayExamineLater() {
+		return
+	}
+	s.examinedAt = n.now
 	if c := n.conditions() &^ health.Preferences; isDue || c != s.findings.set() {
 		s.findings = s.findings.with(c, n.now, n.cause)
 	}
+}
+
+// mayExamineLater reports whether this server was healthy a moment ago, and is in the middle of a write
+// or a read. Another step then follows for certain, so a busy server need not be examined in each.
+func (n *node) mayExamineLater() bool {
+	s, applied := &n.self, n.applied()
+	isBusy := applied < n.log.last.index || n.leading != nil && n.leading.reads.underWay()
+	return isBusy && s.findings == nil && s.replayTo > 0 && applied >= s.replayTo &&
+		n.leader.id != "" && n.storeOutage == nil && n.now.Sub(s.examinedAt) < time.Millisecond
 }
 
 // hearCommit fixes the end of a replay from the leader's commit index. The first requests of a session

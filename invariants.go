@@ -18,7 +18,6 @@ func (n *node) checkInvariants() error {
 	for _, i := range [...]invariant{
 		{"the snapshot lies within the log", log.floor.index <= log.snap.index && log.snap.index <= log.last.index},
 		{"only entries of the log are durable", log.floor.index <= log.durable && log.durable <= log.last.index},
-		{"only entries of the log are committed", n.commit <= log.last.index},
 		{"the commit index covers the snapshot", n.commit >= log.snap.index},
 		{"nothing is committed after a tentative snapshot", !n.forks.isTentative || n.commit == log.snap.index},
 		{"a disputed entry stays committed", n.forks.dispute == nil || n.work.lost != nil || n.commit >= n.forks.dispute.entry.index},
@@ -31,6 +30,7 @@ func (n *node) checkInvariants() error {
 		{"exactly a leader is its own leader", isSelf(n.leader) == (n.state == Leader)},
 		{"a leader has voted for itself in its term", l == nil || l.term == n.hard.term && isSelf(n.hard.vote)},
 		{"a leader's log ends in its term", l == nil || log.last.term == l.term},
+		{"a leader has all committed entries", l == nil || n.commit <= log.last.index}, // a failed write can take a follower's back
 		{"a leader counts only entries that it has", l == nil || l.highestMatch() <= log.last.index},
 	} {
 		if !i.holds {
