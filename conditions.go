@@ -209,7 +209,7 @@ func (n *node) examine(isDue bool) {
 }
 
 // mayExamineLater reports whether this server was healthy a moment ago, and is in the middle of a write
-// or a read. Another step then follows for certain, so a busy server need not be examined in each.
+// or a read. The step that ends the call, or else the next timer, then examines the server again.
 func (n *node) mayExamineLater() bool {
 	s, applied := &n.self, n.applied()
 	isBusy := applied < n.log.last.index || n.leading != nil && n.leading.reads.underWay()

@@ -107,14 +107,16 @@ const (
 // collectHosts requests the status of the named hosts and of all hosts that share a group with them, and returns a
 // report.
 func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.ServerAddress) *hostsReport {
-	first, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	hosts := hostcall.Survey(first, call, named)
+	asked, hosts := named, surveyInTime(ctx, call, named)
+	if joins := unaskedJoins(hosts); len(joins) > 0 {
+		asked = slices.Concat(named, joins)
+		hosts = surveyInTime(ctx, withoutSilent(call, hosts), asked)
+	}
 	names, groups := sortedNames(hostcall.Groups(hosts)), map[string][]answer{}
 	for _, name := range names {
 		groups[name] = answersOn(name, hosts, named)
 	}
-	ctx, cancel = context.WithTimeout(ctx, refreshTimeout)
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	unsettled := slices.Clone(names)
 	for range maxRefreshes {
@@ -123,7 +125,7 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 			break
 		}
 		time.Sleep(refreshInterval)
-		again := hostcall.Survey(ctx, withoutSilent(call, hosts), named)
+		again := hostcall.Survey(ctx, withoutSilent(call, hosts), asked)
 		if ctx.Err() != nil {
 			break
 		}
@@ -139,6 +141,30 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 	r.addHosts(hosts)
 	r.summarize(hosts)
 	return r
+}
+
+func surveyInTime(ctx context.Context, call hostcall.Caller, addresses []raft.ServerAddress) []hostcall.Answer {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	return hostcall.Survey(ctx, call, addresses)
+}
+
+// unaskedJoins returns the addresses through which the hosts join their groups, if none of the hosts
+// knows a member yet. The report would otherwise claim that those groups take no writes.
+func unaskedJoins(hosts []hostcall.Answer) (joins []raft.ServerAddress) {
+	for _, h := range hosts {
+		for _, r := range h.Replicas {
+			if len(r.Members()) > 0 {
+				return nil
+			}
+			for _, address := range r.Joins {
+				if !slices.ContainsFunc(hosts, func(a hostcall.Answer) bool { return string(a.Asked) == address }) {
+					joins = append(joins, raft.ServerAddress(address))
+				}
+			}
+		}
+	}
+	return joins
 }
 
 // withoutSilent returns a Caller that skips the hosts whose earlier status request has failed. For such a host, the

@@ -86,7 +86,7 @@ func (r *hostsReport) advise() (advice []string) {
 		case len(h.damaged) > 0:
 			advice = append(advice, fmt.Sprintf("Have the service on %s call Host.Remove and then Host.Join for each damaged group, such as %s, or replace the disk.", h.ID, quote(h.damaged[0])))
 		case h.Disk.Error != "" || h.Disk.Stalled || h.Disk.WriteTime.Duration > health.SlowWrite:
-			advice = append(advice, fmt.Sprintf("Check the disk of %s: %s.", h.ID, h.State))
+			advice = append(advice, fmt.Sprintf("Check the disk of %s: %s.", h.ID, cmp.Or(h.Disk.Error, "it is slow, or has hung")))
 		case len(h.unheard) > 0:
 			advice = append(advice, fmt.Sprintf("Check the network and the firewalls between %s and %s.", h.ID, h.unheard[0]))
 		case h.Draining:

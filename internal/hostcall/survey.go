@@ -18,8 +18,8 @@ type Answer struct {
 }
 
 // Survey asks the hosts at the given addresses to describe themselves. It then asks every other host that is a member of one
-// of their groups, or through which they join one. It asks each address once, waits for unresponsive hosts until ctx is done,
-// and returns the answers sorted by address.
+// of their groups. It asks each address once, waits for unresponsive hosts until ctx is done, and returns the answers sorted
+// by address.
 func Survey(ctx context.Context, call Caller, addresses []raft.ServerAddress) (all []Answer) {
 	asked, answers := map[raft.ServerAddress]bool{}, make(chan Answer)
 	ask := func(address raft.ServerAddress) {
@@ -39,9 +39,6 @@ func Survey(ctx context.Context, call Caller, addresses []raft.ServerAddress) (a
 				if m.ID != a.ID {
 					ask(m.Address)
 				}
-			}
-			for _, address := range r.Joins {
-				ask(raft.ServerAddress(address))
 			}
 		}
 	}
