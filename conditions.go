@@ -20,8 +20,9 @@ type selfCheck struct {
 	replayTo      uint64    // the leader's commit index after the start or the last restore; 0 until that is known
 	replayBegan   time.Time
 	fsmLag        health.Lag
-	compactionErr error // why the last compaction failed; nil if it succeeded
-	refusedKeys   error // why the StableStore refuses a key that this library adds; nil if it accepts all
+	commitLag     health.Lag // times the wait for commits, across terms and roles
+	compactionErr error      // why the last compaction failed; nil if it succeeded
+	refusedKeys   error      // why the StableStore refuses a key that this library adds; nil if it accepts all
 	leaderLink    leaderLink
 	lasting       failurelog.Log // rate-limits the log line about the unlogged conditions
 }
@@ -203,6 +204,7 @@ func (n *node) examine(isDue bool) {
 		return
 	}
 	s.examinedAt = n.now
+	s.commitLag.Observe(n.now, n.commit, n.log.last.index)
 	if c := n.conditions() &^ health.Preferences; isDue || c != s.findings.set() {
 		s.findings = s.findings.with(c, n.now, n.cause)
 	}

@@ -33,6 +33,12 @@ func (p *peer) conditions() health.Conditions {
 	return p.seen | conditionsIn(p.reported) | health.If(p.lostLog, health.LostLog) | health.If(p.needsSnapshot, health.NoState)
 }
 
+// holdsUpFirstCommit reports whether a new leader's entries have waited long since before its election,
+// and a peer still lacks them. If leaders change quickly, none times its peers for long enough by itself.
+func (l *leadership) holdsUpFirstCommit(p *peer) bool {
+	return l.commit < l.start && p.progress.Match < l.start && l.self.commitLag.IsLate()
+}
+
 // conditionsOf returns the conditions that a peer is in, as far as this leader knows. A peer that
 // has not answered a new leader yet counts as up until a request fails or the lease runs out.
 func (l *leadership) conditionsOf(p *peer) health.Conditions {

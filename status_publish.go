@@ -133,7 +133,7 @@ func (l *leadership) appendStatus(to []peerStatus) []peerStatus {
 		to = append(to, peerStatus{
 			id: p.server.ID, phase: p.progress.State, match: p.progress.Match, answered: p.answered,
 			contact: p.contact, roundTrip: p.roundTrip, sending: p.sending, failure: p.failureLogs.last, version: p.version.number,
-			conditions: p.conditions(),
+			conditions: p.conditions() | health.If(l.holdsUpFirstCommit(p), health.CatchingUp),
 		})
 	}
 	return to

@@ -126,6 +126,9 @@ func (v *view) hasLeader() bool {
 		return v.leader != nil
 	}
 	a := v.asked(l.ID, l.Address)
+	if s := a.status; s != nil && s.Term >= l.Term {
+		return false // the leader has stepped down, and its followers have not noticed yet
+	}
 	return a.isAlive() || attest.IsRefusal(a.err.Error()) || slices.ContainsFunc(v.answers, func(a answer) bool {
 		return a.status != nil && a.status.Leader.ID == l.ID && a.status.LastContact.Duration < a.askedAfter
 	})

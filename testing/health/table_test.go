@@ -180,3 +180,25 @@ func TestChecksFindPlantedFaults(t *testing.T) {
 		})
 	}
 }
+
+// On hosts a lost packet also stops the heartbeats. If the majority needs that line, a new leader
+// follows every second, and none of them commits.
+func TestLeadersThatNeverCommit(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		l := healthlab.New(healthlab.Layout{Servers: 3, Hosts: true})
+		followers := l.Others(l.Leader())
+		caseOf(health.Down).Cause(l, followers[0])
+		caseOf(health.NoEntries).Cause(l, followers[1])
+		l.Run(healthlab.Lasting)
+		for range 40 {
+			if v := l.Ask(); v.Health != raftadmin.Stopped {
+				t.Errorf("the verdict is %q:\n%s", v.Health, v.Text)
+				break
+			}
+			time.Sleep(130 * time.Millisecond)
+		}
+		if err := errors.Join(l.CheckWrites(l.Ask()), l.Close()); err != nil {
+			t.Error(err)
+		}
+	})
+}
