@@ -33,8 +33,9 @@ func (p *peer) conditions() health.Conditions {
 	return p.seen | conditionsIn(p.reported) | health.If(p.lostLog, health.LostLog) | health.If(p.needsSnapshot, health.NoState)
 }
 
-// holdsUpFirstCommit reports whether a new leader's entries have waited long since before its election,
-// and a peer still lacks them. If leaders change quickly, none times its peers for long enough by itself.
+// holdsUpFirstCommit reports whether this server has seen no commit for health.Late, even before it
+// was elected, and the peer lacks the first entry of its term. The time spans terms, because peer.lag
+// starts again with each leadership, and so never expires while leaders change quickly.
 func (l *leadership) holdsUpFirstCommit(p *peer) bool {
 	return l.commit < l.start && p.progress.Match < l.start && l.self.commitLag.IsLate()
 }

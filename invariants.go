@@ -30,7 +30,7 @@ func (n *node) checkInvariants() error {
 		{"exactly a leader is its own leader", isSelf(n.leader) == (n.state == Leader)},
 		{"a leader has voted for itself in its term", l == nil || l.term == n.hard.term && isSelf(n.hard.vote)},
 		{"a leader's log ends in its term", l == nil || log.last.term == l.term},
-		{"a leader has all committed entries", l == nil || n.commit <= log.last.index}, // a failed write can take a follower's back
+		{"a leader has all committed entries", l == nil || n.commit <= log.last.index}, // a follower's log may end earlier after a failed write
 		{"a leader counts only entries that it has", l == nil || l.highestMatch() <= log.last.index},
 	} {
 		if !i.holds {

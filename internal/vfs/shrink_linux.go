@@ -42,12 +42,12 @@ func RemoveInSteps(fsys FS, name string) {
 		if f.Truncate(size) != nil || f.Sync() != nil {
 			return
 		}
-		time.Sleep(min(time.Since(began), time.Until(end))) // leaves the disk to the log for as long
+		time.Sleep(min(time.Since(began), time.Until(end))) // the log gets the disk for as long as the step has taken
 	}
 }
 
 // isLastReference reports whether a file has no name, and no other descriptor or mapping in any
-// process. Linux grants a write lease only in the latter case.
+// process. Linux grants a write lease only for a file that is not open elsewhere.
 func isLastReference(f *os.File) bool {
 	var stat unix.Stat_t
 	if unix.Fstat(int(f.Fd()), &stat) != nil || stat.Nlink > 0 {
