@@ -31,7 +31,7 @@ func TestGettingStarted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := strings.Replace(string(guide)+plainTest, "github.com/OWNER/raft@VERSION", repository, 1)
+	text := strings.Replace(string(guide)+plainTest, "=../raft\n", "="+repository+"\n", 1)
 	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllStringFunc(text, otherAddress(t))
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
