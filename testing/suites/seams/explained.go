@@ -7,14 +7,16 @@ import (
 	"strings"
 )
 
-// These constants locate the table of intended differences, which is part of the users'
+// These constants locate the list of intended differences, which is part of the users'
 // documentation.
 const (
 	document = "../../../docs/compatibility.md"
 	section  = "\n## At the seams\n"
 )
 
-var difference = regexp.MustCompile(`(?m)^\| (\w+) \| (.+?) \| (.+) \|$`)
+// difference matches an item of that list. The item's text is the reason, written for users. Its
+// last line is a comment that names the fact: <!-- seam: PART: FACT -->.
+var difference = regexp.MustCompile(`(?m)^- (.+(?:\n  .+)*?)\n  <!-- seam: (\w+): (.+) -->$`)
 
 // explanations returns the documented reason for each behaviour of hashicorp/raft that this library does not share.
 // Each map key has two strings: the affected component, such as "FSM", and the description of the behaviour.
@@ -30,8 +32,7 @@ func explanations() (map[[2]string]string, error) {
 	rest, _, _ = strings.Cut(rest, "\n## ")
 	reasons := map[[2]string]string{}
 	for _, m := range difference.FindAllStringSubmatch(rest, -1) {
-		reasons[[2]string{m[1], m[2]}] = m[3]
+		reasons[[2]string{m[2], m[3]}] = strings.Join(strings.Fields(m[1]), " ")
 	}
-	delete(reasons, [2]string{"part", "what it can rely on with hashicorp/raft alone"})
 	return reasons, nil
 }

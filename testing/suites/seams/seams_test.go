@@ -28,6 +28,6 @@ func TestSeams(t *testing.T) {
 		}
 	}
 	for fact := range explained {
-		t.Errorf("%s explains a difference that does not exist; remove the row: %s: %s", document, fact[0], fact[1])
+		t.Errorf("%s explains a difference that does not exist; remove the item: %s: %s", document, fact[0], fact[1])
 	}
 }
