@@ -280,6 +280,8 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	}
 	isLeaderFull := slices.Contains(full, string(v.latest.Leader.ID))
 	switch {
+	case !isLeaderFull && v.hasLeader() && usesReserve(servers, q) && slices.ContainsFunc(servers, answersWrites):
+		return Degraded, "Writes work, but may stop at any moment: " + subject(full, "has", "have") + " no disk space left."
 	case isLeaderFull, q.active+q.unknown < q.need && q.active+q.unknown+len(full) >= q.need:
 		return Stopped, "Nothing can be written: " + subject(full, "has", "have") + " no disk space left."
 	case q.voters-len(emptiedIn(servers)) < q.need:
@@ -313,6 +315,25 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	default:
 		return Well, "All is well."
 	}
+}
+
+// usesReserve reports whether writes succeed in time only because voters with a full disk store them
+// in their reserve. A leader accepts commands while the other voters that acknowledge entries at
+// all are a majority, and then commits with the fastest voters (R35).
+func usesReserve(servers []Server, q quorum) bool {
+	withSpace, inTime := q.unknown, q.unknown
+	for _, s := range servers {
+		if !s.Voter || s.Level == Unknown {
+			continue
+		}
+		if !s.isFull() && s.conditions.Allow(health.Acknowledge) {
+			withSpace++
+		}
+		if (s.conditions &^ health.DiskFull).Allow(health.KeepUp) {
+			inTime++
+		}
+	}
+	return q.active+q.unknown < q.need && min(withSpace, inTime) >= q.need
 }
 
 // answersWrites reports whether a write through a member may be answered. A diverged or slow state
