@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/again"
 	"github.com/hashicorp/raft/internal/compare"
 	"github.com/hashicorp/raft/internal/health"
@@ -61,7 +62,7 @@ const defaultCompareInterval = time.Hour
 
 // loadComparisons prepares a new node for state comparisons. If the node has a ComparableFSM, it also reads from the
 // StableStore whether the node's state has diverged.
-func loadComparisons(n *node) error {
+func (n *node) loadComparisons() error {
 	c := &n.comparisons
 	c.turn = make(chan struct{}, 1)
 	fsm, ok := n.fsm.fsm.(ComparableFSM)
@@ -106,10 +107,9 @@ func (c *comparisons) endTurn() {
 func (s *shared) isDiverged() bool { return s.comparisons.mark.Load() != nil }
 
 // conditions returns the conditions that comparisons have found a server to be in.
-func (c *comparisons) conditions(n *node) health.Conditions {
-	members := n.configs.latest().config
-	awaits := !c.isProven && (c.missed != nil || n.fsm.digests.IsUnjudged()) && len(members.Servers) > 1 && n.compareInterval(n.conf()) > 0
-	return health.If(awaits, health.Uncompared) | health.If(n.isDiverged(), health.Diverged) |
+func (c *comparisons) conditions(e *environment, members Configuration) health.Conditions {
+	awaits := !c.isProven && (c.missed != nil || e.fsm.digests.IsUnjudged()) && len(members.Servers) > 1 && e.compareInterval(e.conf()) > 0
+	return health.If(awaits, health.Uncompared) | health.If(e.isDiverged(), health.Diverged) |
 		health.If(c.last.Load().differ(members), health.StatesDiffer)
 }
 
@@ -169,54 +169,54 @@ func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 }
 
 // handleVerdict keeps the result of a comparison for Status, and records whether this server's state has diverged.
-func (c *comparisons) handleVerdict(n *node, e verdictEvent) {
-	c.noteEnd(n.now)
-	isOwn := n.fsm.digests.Judged(e.Tag)
+func (c *comparisons) handleVerdict(env *environment, w *writer, e verdictEvent) {
+	c.noteEnd(env.now)
+	isOwn := env.fsm.digests.Judged(e.Tag)
 	// If the FSM is not a ComparableFSM, no comparison runs automatically, and an old result could stay in Status forever.
 	// Such a server therefore discards results until one of them shows that the states differ.
-	if last := c.last.Load(); isOwn || (last == nil || e.Index > last.Index) && (n.fsm.digests != nil || last != nil || len(e.Equal) > 1) {
+	if last := c.last.Load(); isOwn || (last == nil || e.Index > last.Index) && (env.fsm.digests != nil || last != nil || len(e.Equal) > 1) {
 		c.last.Store(&e.Comparison)
 	}
 	if len(e.Equal) > 1 {
-		n.logger.Error("the states of the servers differ", "index", e.Index, "equal", fmt.Sprint(e.Equal), "diverged", fmt.Sprint(e.Diverged))
+		env.logger.Error("the states of the servers differ", "index", e.Index, "equal", fmt.Sprint(e.Equal), "diverged", fmt.Sprint(e.Diverged))
 	}
 	if isOwn {
-		c.noteOwn(n, e.Missing[n.localID])
+		c.noteOwn(env.logger, e.Missing[env.localID])
 	}
 	switch {
 	case !isOwn || !e.HasMajority || len(e.Equal) == 0:
-	case slices.Contains(e.Diverged, n.localID):
-		c.setMark(n, &e.Comparison)
-	case slices.Contains(e.Equal[0], n.localID):
-		c.setMark(n, nil)
+	case slices.Contains(e.Diverged, env.localID):
+		c.setMark(env.logger, w, &e.Comparison)
+	case slices.Contains(e.Equal[0], env.localID):
+		c.setMark(env.logger, w, nil)
 	}
-	n.writer.whenHardSynced(func(err error) { e.stored <- err })
+	w.whenHardSynced(func(err error) { e.stored <- err })
 }
 
 // noteOwn records whether a comparison has used this server's digest. missing is the reason why it
 // has not, or "". A digest of another scheme can never be compared, so nothing waits for that.
-func (c *comparisons) noteOwn(n *node, missing string) {
+func (c *comparisons) noteOwn(logger hclog.Logger, missing string) {
 	if missing == "" || compare.IsOtherScheme(missing) {
 		c.isProven, c.missed = true, nil
 		return
 	}
 	c.missed = errors.New(missing)
-	n.logger.Warn("a comparison of states has left this server out", "error", c.missed)
+	logger.Warn("a comparison of states has left this server out", "error", c.missed)
 }
 
 // setMark records the comparison that has found this server's state diverged, or clears the record if by is nil.
-func (c *comparisons) setMark(n *node, by *Comparison) {
+func (c *comparisons) setMark(logger hclog.Logger, w *writer, by *Comparison) {
 	switch old := c.mark.Swap(by); {
 	case old == nil && by == nil:
 		return
 	case old == nil:
-		n.logger.Error("this server's state has diverged: keep a copy of its files to find the cause, then replace it like a server with a lost disk", "index", by.Index)
+		logger.Error("this server's state has diverged: keep a copy of its files to find the cause, then replace it like a server with a lost disk", "index", by.Index)
 	case by == nil:
-		n.logger.Info("this server's state no longer counts as diverged")
+		logger.Info("this server's state no longer counts as diverged")
 	}
 	if c.keepsMark {
 		text, _ := json.Marshal(by) // this type always encodes
-		n.writer.pending.diverged = &StableValue{Key: stablekeys.Diverged, Bytes: text}
+		w.pending.diverged = &StableValue{Key: stablekeys.Diverged, Bytes: text}
 	}
 }
 
@@ -254,7 +254,7 @@ func (c *comparisons) isDue(l *leadership) bool {
 // member, because there is no other state to differ from.
 func (c *comparisons) advance(l *leadership) {
 	if len(l.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
-		c.setMark(l.node, nil)
+		c.setMark(l.logger, &l.writer, nil)
 	}
 	if !c.isDue(l) {
 		return
@@ -285,7 +285,7 @@ func (c *comparisons) advance(l *leadership) {
 // leader's FSM, so it is still sent.
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	mark := c.mark.Load()
-	return mark != nil && len(mark.Equal) > 0 && !l.forks.isTentative && len(l.own.others(func(p *peer) bool {
+	return mark != nil && len(mark.Equal) > 0 && !l.forks.isTentative && len(l.votersWhere(func(p *peer) bool {
 		return slices.Contains(mark.Equal[0], p.server.ID) && p.reported&StateDiverged == 0 && l.can(p, health.Vote)
 	})) > 0
 }

@@ -29,7 +29,7 @@ type selfCheck struct {
 
 // conditions returns the conditions that this server is in, as far as its main loop knows.
 func (n *node) conditions() health.Conditions {
-	return n.diskConditions() | n.fsmConditions() | n.memberConditions() | n.comparisons.conditions(n) |
+	return n.diskConditions() | n.fsmConditions() | n.memberConditions() | n.comparisons.conditions(&n.environment, n.configs.latest().config) |
 		health.If(n.forks.dispute != nil, health.Disputing) |
 		health.If(n.versions.lacked.Load() > n.versions.own, health.TooOld)
 }
@@ -73,7 +73,7 @@ func (n *node) memberConditions() (c health.Conditions) {
 	switch {
 	case n.state == Shutdown:
 		return health.Down
-	case n.addressBook.removal.index > 0 && n.addressBook.isRemoved():
+	case n.ownRemoval.index > 0 && n.isRemoved():
 		return health.Removed
 	case n.leader == (serverRef{}):
 		c = health.NoLeader

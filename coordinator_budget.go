@@ -48,8 +48,8 @@ func (c *Coordinator) lanesTo(id ServerID) *budget.Destination {
 
 // evictEntries shrinks the log's cache. It drops the entries that the FSM and all reachable followers already have, and then
 // any that exceed the group's memory share. Thousands of groups cannot each cache megabytes, as a standalone node does.
-func (m *groupMember) evictEntries() {
-	n, counted := m.node, 0
+func (n *node) evictEntries() {
+	m, counted := n.group, 0
 	hi := min(n.work.applying, n.log.durable)
 	if l := n.leading; l != nil {
 		l.backlog.applied(l.applied())

@@ -62,9 +62,9 @@ func (t *electionTurns) grant() {
 	for len(t.waiting) > 0 && len(t.young)+len(t.old) < maxElections {
 		m := t.waiting[0]
 		t.waiting[0], t.waiting = nil, t.waiting[1:]
-		if !m.node.isStopping() {
+		if !m.env.isStopping() {
 			t.young = append(t.young, m)
-			m.node.wakeups.give(wakeForTurn)
+			m.env.wakeups.give(wakeForTurn)
 		}
 	}
 }
@@ -98,8 +98,8 @@ func (m *groupMember) takeTurn() bool {
 
 // mayProbe reports whether the node may now check if a disconnected server is alive. If that server is the
 // leader and too many groups are electing, it postpones the check and returns false.
-func (m *groupMember) mayProbe(from ServerID) bool {
-	if m == nil || from != m.node.leader.id || m.takeTurn() {
+func (m *groupMember) mayProbe(from, leader ServerID) bool {
+	if m == nil || from != leader || m.takeTurn() {
 		return true
 	}
 	m.lost = from
@@ -109,36 +109,37 @@ func (m *groupMember) mayProbe(from ServerID) bool {
 // probeNow starts the postponed probe of a disconnected leader, if there is one. The node calls probeNow when another
 // voter asks for a pre-vote, even if the Coordinator has not yet permitted the probe. Otherwise that voter would wait
 // in vain, because the node cannot grant the pre-vote until it has probed the leader.
-func (m *groupMember) probeNow() {
+func (n *node) probeNow() {
+	m := n.group
 	if m == nil || m.lost == "" {
 		return
 	}
-	if m.node.state == Follower {
-		m.node.suspectLeader(m.lost)
+	if n.state == Follower {
+		n.suspectLeader(m.lost)
 	}
 	m.lost = ""
 }
 
 // handleTurn resumes the leader probe or election that was waiting for the Coordinator's permission. The group
 // may have found a leader meanwhile.
-func (m *groupMember) handleTurn() {
-	m.turn = hasTurn
-	m.probeNow()
-	if n := m.node; n.state == Follower && n.leader == (serverRef{}) {
+func (n *node) handleTurn() {
+	n.group.turn = hasTurn
+	n.probeNow()
+	if n.state == Follower && n.leader == (serverRef{}) {
 		n.handleElectionTimeout()
 	}
 }
 
-// releaseTurn gives back the permission to campaign, unless the node is still probing its leader or is in an election
-// that it can still win.
+// isElecting reports whether the node is probing its leader, or is in an election that it can still win.
+func (n *node) isElecting() bool {
+	c := n.campaign
+	return n.election.failureDetector != nil || c != nil && c.refused < c.needed
+}
+
+// releaseTurn gives back the permission to campaign.
 func (m *groupMember) releaseTurn() {
-	if m.turn != hasTurn {
-		return
-	}
-	if c := m.node.campaign; m.node.election.failureDetector == nil && (c == nil || c.refused >= c.needed) {
-		m.turn = noTurn
-		m.coordinator.turns.release(m)
-	}
+	m.turn = noTurn
+	m.coordinator.turns.release(m)
 }
 
 // foundingPause returns how long a server without a log pauses between two rounds of asking the other servers whether
@@ -162,9 +163,9 @@ func (c *Coordinator) foundingTimeout() time.Duration {
 
 // campaignSoon schedules an early first election on the server that has bootstrapped a group. The delay is long enough
 // for the other servers to join, but shorter than the long HeartbeatTimeout that groups use.
-func (m *groupMember) campaignSoon() {
+func (m *groupMember) campaignSoon(t *electionTimer) {
 	if m != nil {
-		m.node.election.checkAt(sooner(m.node.election.at, m.node.now.Add(2*foundingPause)))
+		t.checkAt(sooner(t.at, m.env.now.Add(2*foundingPause)))
 	}
 }
 

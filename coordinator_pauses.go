@@ -13,7 +13,7 @@ func (m *groupMember) paused(since time.Time) time.Duration {
 	if m == nil {
 		return 0
 	}
-	return m.coordinator.pauses.Between(since, m.node.now)
+	return m.coordinator.pauses.Between(since, m.env.now)
 }
 
 // runningTime returns the time elapsed since the given time, without the pauses of the process.

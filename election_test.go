@@ -532,7 +532,7 @@ func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 	var ask func()
 	ask = func() {
 		for _, n := range []*simNode{n1, n2} {
-			req := n.raft.question(n.raft.hard.term + 1)
+			req := n.raft.preVoteRequest(n.raft.hard.term + 1)
 			req.ID, req.Addr = []byte("n3"), []byte(w.nodes["n3"].addr)
 			n.receive(req, nil, func(interface{}, error) {})
 		}

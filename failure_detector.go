@@ -72,7 +72,7 @@ type candidacy interface {
 	mayCampaign() bool
 	otherVoters() []Server
 	newCampaign(pre bool) *campaign
-	question(term uint64) *RequestPreVoteRequest
+	preVoteRequest(term uint64) *RequestPreVoteRequest
 }
 
 const (
@@ -145,7 +145,7 @@ func (s *failureDetector) ask() {
 	isFirst := s.wait == firstQuestionWait
 	s.askAt = s.now.Add(s.wait)
 	s.wait = min(2*s.wait, lastQuestionWait)
-	req := s.question(s.term + 1)
+	req := s.preVoteRequest(s.term + 1)
 	req.LeaderLost = true
 	if !s.gone {
 		s.out.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)

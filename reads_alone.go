@@ -19,8 +19,8 @@ const loneReadPatience = 10 * time.Millisecond
 
 // loneReads decides which reads bypass the read queue and send their own heartbeat. Any goroutine may use it.
 type loneReads struct {
-	node  *node // nil if the transport can't support lone reads; goroutines outside the main loop must hold node.mu to use the node
-	trans *transport.Transport
+	leader loneReadLeader // nil if the transport can't support lone reads
+	trans  *transport.Transport
 
 	// isBarred is true while new reads must use the read queue. That is the case while a lone read is in flight, after a
 	// lone read has failed, and while there are enough reads to make shared heartbeat rounds cheaper. sendHeartbeats sets
@@ -28,18 +28,24 @@ type loneReads struct {
 	isBarred atomic.Bool
 }
 
+// loneReadLeader is the part of a node that lone reads need.
+type loneReadLeader interface {
+	beginLoneRead(f *verifyFuture) *loneRead
+}
+
 // enable lets reads bypass the read queue if the node has a NetworkTransport with a spare connection and no
 // ServerAddressProvider. A provider would be called on the goroutine that requested the read. That could deadlock,
 // because the goroutine might hold a lock that the provider needs.
-func (a *loneReads) enable(n *node) {
-	if t, ok := n.trans.(*NetworkTransport); ok && t.provider == nil && t.core.HasSpareConnections() {
-		a.node, a.trans = n, &t.core
+func (a *loneReads) enable(leader loneReadLeader, trans Transport) {
+	if t, ok := trans.(*NetworkTransport); ok && t.provider == nil && t.core.HasSpareConnections() {
+		a.leader, a.trans = leader, &t.core
 	}
 }
 
 // loneRead is a read whose index is chosen, and whose caller has yet to confirm the leadership with a heartbeat.
 type loneRead struct {
 	*loneReads
+	server    *shared
 	index     uint64
 	voter     Server
 	heartbeat *AppendEntriesRequest
@@ -47,17 +53,26 @@ type loneRead struct {
 }
 
 // begin prepares a read that sends its own heartbeat, or returns nil if the read must use the read queue. It does not block.
-//
-// If the read is a call of VerifyLeader, f is its future, and otherwise nil. The caller may wait for
-// f much later or never. So f also joins the leader's waiting reads: the next round of heartbeats
-// confirms it at the latest, and it fails with the leadership in which it began (R18).
+// If the read is a call of VerifyLeader, f is its future, and otherwise nil.
 func (a *loneReads) begin(f *verifyFuture) *loneRead {
-	n := a.node
-	if n == nil || a.isBarred.Load() || !n.mu.TryLock() {
+	if a.leader == nil || a.isBarred.Load() {
+		return nil
+	}
+	return a.leader.beginLoneRead(f)
+}
+
+// beginLoneRead chooses the index and the voter of a lone read, between two steps. It returns nil if
+// the node is in a step, or no single voter can confirm the read.
+//
+// The caller of VerifyLeader may wait for f much later or never. So f also joins the leader's waiting
+// reads: the next round of heartbeats confirms it at the latest, and it fails with the leadership in
+// which it began (R18).
+func (n *node) beginLoneRead(f *verifyFuture) *loneRead {
+	if !n.mu.TryLock() {
 		return nil
 	}
 	defer n.mu.Unlock()
-	p := n.leading.loneConfirmer()
+	a, p := &n.readers.lone, n.leading.loneConfirmer()
 	if p == nil || a.isBarred.Swap(true) {
 		return nil
 	}
@@ -66,7 +81,7 @@ func (a *loneReads) begin(f *verifyFuture) *loneRead {
 		reads.waiting = slices.DeleteFunc(reads.waiting, isVerified)
 		reads.add(n.commit, f)
 	}
-	return &loneRead{loneReads: a, index: n.commit, voter: p.server, heartbeat: n.leading.heartbeatFor(p)}
+	return &loneRead{loneReads: a, server: n.shared, index: n.commit, voter: p.server, heartbeat: n.leading.heartbeatFor(p)}
 }
 
 // isVerified reports whether a waiting read is a call of VerifyLeader that its own heartbeat has
@@ -96,7 +111,7 @@ func (r *loneRead) confirm() bool {
 	if r == nil {
 		return false
 	}
-	s := r.node.shared
+	s := r.server
 	isConfirmed := r.trans.CallIdle(string(r.voter.ID), string(r.voter.Address), r.heartbeat, &r.answer, loneReadPatience) &&
 		r.answer.Success && r.answer.Term == r.heartbeat.Term && s.checkSender(r.voter, &r.answer) == nil &&
 		s.fsm.waiters.shown.Load() >= r.index && !s.isStopping() // shown is 0 while the FSM's state may be uncommitted (R39)
@@ -119,7 +134,7 @@ func (f *verifyFuture) Error() error {
 	case r.confirm():
 		f.respond(nil)
 	default:
-		r.node.wakeups.give(wakeForHeartbeats)
+		r.server.wakeups.give(wakeForHeartbeats)
 	}
 	return f.future.Error()
 }

@@ -65,7 +65,7 @@ func TestLoneRead(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			n, own, voter := staged(t, "cluster 3").node("n1").raft, listen(), listen()
 			n.trans, n.leading.peer("n2").server.Address = own, voter.LocalAddr()
-			n.readers.lone.enable(n)
+			n.readers.lone.enable(n, n.trans)
 			n.wakeups.signal = func() { // the round of heartbeats fails
 				n.wakeups.take()
 				n.leading.reads.fail(ErrLeadershipLost)
@@ -114,7 +114,7 @@ func TestLoneReadBelongsToItsLeadership(t *testing.T) {
 		},
 	} {
 		n := staged(t, "cluster 3").node("n1").raft
-		n.readers.lone.node = n // without a transport, an attempt to send the heartbeat would panic
+		n.readers.lone.leader = n // without a transport, an attempt to send the heartbeat would panic
 		f := n.api.VerifyLeader().(*verifyFuture)
 		if f.alone.Load() == nil {
 			t.Fatal("the read has not gone alone")

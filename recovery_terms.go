@@ -51,7 +51,7 @@ func (n *node) checkRecoveredApart(cmd any) error {
 	if !n.isRecoveredApart(requestedTerm(cmd)) {
 		return nil
 	}
-	if _, isLeaders := tagOf(cmd); !isLeaders || !n.isAloneIn(loneLeader{n}.configsBefore(n.senderOf(cmd))) {
+	if _, isLeaders := tagOf(cmd); !isLeaders || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))) {
 		return nil
 	}
 	return errRecoveredApart

@@ -21,12 +21,11 @@ const (
 	maxMembershipPause = time.Minute
 )
 
-// checkMembership asks the other members, with exponential backoff, whether this server has been removed. It
+// check asks the other members, with exponential backoff, whether this server has been removed. It
 // does so only while no leader is known.
-func (w *addressBook) checkMembership() {
-	r := &w.removal
+func (r *ownRemoval) check(w *addressBook, leader serverRef) {
 	switch {
-	case w.leader != (serverRef{}) || !w.canSearch() || w.configs.latest().index == 0:
+	case leader != (serverRef{}) || !w.canSearch() || w.configs.latest().index == 0:
 		*r = ownRemoval{}
 	case r.askAt.IsZero():
 		r.asked = askMembershipAfter * w.conf().HeartbeatTimeout
@@ -64,21 +63,21 @@ func (s *shared) hasOtherAddress(req *ForwardRequest) (asker serverRef, ok bool)
 // handleRemoval handles another server's report that the committed configuration at index omits this server. It logs a
 // warning unless the removal was already known. The report is kept in memory until a leader makes contact. This node
 // still campaigns, because the reporter's configuration may be outdated.
-func (w *addressBook) handleRemoval(index uint64) {
-	wasRemoved := w.isRemoved()
-	w.removal.index = max(w.removal.index, index)
-	if w.isRemoved() && !wasRemoved {
-		w.logger.Warn("this server was removed from the cluster: stop it, or have the leader add it again", "configuration-index", index)
+func (n *node) handleRemoval(index uint64) {
+	wasRemoved := n.isRemoved()
+	n.ownRemoval.index = max(n.ownRemoval.index, index)
+	if n.isRemoved() && !wasRemoved {
+		n.logger.Warn("this server was removed from the cluster: stop it, or have the leader add it again", "configuration-index", index)
 	}
 }
 
 // isRemoved reports whether this server knows that it is no longer a member.
-func (w *addressBook) isRemoved() bool {
-	latest := w.configs.latest()
-	if w.leader != (serverRef{}) {
+func (n *node) isRemoved() bool {
+	latest := n.configs.latest()
+	if n.leader != (serverRef{}) {
 		// Entries after the removal mean that the leader is adding this server again.
-		return w.log.last.index == latest.index && w.configs.isRemoved(w.localID, w.commit)
+		return n.log.last.index == latest.index && n.configs.isRemoved(n.localID, n.commit)
 	}
-	_, isMember := latest.config.find(w.localID)
-	return w.configs.isRemoved(w.localID, w.commit) || w.removal.index > latest.index || w.removal.index == latest.index && latest.index > 0 && !isMember
+	_, isMember := latest.config.find(n.localID)
+	return n.configs.isRemoved(n.localID, n.commit) || n.ownRemoval.index > latest.index || n.ownRemoval.index == latest.index && latest.index > 0 && !isMember
 }

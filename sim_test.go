@@ -592,13 +592,13 @@ func (s *sim) checkFailureDetector(sv *simServer, r *node) {
 func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 	left := 0
 	if r.leading != nil {
-		left = len(r.leading.own.tried)
+		left = len(r.leading.autoTransfer.tried)
 	}
 	if left > sv.left {
 		s.count("handover by a stalled disk")
 		working := 0
 		for _, id := range r.leading.voters {
-			if o := s.server(id); o != sv && s.diskOf(o).lastID().atLeast(entryID{r.leading.own.question, r.hard.term}) {
+			if o := s.server(id); o != sv && s.diskOf(o).lastID().atLeast(entryID{r.leading.autoTransfer.probeIndex, r.hard.term}) {
 				working++
 			}
 		}
@@ -610,7 +610,7 @@ func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 		s.count("handover by a server that avoids leadership")
 		to := s.server(r.leading.transfer.target.ID)
 		isAlike := to.peer == nil && to.conf.AvoidLeadership && r.writer.drawbacks(sv.conf, r.now)&DiskStalls == 0
-		if !r.work.broken && !r.leading.own.keepsClientsWaiting() && (!sv.conf.AvoidLeadership || isAlike) {
+		if !r.work.broken && !r.leading.keepsClientsWaiting() && (!sv.conf.AvoidLeadership || isAlike) {
 			breakf("%s transfers leadership to %s, which is no better", sv.id, to.id)
 		}
 	}

@@ -63,7 +63,7 @@ func (n *node) mayStartOverFor(cmd any) bool {
 	}
 	from, term := n.senderOf(cmd), requestedTerm(cmd)
 	own := n.cluster.record
-	switch lone := (loneLeader{n}); {
+	switch lone := n.loneLeader(); {
 	case from == serverRef{} || n.hasDurableChanges():
 		return false
 	case n.log.snap.index > 0:
@@ -168,8 +168,8 @@ func (n *node) rewindFSM(to entryID) {
 }
 
 // isAloneIn reports whether this server is the only member in all of the given configurations.
-func (n *node) isAloneIn(configs []configEntry) bool {
+func (s *shared) isAloneIn(configs []configEntry) bool {
 	return !slices.ContainsFunc(configs, func(c configEntry) bool {
-		return slices.ContainsFunc(c.config.Servers, func(s Server) bool { return s.ID != n.localID })
+		return slices.ContainsFunc(c.config.Servers, func(member Server) bool { return member.ID != s.localID })
 	})
 }

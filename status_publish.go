@@ -64,7 +64,7 @@ func (n *node) publish() {
 	case n.log.damage != nil:
 		s.storeErr = n.log.damage
 	}
-	s.removed = n.addressBook.removal.index > 0 && n.addressBook.isRemoved()
+	s.removed = n.ownRemoval.index > 0 && n.isRemoved()
 	n.examine(false)
 	s.findings = n.self.findings
 	n.contact.set(n.election.heard)

@@ -39,11 +39,8 @@ type sleeper struct {
 	timerAt time.Time // when the timer fires
 }
 
-// mainLoop has the methods that wait for a node's events and take its steps.
-type mainLoop struct{ *node }
-
 // openMailbox sets up the mailbox, and chooses which goroutine handles an event when the sender does not handle it itself.
-func (n mainLoop) openMailbox() {
+func (n *node) openMailbox() {
 	n.summons = make(chan struct{}, 1)
 	n.wakeups.signal = func() { n.events.Post(n.wakeups) }
 	n.events.takeSteps = func() {
@@ -116,18 +113,18 @@ func (n *node) run() {
 	n.end()
 }
 
-// next waits for events and handles them. Other goroutines may handle events meanwhile, so next also returns when one of
+// awaitEvents waits for events and handles them. Other goroutines may handle events meanwhile, so awaitEvents also returns when one of
 // them has changed the node's role.
-func (n mainLoop) next() {
+func (n *node) awaitEvents() {
 	n.mu.Unlock()
-	n.wait()
+	n.awaitSummons()
 	n.mu.Lock()
 	n.serveMailbox()
 }
 
-// wait blocks until the node's own goroutine must serve the mailbox. It also moves a request from the transport's
+// awaitSummons blocks until the node's own goroutine must serve the mailbox. It also moves a request from the transport's
 // Consumer to the mailbox. The next request stays with the transport until a step has handled the previous request.
-func (n mainLoop) wait() {
+func (n *node) awaitSummons() {
 	for {
 		select {
 		case <-n.summons:
@@ -158,7 +155,7 @@ func (s *sleeper) summon() {
 }
 
 // serveMailbox handles the queued events, each in a step of the main loop. The caller holds n.mu.
-func (n mainLoop) serveMailbox() {
+func (n *node) serveMailbox() {
 	for range maxStepsInARow {
 		if n.state == Shutdown {
 			return // node.end disposes of the remaining events
@@ -180,7 +177,7 @@ func (n mainLoop) serveMailbox() {
 }
 
 // stepNow handles one event at the current time, and then schedules the main loop's next wake-up.
-func (n mainLoop) stepNow(e any) {
+func (n *node) stepNow(e any) {
 	now, role := time.Now(), n.state
 	n.busy.Waited(now)
 	n.step(e, now)
@@ -192,7 +189,7 @@ func (n mainLoop) stepNow(e any) {
 }
 
 // prepareWait tells the queues and the timer when the node needs its next step.
-func (n mainLoop) prepareWait() {
+func (n *node) prepareWait() {
 	enough := 1
 	if n.leading != nil {
 		enough = n.leading.enoughProposals()

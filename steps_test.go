@@ -112,7 +112,7 @@ func TestStepRespondsWithoutWaiting(t *testing.T) {
 // request.
 func TestBusyNodeTakesOneRequest(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
-		n := mainLoop{staged(t, "cluster 3").node("n2").raft}
+		n := staged(t, "cluster 3").node("n2").raft
 		n.openMailbox()
 		requests := make(chan RPC, 2)
 		requests <- RPC{}
@@ -120,7 +120,7 @@ func TestBusyNodeTakesOneRequest(t *testing.T) {
 		n.requests = requests
 		n.events.Put(proposalsEvent{}) // The test now acts as a goroutine that is handling the node's events.
 		woke := make(chan bool, 1)
-		go func() { n.wait(); woke <- true }()
+		go func() { n.awaitSummons(); woke <- true }()
 		if synctest.Wait(); len(woke) > 0 || len(requests) != 1 {
 			t.Errorf("the node's own goroutine has gone on: %t; %d requests are left", len(woke) > 0, len(requests))
 		}

@@ -34,7 +34,7 @@ import (
 // State machine. A leader whose FSM hangs, or still has a long log to replay, transfers in the same way. Package
 // internal/health has the order of all drawbacks.
 
-// autoTransfer decides whether another server would be a better leader, and starts the transfer.
+// autoTransfer is a leader's evidence on whether another server would be a better leader.
 //
 // A slow write alone proves nothing: the followers may share the disk or have equally slow disks.
 // So the leader tests them by their acknowledgements. Let T be how long its write has run.
@@ -46,11 +46,9 @@ import (
 // Most disks pause occasionally and recover. A leader change costs a service more than such a pause, so a server whose disk recovered
 // soon after a transfer waits longer the next time.
 type autoTransfer struct {
-	*leadership
-
-	asked    time.Time  // when the leader last tested whether the followers' disks are faster than its own
-	question uint64     // the last index when the running test began, 0 if there is no test
-	tried    []ServerID // transfer targets already tried during the current write
+	probedAt   time.Time  // when the leader last tested whether the followers' disks are faster than its own
+	probeIndex uint64     // the last index when the running test began, 0 if there is no test
+	tried      []ServerID // transfer targets already tried during the current write
 
 	isChosen  bool // a caller chose this leader by an explicit transfer, so a peer with a higher priority does not replace it
 	electedAt time.Time
@@ -79,16 +77,16 @@ const (
 	maxYieldPause   = 1 << 10 * firstYieldPause
 )
 
-// deadline returns when the leader must next check its disk for a stall, or the zero time if there is nothing to
+// diskCheckAt returns when the leader must next check its disk for a stall, or the zero time if there is nothing to
 // check.
-func (o *autoTransfer) deadline() time.Time {
-	switch at, since := o.writer.stallsAt(o.conf()), o.writer.since; {
-	case at.IsZero() || o.transfer != nil || o.group != nil: // for groups, the Coordinator decides whether the disk stalls
+func (l *leadership) diskCheckAt() time.Time {
+	switch at, since := l.writer.stallsAt(l.conf()), l.writer.since; {
+	case at.IsZero() || l.transfer != nil || l.group != nil: // for groups, the Coordinator decides whether the disk stalls
 		return time.Time{}
-	case o.asked.After(since): // the followers were already tested during this write
-		return o.asked.Add(o.asked.Sub(since))
+	case l.autoTransfer.probedAt.After(since): // the followers were already tested during this write
+		return l.autoTransfer.probedAt.Add(l.autoTransfer.probedAt.Sub(since))
 	default:
-		return since.Add(o.writer.times.moves.Delay(at.Sub(since), worthMoving(o.conf())))
+		return since.Add(l.writer.times.moves.Delay(at.Sub(since), worthMoving(l.conf())))
 	}
 }
 
@@ -98,41 +96,41 @@ func worthMoving(c *Config) time.Duration { return min(2*c.HeartbeatTimeout, min
 // checkDisk tests whether the followers write faster than the leader, if the leader's write has
 // stalled. The fast followers must form a majority by themselves. The leader cannot help to elect a
 // successor, because it cannot store its vote until the stalled write ends.
-func (o *autoTransfer) checkDisk() {
-	if due := o.deadline(); due.IsZero() || o.now.Before(due) {
+func (l *leadership) checkDisk() {
+	if due := l.diskCheckAt(); due.IsZero() || l.now.Before(due) {
 		return
 	}
-	if !o.asked.After(o.writer.since) {
-		o.tried = nil
+	if !l.autoTransfer.probedAt.After(l.writer.since) {
+		l.autoTransfer.tried = nil
 	}
-	o.asked, o.question = o.now, 0
-	inTime := o.writer.since.Add(o.writer.age(o.now) / 2)
-	faster := o.others(func(p *peer) bool {
-		return o.can(p, health.Acknowledge|health.Vote) && o.hasOvertaken(p) && !p.overtookAt.After(inTime)
+	l.autoTransfer.probedAt, l.autoTransfer.probeIndex = l.now, 0
+	inTime := l.writer.since.Add(l.writer.age(l.now) / 2)
+	faster := l.votersWhere(func(p *peer) bool {
+		return l.can(p, health.Acknowledge|health.Vote) && l.hasOvertaken(p) && !p.overtookAt.After(inTime)
 	})
-	if o.restore == nil && len(faster) >= quorumSize(len(o.voters)) {
-		o.question = o.log.last.index
+	if l.restore == nil && len(faster) >= quorumSize(len(l.voters)) {
+		l.autoTransfer.probeIndex = l.log.last.index
 	}
 }
 
 // hasOvertaken reports whether a peer has stored the entries that the leader is writing. If that
 // write has no entries, the first entry that waits behind it counts.
-func (o *autoTransfer) hasOvertaken(p *peer) bool {
-	b := o.writer.inFlightBatch
-	return b != nil && p.progress.Match > o.log.durable && p.progress.Match >= b.last()
+func (l *leadership) hasOvertaken(p *peer) bool {
+	b := l.writer.inFlightBatch
+	return b != nil && p.progress.Match > l.log.durable && p.progress.Match >= b.last()
 }
 
 // timeAck must be called before an acknowledgement raises a peer's match index. The last time that
 // it records is that of the acknowledgement with which the peer overtakes the leader's write.
-func (o *autoTransfer) timeAck(p *peer) {
-	if !o.hasOvertaken(p) {
-		p.overtookAt = o.now
+func (l *leadership) timeAck(p *peer) {
+	if !l.hasOvertaken(p) {
+		p.overtookAt = l.now
 	}
 }
 
-// others returns the voters, other than the leader, that satisfy the given predicate.
-func (o *autoTransfer) others(is func(*peer) bool) (found []*peer) {
-	for _, p := range o.peers {
+// votersWhere returns the voters, other than the leader, that satisfy the given predicate.
+func (l *leadership) votersWhere(is func(*peer) bool) (found []*peer) {
+	for _, p := range l.peers {
 		if p.server.Suffrage == Voter && !p.removed() && is(p) {
 			found = append(found, p)
 		}
@@ -140,23 +138,23 @@ func (o *autoTransfer) others(is func(*peer) bool) (found []*peer) {
 	return found
 }
 
-// advance begins an automatic leadership transfer if another server would be a better leader.
-func (o *autoTransfer) advance() {
+// advanceAutoTransfer begins an automatic leadership transfer if another server would be a better leader.
+func (l *leadership) advanceAutoTransfer() {
 	switch {
-	case o.transfer != nil || o.restore != nil:
-	case o.question > 0:
-		o.leaveDisk()
-	case o.commit < o.start && !o.withholdsState():
-	case o.conf().Coordinator.drains() || o.withholdsState():
-		if !o.now.Before(o.drainAt) {
-			o.yield()
+	case l.transfer != nil || l.restore != nil:
+	case l.autoTransfer.probeIndex > 0:
+		l.transferFromStalledDisk()
+	case l.commit < l.start && !l.withholdsState():
+	case l.conf().Coordinator.drains() || l.withholdsState():
+		if !l.now.Before(l.autoTransfer.drainAt) {
+			l.transferToFitter()
 		}
-	case o.wantsToYield():
-		if !o.now.Before(o.election.yieldAt) {
-			o.yield()
+	case l.wantsToYield():
+		if !l.now.Before(l.election.yieldAt) {
+			l.transferToFitter()
 		}
-	case o.wantsToBalance():
-		o.balance()
+	case l.wantsToBalance():
+		l.transferByPriority()
 	}
 }
 
@@ -165,45 +163,45 @@ const withoutState = health.NoState | health.Diverged
 
 // withholdsState reports whether this leader cannot send snapshots, because its FSM has no usable state or has
 // diverged. If every majority includes a follower that needs a snapshot, nothing can commit until another server leads.
-func (o *autoTransfer) withholdsState() bool { return o.work.broken || o.isDiverged() }
+func (l *leadership) withholdsState() bool { return l.work.broken || l.isDiverged() }
 
 // strandedTimeouts is the number of election timeouts for which a leader without a usable state waits for a successor.
 const strandedTimeouts = 20
 
 // checkStranded stops the leader if its FSM is unusable, there is no snapshot to restore, and no reachable voter has a
 // usable FSM either. In that case only a restart, which applies the log to a new FSM, can rebuild the cluster's state.
-func (o *autoTransfer) checkStranded() {
-	c := o.conf()
-	if !o.work.broken || !errors.Is(o.work.cause, errStranded) || o.now.Sub(o.electedAt)/strandedTimeouts < c.ElectionTimeout {
+func (l *leadership) checkStranded() {
+	c := l.conf()
+	if !l.work.broken || !errors.Is(l.work.cause, errStranded) || l.now.Sub(l.autoTransfer.electedAt)/strandedTimeouts < c.ElectionTimeout {
 		return
 	}
 	isUsable := func(p *peer) bool {
-		return !o.conditionsOf(p).Has(health.Down | withoutState)
+		return !l.conditionsOf(p).Has(health.Down | withoutState)
 	}
-	if len(o.others(isUsable)) == 0 {
-		o.stopWith(fmt.Errorf("no reachable voter has a usable FSM state; start this server again to rebuild its state from the log: %w", o.work.firstErr))
+	if len(l.votersWhere(isUsable)) == 0 {
+		l.stopWith(fmt.Errorf("no reachable voter has a usable FSM state; start this server again to rebuild its state from the log: %w", l.work.firstErr))
 	}
 }
 
-// drawbacks returns this leader's own reasons not to lead, as a leader would see them in a follower.
-func (o *autoTransfer) drawbacks() health.Conditions {
-	return (conditionsIn(o.reportedFlags(o.now)) | health.If(o.work.broken, health.NoState)).Against(health.Lead)
+// ownDrawbacks returns this leader's own reasons not to lead, as a leader would see them in a follower.
+func (l *leadership) ownDrawbacks() health.Conditions {
+	return (conditionsIn(l.reportedFlags(l.now)) | health.If(l.work.broken, health.NoState)).Against(health.Lead)
 }
 
 // keepsUp updates the record of a peer's progress, and reports whether the peer has kept up with the log for a
 // HeartbeatTimeout.
-func (o *autoTransfer) keepsUp(p *peer) bool {
-	timeout := o.conf().HeartbeatTimeout
-	p.catchUp.Observe(o.now, timeout, p.progress.Match, o.log.last.index, o.can(p, health.Acknowledge))
-	return p.catchUp.HasKeptUp(o.now, timeout)
+func (l *leadership) keepsUp(p *peer) bool {
+	timeout := l.conf().HeartbeatTimeout
+	p.catchUp.Observe(l.now, timeout, p.progress.Match, l.log.last.index, l.can(p, health.Acknowledge))
+	return p.catchUp.HasKeptUp(l.now, timeout)
 }
 
 // wantsToYield reports whether this leader should transfer leadership if it can: it has AvoidLeadership set, its host
 // is being drained, its shared disk is stalling, it is low on disk space, or its FSM is unusable, diverged or stuck.
-func (o *autoTransfer) wantsToYield() bool {
-	c := o.conf()
-	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || o.space.capabilities()&DiskLow != 0 ||
-		o.withholdsState() || o.keepsClientsWaiting()
+func (l *leadership) wantsToYield() bool {
+	c := l.conf()
+	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || l.space.capabilities()&DiskLow != 0 ||
+		l.withholdsState() || l.keepsClientsWaiting()
 }
 
 // maxHang is how long a leader's FSM may hang before the leader looks for a successor. Some commands
@@ -212,74 +210,74 @@ const maxHang = time.Minute
 
 // keepsClientsWaiting reports whether this leader's FSM has hung for maxHang, or is far from the end
 // of its replay after a start. An FSM that only lags is no reason: the load would follow the leadership.
-func (o *autoTransfer) keepsClientsWaiting() bool {
-	f := o.self.findings
-	return f.set().Has(health.FSMHangs) && o.now.Sub(f.each[health.FSMHangs].at) >= maxHang-fsmWarnAfter ||
-		f.set().Has(health.Replaying) && f.set().Has(health.FSMLags) && !o.isChosen
+func (l *leadership) keepsClientsWaiting() bool {
+	f := l.self.findings
+	return f.set().Has(health.FSMHangs) && l.now.Sub(f.each[health.FSMHangs].at) >= maxHang-fsmWarnAfter ||
+		f.set().Has(health.Replaying) && f.set().Has(health.FSMLags) && !l.autoTransfer.isChosen
 }
 
-// leaveDisk starts a leadership transfer away from a leader whose disk has stalled, once a majority of the
+// transferFromStalledDisk starts a leadership transfer away from a leader whose disk has stalled, once a majority of the
 // voters has passed the test of checkDisk. If the target does not campaign, the next call picks another.
-func (o *autoTransfer) leaveDisk() {
-	age, took := o.asked.Sub(o.writer.since), o.now.Sub(o.asked)
-	if o.writer.inFlightBatch == nil || age <= 0 || took > age/2 {
-		o.question = 0 // the write has completed, or the followers are no faster
+func (l *leadership) transferFromStalledDisk() {
+	age, took := l.autoTransfer.probedAt.Sub(l.writer.since), l.now.Sub(l.autoTransfer.probedAt)
+	if l.writer.inFlightBatch == nil || age <= 0 || took > age/2 {
+		l.autoTransfer.probeIndex = 0 // the write has completed, or the followers are no faster
 		return
 	}
-	ready := o.others(func(p *peer) bool { return p.progress.Match >= o.question })
-	if len(ready) < quorumSize(len(o.voters)) {
+	ready := l.votersWhere(func(p *peer) bool { return p.progress.Match >= l.autoTransfer.probeIndex })
+	if len(ready) < quorumSize(len(l.voters)) {
 		return
 	}
-	ready = slices.DeleteFunc(ready, func(p *peer) bool { return slices.Contains(o.tried, p.server.ID) })
-	best := bestSuccessor(ready, o.conditionsOf)
+	ready = slices.DeleteFunc(ready, func(p *peer) bool { return slices.Contains(l.autoTransfer.tried, p.server.ID) })
+	best := bestSuccessor(ready, l.conditionsOf)
 	if best == nil {
-		o.question, o.tried = 0, nil
+		l.autoTransfer.probeIndex, l.autoTransfer.tried = 0, nil
 		return
 	}
-	o.tried = append(o.tried, best.server.ID)
-	o.writer.times.left = true
-	o.note.leavesDisk(o.writer.age(o.now), best.server)
-	o.beginTransfer(&transfer{target: best.server, future: newFuture(), own: true}, age)
+	l.autoTransfer.tried = append(l.autoTransfer.tried, best.server.ID)
+	l.writer.times.left = true
+	l.note.leavesDisk(l.writer.age(l.now), best.server)
+	l.beginTransfer(&transfer{target: best.server, future: newFuture(), own: true}, age)
 }
 
-// yield starts a leadership transfer to a voter with smaller drawbacks (AvoidLeadership, a slow or full disk) than this leader, if
+// transferToFitter starts a leadership transfer to a voter with smaller drawbacks (AvoidLeadership, a slow or full disk) than this leader, if
 // there is one. The voter must have kept up with the log for a while.
-func (o *autoTransfer) yield() {
-	space := o.space.capabilities() & drawbackCapabilities
-	own, isStuck := o.drawbacks(), o.keepsClientsWaiting()
+func (l *leadership) transferToFitter() {
+	space := l.space.capabilities() & drawbackCapabilities
+	own, isStuck := l.ownDrawbacks(), l.keepsClientsWaiting()
 	ignored := health.If(!isStuck, own&health.Replaying) // a lag that would follow the leadership
-	better := o.others(func(p *peer) bool {
-		its, keepsUp := o.conditionsOf(p).Against(health.Lead), o.keepsUp(p)
-		isUrgent := o.conf().Coordinator.isWellIntoStall(p.reportedAt) && p.progress.Match >= o.commit
+	better := l.votersWhere(func(p *peer) bool {
+		its, keepsUp := l.conditionsOf(p).Against(health.Lead), l.keepsUp(p)
+		isUrgent := l.conf().Coordinator.isWellIntoStall(p.reportedAt) && p.progress.Match >= l.commit
 		if space != 0 && !p.watchesDisk || isStuck && !p.counts {
 			return false // the peer does not report on its disk space or its FSM, which may be as bad as the leader's
 		}
-		isBetter := its&^ignored < own&^ignored && !its.Has(withoutState) && (o.work.broken || !its.Has(health.DiskFull))
+		isBetter := its&^ignored < own&^ignored && !its.Has(withoutState) && (l.work.broken || !its.Has(health.DiskFull))
 		return p.heartbeatRound > 0 && isBetter && (isUrgent || keepsUp)
 	})
-	best := bestSuccessor(better, o.conditionsOf)
+	best := bestSuccessor(better, l.conditionsOf)
 	if best == nil {
 		return
 	}
 	switch {
-	case o.isDiverged():
-		o.logger.Warn("this server's state has diverged, transferring leadership", "to", best.server.ID)
+	case l.isDiverged():
+		l.logger.Warn("this server's state has diverged, transferring leadership", "to", best.server.ID)
 	case isStuck:
-		o.logger.Warn("this server's state machine keeps its clients waiting, transferring leadership", "to", best.server.ID)
+		l.logger.Warn("this server's state machine keeps its clients waiting, transferring leadership", "to", best.server.ID)
 	case space != 0:
-		o.logger.Warn("this server is short of disk space, transferring leadership", "to", best.server.ID)
+		l.logger.Warn("this server is short of disk space, transferring leadership", "to", best.server.ID)
 	default:
-		o.note.yields(best.server)
+		l.note.yields(best.server)
 	}
-	switch e := &o.election; {
-	case o.conf().Coordinator.drains() || o.work.broken:
-		o.drainAt = o.now.Add(2 * o.conf().ElectionTimeout)
-	case o.isDiverged(): // pause longer, because each attempt blocks writes and there is no limit on the number of attempts
-		o.drainAt = o.now.Add(10 * o.conf().ElectionTimeout)
+	switch e := &l.election; {
+	case l.conf().Coordinator.drains() || l.work.broken:
+		l.autoTransfer.drainAt = l.now.Add(2 * l.conf().ElectionTimeout)
+	case l.isDiverged(): // pause longer, because each attempt blocks writes and there is no limit on the number of attempts
+		l.autoTransfer.drainAt = l.now.Add(10 * l.conf().ElectionTimeout)
 	default:
-		e.yieldAt = nextYield(&e.yields, e.yieldAt, o.now)
+		e.yieldAt = nextYield(&e.yields, e.yieldAt, l.now)
 	}
-	o.yieldTo(best)
+	l.transferAutomatically(best)
 }
 
 // nextYield records an automatic leadership transfer, and returns the earliest time for the next one. allowedAt is when
@@ -293,8 +291,8 @@ func nextYield(yields *again.Backoff, allowedAt, now time.Time) time.Time {
 	return now.Add(yields.Delay(firstYieldPause, maxYieldPause))
 }
 
-func (o *autoTransfer) yieldTo(p *peer) {
-	o.beginTransfer(&transfer{target: p.server, future: newFuture(), own: true}, o.conf().ElectionTimeout)
+func (l *leadership) transferAutomatically(p *peer) {
+	l.beginTransfer(&transfer{target: p.server, future: newFuture(), own: true}, l.conf().ElectionTimeout)
 }
 
 // writeTimes tracks the latency of a server's disk writes, and the backoff that results from stalls and

@@ -39,28 +39,28 @@ func rankingOf(c Capabilities) ranking {
 }
 
 // priorityOffers returns the priority-related Capabilities that this leader sends in its heartbeats.
-func (o *autoTransfer) priorityOffers() (c Capabilities) {
-	if o.conf().LeaderPriority != 0 {
+func (l *leadership) priorityOffers() (c Capabilities) {
+	if l.conf().LeaderPriority != 0 {
 		c |= HasPriority
 	}
-	if t := o.transfer; t != nil && t.announcedIn > 0 && (t.own || t.isYield) {
+	if t := l.transfer; t != nil && t.announcedIn > 0 && (t.own || t.isYield) {
 		c |= YieldsLeadership
 	}
 	return c
 }
 
 // announceTransfer starts a round of heartbeats that tells the transfer's target whether a caller explicitly chose that target.
-func (o *autoTransfer) announceTransfer() {
-	if slices.ContainsFunc(o.peers, func(p *peer) bool { return p.hasPriority }) {
-		o.transfer.announcedIn = o.reads.round + 1
-		o.sendHeartbeats()
+func (l *leadership) announceTransfer() {
+	if slices.ContainsFunc(l.peers, func(p *peer) bool { return p.hasPriority }) {
+		l.transfer.announcedIn = l.reads.round + 1
+		l.sendHeartbeats()
 	}
 }
 
 // outranks reports whether a peer should lead because of its priority alone.
-func (o *autoTransfer) outranks(p *peer) bool {
-	return p.hasPriority && p.priority > o.conf().LeaderPriority && !o.isChosen &&
-		p.server.Suffrage == Voter && !p.removed() && o.can(p, health.Serve) && p.conditions().Against(health.Lead) <= o.drawbacks()
+func (l *leadership) outranks(p *peer) bool {
+	return p.hasPriority && p.priority > l.conf().LeaderPriority && !l.autoTransfer.isChosen &&
+		p.server.Suffrage == Voter && !p.removed() && l.can(p, health.Serve) && p.conditions().Against(health.Lead) <= l.ownDrawbacks()
 }
 
 // settleTimeouts is the number of heartbeat timeouts for which a new leader ignores priorities. The leader waits because the
@@ -69,22 +69,22 @@ const settleTimeouts = 10
 
 // wantsToBalance reports whether this leader should transfer leadership because a peer outranks it. It returns false for a while after
 // this leader's election, and after an earlier transfer for the same reason.
-func (o *autoTransfer) wantsToBalance() bool {
-	return slices.ContainsFunc(o.peers, o.outranks) &&
-		o.now.Sub(o.electedAt)/settleTimeouts >= o.conf().HeartbeatTimeout && !o.now.Before(o.election.balanceAt)
+func (l *leadership) wantsToBalance() bool {
+	return slices.ContainsFunc(l.peers, l.outranks) &&
+		l.now.Sub(l.autoTransfer.electedAt)/settleTimeouts >= l.conf().HeartbeatTimeout && !l.now.Before(l.election.balanceAt)
 }
 
-// balance starts a leadership transfer to the peer with the highest priority, once that peer has kept up for a while.
-func (o *autoTransfer) balance() {
+// transferByPriority starts a leadership transfer to the peer with the highest priority, once that peer has kept up for a while.
+func (l *leadership) transferByPriority() {
 	var best *peer
-	for _, p := range o.peers {
-		if o.outranks(p) && o.keepsUp(p) && p.progress.Match >= o.commit && (best == nil || p.priority > best.priority) {
+	for _, p := range l.peers {
+		if l.outranks(p) && l.keepsUp(p) && p.progress.Match >= l.commit && (best == nil || p.priority > best.priority) {
 			best = p
 		}
 	}
-	if best != nil && o.conf().Coordinator.permitsBalancing() {
-		o.logger.Info("another server has a higher priority, transferring leadership", "to", best.server.ID)
-		o.election.balanceAt = nextYield(&o.election.balances, o.election.balanceAt, o.now)
-		o.yieldTo(best)
+	if best != nil && l.conf().Coordinator.permitsBalancing() {
+		l.logger.Info("another server has a higher priority, transferring leadership", "to", best.server.ID)
+		l.election.balanceAt = nextYield(&l.election.balances, l.election.balanceAt, l.now)
+		l.transferAutomatically(best)
 	}
 }

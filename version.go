@@ -108,11 +108,11 @@ func (v *versions) set(w *writer, floor, required uint64) {
 
 // hear stores two versions from a leader's request: the proposed floor and the required version (R42). It returns an
 // error if this server is too old to receive entries.
-func (v *versions) hear(n *node, proposed, required uint64) error {
+func (v *versions) hear(s *shared, w *writer, proposed, required uint64) error {
 	if required > v.own {
-		err := errTooOld(n.localID, v.own, required)
+		err := errTooOld(s.localID, v.own, required)
 		if v.lacked.Swap(required) != required {
-			n.logger.Error("this server gets no entries until it is upgraded", "error", err)
+			s.logger.Error("this server gets no entries until it is upgraded", "error", err)
 		}
 		return err
 	}
@@ -122,7 +122,7 @@ func (v *versions) hear(n *node, proposed, required uint64) error {
 	if proposed > v.own {
 		proposed = 0
 	}
-	v.raise(&n.writer, proposed, required)
+	v.raise(w, proposed, required)
 	return nil
 }
 
