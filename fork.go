@@ -33,18 +33,31 @@ import (
 
 // forks tracks, in the main loop, whether a server's state is tentative or disputed (R39).
 type forks struct {
-	*node
+	*environment
+	node       forkOwner
+	log        *raftLog
+	commitment *commitment
+	work       *fsmWork
+	note       *notes
+
 	marks forkMarks
 
 	isTentative bool   // no leader has confirmed the log's base snapshot; the commit index is then the base's index
 	hasRestored bool   // the FSM has restored a snapshot since the start
-	lastCommit  uint64 // the LogStore's commit index at startup; entries up to it must not be overwritten, though they may be unapplied
 	yieldsIn    uint64 // the term in which this server agreed to give up its state for the leader's snapshot; 0 once a leader's log matches
 	askedIn     uint64 // the last term in which this server has asked its leader for a newer snapshot
 	unproven    uint64 // the first entry that may be a leftover of a hashicorp/raft leader; 0 if there is none
 	dispute     *disputeError
 	switchover  *switchover
 }
+
+// forkOwner is the part of a node that forks needs besides the log, the commit index and the FSM's work.
+type forkOwner interface {
+	currentTerm() uint64
+	saveSnapshotRecord()
+}
+
+func (n *node) currentTerm() uint64 { return n.hard.term }
 
 // forkMarks are the facts about a forked history that must survive a restart (R39). The StableStore holds them in the same
 // record as the list of snapshots that the FSM has not restored yet.
@@ -70,7 +83,7 @@ func (m forkMarks) settled(base uint64) forkMarks {
 func (f *forks) mark(m forkMarks) {
 	if m != f.marks {
 		f.marks = m
-		f.noteUnrestored("", "")
+		f.node.saveSnapshotRecord()
 	}
 }
 
@@ -81,28 +94,12 @@ func (f *forks) load(isJoined bool, stored uint64) {
 	if f.log.contains(f.marks.confirmed) {
 		stored = max(stored, f.marks.confirmed.index)
 	}
-	f.lastCommit = min(stored, f.log.last.index)
-	f.isTentative = !isJoined && f.marks.confirmed != base && max(f.lastCommit, f.fsm.last.index) <= base.index
+	f.commitment.protect(min(stored, f.log.last.index))
+	f.isTentative = !isJoined && f.marks.confirmed != base && max(f.commitment.stored, f.fsm.last.index) <= base.index
 	if d := f.marks.disputed; d.index > 0 && f.log.contains(d) {
 		f.commitment.holdInDispute(d.index)
 		f.isTentative, f.dispute = false, &disputeError{d}
 	}
-}
-
-// rememberCommit stores the index and term of the last committed entry at shutdown. The LogStore saves the commit index only
-// with the next append. Without this record, a leader could overwrite the last acknowledged writes after a restart.
-func (f *forks) rememberCommit() {
-	w, last := &f.writer, f.lastCommitted()
-	isSettled := f.failure == nil && f.storeOutage == nil && w.inFlightBatch == nil && w.pending.empty() && !f.hidesState() && f.switchover == nil
-	if w.tracker == nil || !isSettled || f.unproven > 0 || last.index <= max(f.lastCommit, f.log.snap.index) {
-		return
-	}
-	f.spawn(func() {
-		if record, err := loadUnrestored(f.stable); err == nil {
-			record.marks.confirmed = last
-			_ = record.save(f.stable) // best effort: the LogStore's older commit index stays valid
-		}
-	})
 }
 
 // storedCommit returns the commit index to tell the LogStore.
@@ -113,15 +110,20 @@ func (f *forks) knownCommit() uint64 {
 	if f.isTentative {
 		return 0
 	}
-	return f.commit
+	return f.commitment.commit
 }
 
 // hidesState reports whether the FSM may hold a state that no read must see.
-func (f *forks) hidesState() bool {
+func (n *node) hidesState() bool {
+	return n.forks.mayBeAbandoned() || n.userRestoring || n.work.restore != nil || n.work.broken
+}
+
+// mayBeAbandoned reports whether the FSM's state may belong to a history that the cluster gives up.
+func (f *forks) mayBeAbandoned() bool {
 	if f.hasMissedRecovery() {
 		return true
 	}
-	return f.isTentative || f.yieldsIn != 0 || f.dispute != nil || f.userRestoring || f.work.restore != nil || f.work.broken
+	return f.isTentative || f.yieldsIn != 0 || f.dispute != nil
 }
 
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
@@ -139,7 +141,7 @@ func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 	if e.err != nil || e.call.round == nil || len(e.resp.Indexes) != 1 || f.dispute != nil {
 		return e
 	}
-	if f.log.last.term < e.call.req.Term && e.resp.Indexes[0] <= max(f.commit, f.lastCommit, f.applied()) {
+	if f.log.last.term < e.call.req.Term && e.resp.Indexes[0] <= max(f.commitment.protected(), f.applied()) {
 		e.err = errUnmatched
 	}
 	return e
@@ -147,12 +149,12 @@ func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 
 // startOver forgets what was committed after the log's base, which is tentative again if it is a snapshot.
 func (f *forks) startOver() {
-	f.lastCommit, f.yieldsIn, f.unproven, f.dispute, f.isTentative = 0, 0, 0, nil, f.log.snap.index > 0
+	f.yieldsIn, f.unproven, f.dispute, f.isTentative = 0, 0, nil, f.log.snap.index > 0
 	f.mark(forkMarks{})
 }
 
 // yields reports whether this server is waiting to replace its state with a snapshot from the current leader.
-func (f *forks) yields() bool { return f.yieldsIn != 0 && f.yieldsIn == f.hard.term }
+func (f *forks) yields() bool { return f.yieldsIn != 0 && f.yieldsIn == f.node.currentTerm() }
 
 // needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable state.
 func (f *forks) needsSnapshot() bool { return f.yields() || f.work.broken }
@@ -161,13 +163,13 @@ var errTentative = errors.New("this server's state comes from a snapshot that no
 
 // checkSnapshot returns an error if no snapshot of the FSM may be taken now. isBrief is true if a snapshot will soon be
 // possible, because a leader is about to confirm that the state is committed.
-func (f *forks) checkSnapshot() (isBrief bool, err error) {
+func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 	applied, _ := f.log.term(f.applied())
 	switch {
 	case f.isTentative && !f.hasRestored:
 		return false, ErrNothingNewToSnapshot
 	case f.isTentative, applied <= f.marks.from.term && f.marks.from.index > 0: // a store would rank the new snapshot as older than the replaced base snapshot
-		return f.leader != (serverRef{}) && f.yieldsIn == 0, errTentative
+		return leader != (serverRef{}) && f.yieldsIn == 0, errTentative
 	default:
 		return false, nil
 	}
@@ -198,26 +200,31 @@ func (f *forks) agree() {
 }
 
 // committed confirms a tentative base snapshot when the commit index rises: a committed later entry commits the snapshot too.
-func (f *forks) committed() {
+func (f *forks) committed(isLeader bool) {
 	if f.isTentative {
 		f.confirm()
 	}
-	if f.leading != nil {
+	if isLeader {
 		f.unproven = 0
 		f.agree()
 	}
 }
 
-// planAppend decides how a follower handles an AppendEntries request. If it returns an error, that error is sent to the leader.
-func (f *forks) planAppend(req *AppendEntriesRequest, from serverRef) (appendPlan, error) {
-	commit := max(f.commit, f.lastCommit)
-	plan := planAppend(&f.log, commit, req)
+// areAtRest reports whether this server's history is neither tentative, disputed, unproven nor being replaced.
+func (f *forks) areAtRest() bool {
+	return !f.isTentative && f.yieldsIn == 0 && f.unproven == 0 && f.dispute == nil && f.switchover == nil && f.work.lost == nil
+}
+
+// revise decides how a follower handles an AppendEntries request that may concern a forked history. plan is
+// the paper's decision. If revise returns an error, that error is sent to the leader.
+func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader serverRef, mayHaveLeftovers bool) (appendPlan, error) {
+	commit := f.commitment.protected()
 	if lost := f.work.lost; lost != nil && plan.verdict == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
-		return plan, f.beginDispute(lost.held)
+		return plan, f.beginDispute(lost.held, leader)
 	}
 	if plan.verdict == fits {
-		f.noteProof(req, plan)
-	} else if revised, isFinal := f.allowForLeftovers(req, plan, commit); isFinal {
+		f.noteProof(req, plan, mayHaveLeftovers)
+	} else if revised, isFinal := f.allowForLeftovers(req, plan, mayHaveLeftovers); isFinal {
 		return revised, nil
 	} else {
 		plan = revised
@@ -225,11 +232,11 @@ func (f *forks) planAppend(req *AppendEntriesRequest, from serverRef) (appendPla
 	switch {
 	case plan.verdict == contradiction:
 		if !f.yields() && f.dispute == nil {
-			f.note.contradicted(from, req, f.log.snap, commit)
+			f.note.contradicted(leader, req, f.log.snap, commit)
 		}
 		if last := f.lastCommitted(); !f.mayYield() {
 			f.commitment.holdInDispute(last.index)
-			return plan, f.beginDispute(last)
+			return plan, f.beginDispute(last, leader)
 		}
 		f.yield()
 	case plan.verdict == fits && f.isTentative && f.switchover == nil && f.work.comingBase() != (entryID{}):
@@ -242,22 +249,17 @@ func (f *forks) planAppend(req *AppendEntriesRequest, from serverRef) (appendPla
 	return plan, nil
 }
 
-// followCommit raises a follower's commit index as far as a leader's request allows.
-func (f *forks) followCommit(index uint64) {
-	if s := f.switchover; s != nil {
-		s.leaderCommit = max(s.leaderCommit, index)
-		return
-	}
-	// Confirm only if no entry follows the snapshot: older releases report a Restore as committed too early, but add an entry.
-	if f.isTentative && index == f.commit && f.log.last == f.log.snap {
+// hearCommit confirms a tentative base if the leader's commit index is the base's index (rule 2). No entry may follow
+// the base, because older releases report a Restore as committed too early, but add an entry.
+func (f *forks) hearCommit(index uint64) {
+	if index == f.commitment.commit && f.log.last == f.log.snap {
 		f.confirm()
 	}
-	f.commitTo(index)
 }
 
 // lastCommitted returns the last durable entry that this server knows to be committed.
 func (f *forks) lastCommitted() entryID {
-	index := max(min(max(f.commit, f.lastCommit), f.log.durable), f.log.snap.index)
+	index := max(min(f.commitment.protected(), f.log.durable), f.log.snap.index)
 	term, _ := f.log.term(index)
 	return entryID{index, term}
 }
@@ -269,11 +271,13 @@ func (f *forks) mayYield() bool {
 
 // isRecoveredSince reports whether RecoverCluster has run since the given entry was appended. The current term shows this,
 // because only a recovery raises the term by as much as recoveryStep.
-func (f *forks) isRecoveredSince(id entryID) bool { return f.hard.term >= id.term+recoveryStep }
+func (f *forks) isRecoveredSince(id entryID) bool {
+	return f.node.currentTerm() >= id.term+recoveryStep
+}
 
 func (f *forks) yield() {
 	f.agree() // giving up this server's state also ends any dispute
-	f.yieldsIn = f.hard.term
+	f.yieldsIn = f.node.currentTerm()
 }
 
 // judgeSnapshot decides whether to install a leader's snapshot that ends at id, if the history has forked (rules 4 to 6).
@@ -290,7 +294,7 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 	case f.yields():
 		return id.atLeast(base) || f.maySwitch(), true
 	default:
-		return false, f.dispute != nil || contradicts(&f.log, max(f.commit, f.lastCommit), id)
+		return false, f.dispute != nil || contradicts(f.log, f.commitment.protected(), id)
 	}
 }
 
@@ -304,9 +308,9 @@ func (f *forks) hearSnapshot(id entryID) error {
 		if id != f.log.snap {
 			f.switchover.giveUp()
 		}
-	case (d != nil || contradicts(&f.log, max(f.commit, f.lastCommit), id)) && f.mayYield():
+	case (d != nil || contradicts(f.log, f.commitment.protected(), id)) && f.mayYield():
 		f.yield()
-	case d == nil && contradicts(&f.log, max(f.commit, f.lastCommit), id) && !contradicts(&f.log, f.proven(max(f.commit, f.lastCommit)), id):
+	case d == nil && contradicts(f.log, f.commitment.protected(), id) && !contradicts(f.log, f.proven(f.commitment.protected()), id):
 		f.yield()
 	case d != nil && (id.term != d.entry.term || id.index < d.entry.index):
 		return d
@@ -318,17 +322,17 @@ func (f *forks) hearSnapshot(id entryID) error {
 
 // leaveBase discards the entries after an unconfirmed base snapshot, before a leader's newer snapshot is stored. Otherwise a
 // restart could load the new snapshot and find entries above it that belong to the abandoned history.
-func (f *forks) leaveBase() {
-	if f.yields() && f.isTentative {
-		f.discardLog()
+func (n *node) leaveBase() {
+	if n.forks.yields() && n.forks.isTentative {
+		n.discardLog()
 	}
 }
 
 // discardLog deletes all stored entries, and keeps the base snapshot.
-func (f *forks) discardLog() {
-	f.log.reset(f.log.snap)
-	f.configs.truncate(f.log.snap.index + 1)
-	f.writer.resetTo(entryID{})
+func (n *node) discardLog() {
+	n.log.reset(n.log.snap)
+	n.configs.truncate(n.log.snap.index + 1)
+	n.writer.resetTo(entryID{})
 }
 
 // rebase sets the commit index for a snapshot that the FSM has restored, before that snapshot becomes the log's base.
@@ -336,12 +340,11 @@ func (f *forks) rebase(id entryID) {
 	isKnown := f.log.contains(id)
 	if f.yieldsIn != 0 || f.isTentative && !isKnown { // the old commit index belongs to the abandoned history
 		f.commitment.abandonAfter(0)
-		f.lastCommit = 0
 	}
 	if isKnown {
 		f.isTentative = f.isTentative && id == f.log.snap
 	} else {
-		f.isTentative = id.index > f.commit
+		f.isTentative = id.index > f.commitment.commit
 		f.unproven = 0
 	}
 	f.commitment.adoptSnapshot(id.index)
@@ -351,10 +354,10 @@ func (f *forks) rebase(id entryID) {
 
 // flush advances a running switchover (the replacement of the base by a leader's older snapshot). Afterwards it clears
 // the stored record of the switchover, once a restart can no longer choose the replaced snapshot by mistake.
-func (f *forks) flush() {
+func (f *forks) flush(leader serverRef, isStoreFailing bool) {
 	switch m := f.marks; {
 	case f.switchover != nil:
-		f.switchover.advance()
+		f.switchover.advance(leader, isStoreFailing)
 	case m.from.index == 0:
 	case f.log.snap.atLeast(m.from):
 		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
@@ -372,11 +375,11 @@ func (d *disputeError) Error() string {
 }
 
 // beginDispute records that a leader's log conflicts with a committed entry. It returns the error with which to refuse the leader.
-func (f *forks) beginDispute(entry entryID) error {
+func (f *forks) beginDispute(entry entryID, leader serverRef) error {
 	if m := f.marks; f.dispute == nil {
 		f.dispute, m.disputed = &disputeError{entry}, entry
 		f.mark(m)
-		f.logger.Error("this server disputes its leader's log", "leader-id", f.leader.id, "error", f.dispute)
+		f.logger.Error("this server disputes its leader's log", "leader-id", leader.id, "error", f.dispute)
 	}
 	return f.dispute
 }

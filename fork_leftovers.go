@@ -13,8 +13,8 @@ package raft
 //     entry of the leader's own term follows them, and give way to a snapshot until then.
 
 // mayHaveLeftovers reports whether the sender of a request may run hashicorp/raft.
-func (f *forks) mayHaveLeftovers(req *AppendEntriesRequest) bool {
-	return req.Cluster == 0 && req.Capabilities == 0 && f.introducedIn != req.Term
+func (n *node) mayHaveLeftovers(req *AppendEntriesRequest) bool {
+	return req.Cluster == 0 && req.Capabilities == 0 && n.introducedIn != req.Term
 }
 
 // proven limits a commit index to the entries that cannot be leftovers.
@@ -26,9 +26,9 @@ func (f *forks) proven(commit uint64) uint64 {
 }
 
 // noteProof records which entries are unproven after a request that fits this server's log.
-func (f *forks) noteProof(req *AppendEntriesRequest, plan appendPlan) {
+func (f *forks) noteProof(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) {
 	switch {
-	case !f.mayHaveLeftovers(req) || lastTerm(req) == req.Term:
+	case !mayHaveLeftovers || lastTerm(req) == req.Term:
 		if len(plan.entries) > 0 || plan.match >= f.log.last.index {
 			f.unproven = 0
 		}
@@ -39,13 +39,14 @@ func (f *forks) noteProof(req *AppendEntriesRequest, plan appendPlan) {
 
 // allowForLeftovers revises the plan for a request that does not fit this server's log, in case
 // the request or the log has leftovers. It returns false if the plan stands.
-func (f *forks) allowForLeftovers(req *AppendEntriesRequest, plan appendPlan, commit uint64) (appendPlan, bool) {
+func (f *forks) allowForLeftovers(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) (appendPlan, bool) {
 	if f.dispute != nil || f.mayYield() {
 		return plan, false
 	}
+	commit := f.commitment.protected()
 	proven := f.proven(commit)
 	if plan.verdict == contradiction && proven < commit {
-		switch planAppend(&f.log, proven, req).verdict {
+		switch planAppend(f.log, proven, req).verdict {
 		case fits:
 			f.yield()
 			fallthrough
@@ -53,9 +54,9 @@ func (f *forks) allowForLeftovers(req *AppendEntriesRequest, plan appendPlan, co
 			return appendPlan{verdict: mismatch}, true
 		}
 	}
-	isDenied := plan.verdict == contradiction || contradicts(&f.log, proven, entryID{req.PrevLogEntry, req.PrevLogTerm})
+	isDenied := plan.verdict == contradiction || contradicts(f.log, proven, entryID{req.PrevLogEntry, req.PrevLogTerm})
 	switch {
-	case !isDenied || !f.mayHaveLeftovers(req):
+	case !isDenied || !mayHaveLeftovers:
 		return plan, false
 	case lastTerm(req) < f.log.last.term:
 		return appendPlan{verdict: fits}, true

@@ -24,6 +24,9 @@ import (
 // sort highest drops the leader's snapshot at once. With such a store the switchover fails, and the leader needs another voter.
 type switchover struct {
 	*forks
+	node   switchoverOwner
+	writer *writer
+
 	stage switchoverStage
 	term  uint64
 
@@ -34,6 +37,18 @@ type switchover struct {
 
 	waiting []func(error) // acknowledgements that wait for the restore
 }
+
+// switchoverOwner is the part of a node that a switchover changes.
+type switchoverOwner interface {
+	currentTerm() uint64
+	isShutDown() bool
+	startLogAt(id entryID, config configEntry)
+	discardLog()
+	closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot string, err error))
+	finishSwitchover(s *switchover, snapshot string)
+}
+
+func (n *node) isShutDown() bool { return n.state == Shutdown }
 
 type switchoverStage int
 
@@ -49,59 +64,60 @@ var errSwitchover = errors.New("this server is returning to its own snapshot, be
 // maySwitch reports whether this server can install a snapshot from the current leader even though that snapshot is older
 // than the log's base snapshot.
 func (f *forks) maySwitch() bool {
-	return f.isTentative && !stablekeys.DiscardsAdded(f.stable) && f.hard.term > f.log.snap.term && f.marks.from.index == 0 &&
+	return f.isTentative && !stablekeys.DiscardsAdded(f.stable) && f.node.currentTerm() > f.log.snap.term && f.marks.from.index == 0 &&
 		f.work.restore == nil && len(f.work.closing) == 0
 }
 
 // prefersNewer reports whether to refuse a snapshot that would need a switchover. A server refuses once in each term,
 // which makes the leader take a new snapshot.
 func (f *forks) prefersNewer(id entryID) bool {
-	if !f.yields() || id.atLeast(f.log.snap) || f.askedIn == f.hard.term {
+	if !f.yields() || id.atLeast(f.log.snap) || f.askedIn == f.node.currentTerm() {
 		return false
 	}
-	f.askedIn = f.hard.term
+	f.askedIn = f.node.currentTerm()
 	return true
 }
 
 // beginSwitchover makes a received snapshot the base of the log. The snapshot's sink stays open, so the snapshot is not stored yet.
-func (f *forks) beginSwitchover(id entryID, config configEntry, sink SnapshotSink) {
+func (n *node) beginSwitchover(id entryID, config configEntry, sink SnapshotSink) {
+	f := &n.forks
 	f.logger.Info("copying the leader's log before its older snapshot replaces the unconfirmed one",
 		"snapshot", id.String(), "unconfirmed", f.log.snap.String(),
 		"hint", "this server's snapshot comes from a restore or recovery that no majority has confirmed")
-	f.switchover = &switchover{forks: f, term: f.hard.term, former: f.configs.at(f.log.snap.index), config: config, sink: sink}
+	f.switchover = &switchover{forks: f, node: n, writer: &n.writer, term: n.hard.term, former: n.configs.at(f.log.snap.index), config: config, sink: sink}
 	m := f.marks
-	m.from, m.to, m.voidIn = f.log.snap, id, f.hard.term
+	m.from, m.to, m.voidIn = f.log.snap, id, n.hard.term
 	f.mark(m)
 	f.yieldsIn = 0
-	f.startLogAt(id, config)
+	n.startLogAt(id, config)
 }
 
 // startLogAt discards all entries, and restarts the log after the unconfirmed snapshot that ends at id.
-func (f *forks) startLogAt(id entryID, config configEntry) {
-	f.log.reset(id)
-	f.commitment.abandonAfter(0)
-	f.commitment.adoptSnapshot(id.index)
-	f.configs, f.lastCommit = newConfigurations(config), 0
-	f.discardLog()
+func (n *node) startLogAt(id entryID, config configEntry) {
+	n.log.reset(id)
+	n.commitment.abandonAfter(0)
+	n.commitment.adoptSnapshot(id.index)
+	n.configs = newConfigurations(config)
+	n.discardLog()
 }
 
 // isComplete reports whether the log has an entry of a later term than the old base snapshot. If so, the old base is no longer needed.
 func (s *switchover) isComplete() bool { return s.log.last.term > s.marks.from.term }
 
 // advance takes the next step of a switchover, at the end of a step of the main loop.
-func (s *switchover) advance() {
+func (s *switchover) advance(leader serverRef, isStoreFailing bool) {
 	if s.stage == copying {
 		durable, _ := s.log.term(s.log.durable)
 		switch {
 		case durable > s.marks.from.term:
 			s.restore()
-		case s.storeOutage != nil, !s.isComplete() && (s.hard.term != s.term || s.leader == serverRef{} || s.yieldsIn != 0):
+		case isStoreFailing, !s.isComplete() && (s.node.currentTerm() != s.term || leader == serverRef{} || s.yieldsIn != 0):
 			s.giveUp()
 		}
 	}
-	if s.stage == returning && s.storeOutage == nil {
+	if s.stage == returning && !isStoreFailing {
 		s.stage = discarding
-		s.discardLog()
+		s.node.discardLog()
 		s.writer.whenSynced(func(err error) {
 			if s.stage = returning; err == nil {
 				s.switchover = nil
@@ -115,7 +131,7 @@ func (s *switchover) restore() {
 	sink, m := s.sink, s.marks
 	s.stage, s.sink, m.voidIn = restoring, nil, 0
 	s.mark(m)
-	s.closeUnrestored(sink, m.to, func(snapshot string, err error) {
+	s.node.closeUnrestored(sink, m.to, func(snapshot string, err error) {
 		if err != nil {
 			s.fail(err)
 			return
@@ -126,14 +142,19 @@ func (s *switchover) restore() {
 				s.fail(err)
 				return
 			}
-			s.switchover, s.taking.wanted = nil, true // take a new snapshot: it will sort as newer than the old base, and the forkMarks can then be cleared
-			s.node.rebase(m.to, snapshot, s.config)
-			s.commitTo(s.leaderCommit)
+			s.node.finishSwitchover(s, snapshot)
 			for _, acknowledge := range s.waiting {
 				s.writer.whenSynced(acknowledge)
 			}
 		}})
 	})
+}
+
+// finishSwitchover makes the leader's snapshot, which the FSM has restored, the log's base for good.
+func (n *node) finishSwitchover(s *switchover, snapshot string) {
+	n.forks.switchover, n.taking.wanted = nil, true // take a new snapshot: it will sort as newer than the old base, and the forkMarks can then be cleared
+	n.rebase(s.marks.to, snapshot, s.config)
+	n.commitTo(s.leaderCommit)
 }
 
 // giveUp returns to this server's former base snapshot, unless the leader's snapshot is being restored already.
@@ -152,27 +173,24 @@ func (s *switchover) fail(err error) {
 		acknowledge(err)
 	}
 	s.stage, s.sink, s.waiting = returning, nil, nil
-	if s.state == Shutdown {
+	if s.node.isShutDown() {
 		return // the stored forkMarks make the next start return to the former base snapshot
 	}
 	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.marks.from.String(), "error", err)
 	m := s.marks
-	m.voidIn = s.hard.term
+	m.voidIn = s.node.currentTerm()
 	s.mark(m)
 	s.yieldsIn = s.term
-	s.startLogAt(m.from, s.former)
+	s.node.startLogAt(m.from, s.former)
 }
 
 // isReturning reports whether a failed switchover has yet to discard the entries that it copied. Until then nothing may be appended.
 func (s *switchover) isReturning() bool { return s != nil && s.stage >= returning }
 
-// whenKept calls acknowledge once the accepted entries would survive a restart. A switchover may first have to restore the FSM.
-func (f *forks) whenKept(acknowledge func(error)) {
-	if s := f.switchover; s != nil && (s.stage == restoring || s.stage == copying && s.isComplete()) {
-		s.waiting = append(s.waiting, acknowledge)
-		return
-	}
-	f.writer.whenSynced(acknowledge)
+// holdsAcknowledgements reports whether the accepted entries would survive a restart only once the FSM
+// has restored the leader's snapshot.
+func (s *switchover) holdsAcknowledgements() bool {
+	return s != nil && (s.stage == restoring || s.stage == copying && s.isComplete())
 }
 
 // atStart returns those of the listed snapshots that the server may use at startup. term is the stored term. isVoid reports

@@ -16,7 +16,7 @@ var owners = map[string][]string{
 	"state":   {"node.become"},
 	"hard":    {"node.setHard", "node.load"},
 	"leader":  {"node.become", "node.setLeader"},
-	"configs": {"forks.startLogAt", "node.loadLog", "node.rebase"},
+	"configs": {"node.startLogAt", "node.loadLog", "node.rebase"},
 	"commit":  {"commitment.abandonAfter", "commitment.adoptSnapshot", "commitment.holdInDispute", "commitment.load", "commitment.raise"},
 
 	"election.at":    nil, // only the methods of electionTimer
@@ -31,11 +31,9 @@ var namesakes = []string{
 
 // The fields are recognized by their names, because checking the types would take seconds.
 func TestOnlyOwnersAssignProtocolState(t *testing.T) {
-	names, err := filepath.Glob("*.go")
-	must(t, err)
 	found := map[string]map[string]bool{}
-	for _, name := range slices.DeleteFunc(names, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
-		for _, decl := range parse(t, token.NewFileSet(), name, nil).Decls {
+	for _, file := range sourceFiles(t) {
+		for _, decl := range file.Decls {
 			f, ok := decl.(*ast.FuncDecl)
 			if !ok {
 				continue
@@ -81,4 +79,41 @@ func nameOf(f *ast.FuncDecl) string {
 		return f.Name.Name
 	}
 	return strings.TrimPrefix(types.ExprString(f.Recv.List[0].Type), "*") + "." + f.Name.Name
+}
+
+// Every other component gets its arguments, or an interface with the few methods that it needs.
+func TestOnlyRolesHoldTheNode(t *testing.T) {
+	var holders []string
+	for _, file := range sourceFiles(t) {
+		ast.Inspect(file, func(n ast.Node) bool {
+			spec, ok := n.(*ast.TypeSpec)
+			if !ok {
+				return true
+			}
+			if s, ok := spec.Type.(*ast.StructType); ok {
+				for _, field := range s.Fields.List {
+					if held := types.ExprString(field.Type); held == "*node" || len(field.Names) == 0 && (held == "*leadership" || held == "*campaign") {
+						holders = append(holders, spec.Name.Name)
+					}
+				}
+			}
+			return true
+		})
+	}
+	slices.Sort(holders)
+	if want := []string{"campaign", "leadership"}; !slices.Equal(holders, want) {
+		t.Errorf("the types %v hold a *node, but only %v may", holders, want)
+	}
+}
+
+// sourceFiles parses the files of this package, except its tests.
+func sourceFiles(t *testing.T) (files []*ast.File) {
+	names, err := filepath.Glob("*.go")
+	must(t, err)
+	for _, name := range names {
+		if !strings.HasSuffix(name, "_test.go") {
+			files = append(files, parse(t, token.NewFileSet(), name, nil))
+		}
+	}
+	return files
 }

@@ -165,7 +165,14 @@ func (n *node) noteUnrestored(old, id string) {
 	if id != "" && (id != old && strings.HasPrefix(id, closingPrefix) || !slices.Contains(snapshots, id)) {
 		snapshots = append(snapshots, id)
 	}
-	n.unrestored = snapshots[max(0, len(snapshots)-maxUnrestored):]
+	n.unrestored = snapshots
+	n.saveSnapshotRecord()
+}
+
+// saveSnapshotRecord queues for writing the record that names the log's base, the snapshots that the
+// FSM has not restored, and the forkMarks.
+func (n *node) saveSnapshotRecord() {
+	n.unrestored = n.unrestored[max(0, len(n.unrestored)-maxUnrestored):]
 	n.writer.setUnrestored(unrestored{n.base, slices.Concat(n.unrestored, n.fsm.unfinished.lines()), n.forks.marks})
 }
 
