@@ -124,6 +124,14 @@ func (t *electionTimer) trustLeader(until time.Time) {
 	}
 }
 
+// deadline returns when the next probe or pre-vote is due, or the zero time if no leader is suspected.
+func (s *failureDetector) deadline() time.Time {
+	if s == nil {
+		return time.Time{}
+	}
+	return s.askAt
+}
+
 // check sends the next probe to a suspected leader, or the next pre-vote requests, if they are due.
 func (s *failureDetector) check() {
 	if s != nil && !s.now.Before(s.askAt) {

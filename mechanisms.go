@@ -1,0 +1,284 @@
+package raft
+
+import (
+	"slices"
+	"time"
+)
+
+// This file lists the mechanisms that act without being called: when each has timed work, and whether
+// it is at rest. The node's timer, the fast path for heartbeats and the batched heartbeats of groups
+// all read these two tables. TestEveryFieldHasItsMechanism fails for a field of node or leadership
+// that is neither in a table nor declared passive.
+
+// A mechanism is one row of a table. T is node or leadership. A nil function means that the mechanism
+// has no such need.
+type mechanism[T any] struct {
+	fields []string // the fields of T that hold the mechanism's state
+
+	deadline func(*T) time.Time // when the mechanism next has timed work; zero if it has none
+	runDue   func(*T)           // does the timed work that is due; called at every timeout
+
+	// isAtRest reports whether heartbeats may bypass the main loop: a follower's between two steps (R2),
+	// and a leader's in a Coordinator's batches (R36).
+	isAtRest func(*T) bool
+
+	// isNews reports whether a heartbeat tells a follower's mechanism something that needs a step.
+	isNews func(*T, *AppendEntriesRequest) bool
+}
+
+// nodeMechanisms are the mechanisms of all roles, in the order in which their timed work runs.
+var nodeMechanisms = [...]mechanism[node]{
+	{
+		fields:   []string{"hard", "leader"},
+		isAtRest: func(n *node) bool { return n.leader != (serverRef{}) && n.writer.hardDurable() },
+		isNews: func(n *node, req *AppendEntriesRequest) bool {
+			return req.Term != n.hard.term || n.sender(req.RPCHeader, req.Leader) != n.leader
+		},
+	},
+	{
+		fields: []string{"election", "leading"},
+		deadline: func(n *node) time.Time { // the step of each role does this work, after all the rest
+			if n.leading != nil {
+				return n.leading.deadline()
+			}
+			return n.election.at
+		},
+		isNews: func(n *node, req *AppendEntriesRequest) bool {
+			return n.election.leaderYields != (req.Capabilities&YieldsLeadership != 0)
+		},
+	},
+	{
+		fields:   []string{"promised"},
+		isAtRest: func(n *node) bool { return n.promised.released },
+		isNews:   func(_ *node, req *AppendEntriesRequest) bool { return req.Lease },
+	},
+	{
+		fields: []string{"versions"},
+		isNews: func(n *node, req *AppendEntriesRequest) bool {
+			return req.ProposedVersion != 0 || req.RequiredVersion > n.versions.required.Load()
+		},
+	},
+	{
+		fields:   []string{"forks"},
+		isAtRest: func(n *node) bool { return !n.forks.needsSnapshot() },
+	},
+	{
+		fields:   []string{"gauges", "self"},
+		deadline: func(n *node) time.Time { return n.gauges.at },
+		runDue:   (*node).checkPeriodically,
+	},
+	{
+		fields:   []string{"taking"},
+		deadline: func(n *node) time.Time { return n.taking.due },
+		runDue:   (*node).checkSnapshotDue,
+	},
+	{
+		fields:   []string{"election"},
+		deadline: func(n *node) time.Time { return n.election.failureDetector.deadline() },
+		runDue:   func(n *node) { n.election.failureDetector.check() },
+		isAtRest: func(n *node) bool { return n.election.failureDetector == nil },
+	},
+	{
+		fields:   []string{"writer", "storeOutage"},
+		deadline: (*node).storeDeadline,
+		runDue:   (*node).checkStore,
+	},
+	{
+		fields:   []string{"work"},
+		deadline: func(n *node) time.Time { return sooner(n.fsmDeadline(), sooner(n.work.retryAt, n.work.resumeAt)) },
+		runDue: func(n *node) {
+			n.checkFSM()
+			n.retryRestore()
+			n.work.resumeApplying(n.now)
+		},
+	},
+	{
+		fields:   []string{"forwarding"},
+		deadline: func(n *node) time.Time { return n.forwarding.deadline() },
+		runDue:   func(n *node) { n.forwarding.check() },
+		isAtRest: func(n *node) bool { return n.forwarding.offer != unheard },
+	},
+	{
+		fields:   []string{"addressBook"},
+		deadline: func(n *node) time.Time { return n.addressBook.askAt },
+		runDue:   func(n *node) { n.addressBook.checkDue() },
+	},
+	{
+		fields:   []string{"ownRemoval"},
+		deadline: func(n *node) time.Time { return n.ownRemoval.askAt },
+		runDue:   func(n *node) { n.ownRemoval.check(&n.addressBook, n.leader) },
+	},
+	{
+		fields: []string{"handover"},
+		deadline: func(n *node) (at time.Time) {
+			if n.handover != nil {
+				at = n.handover.deadline
+			}
+			return at
+		},
+		runDue: func(n *node) {
+			if n.handover != nil && !n.now.Before(n.handover.deadline) {
+				n.expireHandover(errTransferTimeout)
+			}
+		},
+	},
+}
+
+// leaderMechanisms are the mechanisms that exist only while a node leads, in the order in which their
+// timed work runs. The work of a mechanism without runDue is done at the end of each step, by flushLeader.
+var leaderMechanisms = [...]mechanism[leadership]{
+	{
+		fields:   []string{"quorumCheckAt", "quorumLostAt", "stalls"},
+		deadline: func(l *leadership) time.Time { return l.quorumCheckAt },
+		runDue: func(l *leadership) {
+			if l.noteRunning(); !l.now.Before(l.quorumCheckAt) {
+				l.checkQuorum()
+			}
+		},
+	},
+	{
+		fields:   []string{"heartbeatAt"},
+		deadline: func(l *leadership) time.Time { return l.heartbeatAt },
+		runDue: func(l *leadership) {
+			if !l.now.Before(l.heartbeatAt) {
+				l.sendHeartbeats()
+			}
+		},
+	},
+	{
+		fields:   []string{"reads", "readLease", "release"},
+		deadline: (*leadership).overlapDeadline,
+		isAtRest: func(l *leadership) bool { return !l.reads.underWay() && !l.asksPromises(l.conf()) },
+	},
+	{
+		fields:   []string{"pace"},
+		deadline: func(l *leadership) time.Time { return l.pace.Deadline(l.now, l.uncommitted()) },
+	},
+	{
+		fields: []string{"transfer"},
+		deadline: func(l *leadership) (at time.Time) {
+			if l.transfer != nil {
+				at = l.transfer.deadline
+			}
+			return at
+		},
+		runDue: func(l *leadership) {
+			if l.transfer != nil && !l.now.Before(l.transfer.deadline) {
+				l.endTransfer(errTransferTimeout)
+			}
+		},
+		isAtRest: func(l *leadership) bool { return l.transfer == nil },
+	},
+	{
+		fields: []string{"changes", "joins", "alone", "aloneAt"},
+		deadline: func(l *leadership) (at time.Time) {
+			if l.alone > l.commit && l.now.Before(l.aloneAt) {
+				at = l.aloneAt
+			}
+			for _, c := range l.changes {
+				at = sooner(at, c.deadline)
+			}
+			return at
+		},
+		runDue:   (*leadership).expireChanges,
+		isAtRest: func(l *leadership) bool { return len(l.changes)+len(l.joins.calls)+len(l.addressBook.found) == 0 },
+	},
+	{
+		fields:   []string{"autoTransfer"},
+		deadline: (*leadership).diskCheckAt,
+		runDue: func(l *leadership) {
+			l.checkDisk()
+			l.checkStranded()
+		},
+		isAtRest: func(l *leadership) bool { return !l.wantsToYield() && !l.wantsToBalance() },
+	},
+	{
+		fields:   []string{"gate"},
+		isAtRest: func(l *leadership) bool { return len(l.gate.calls) == 0 },
+	},
+	{
+		fields:   []string{"restore"},
+		isAtRest: func(l *leadership) bool { return l.restore == nil },
+	},
+	{
+		fields:   []string{"comparisons"},
+		isAtRest: func(l *leadership) bool { return !l.comparisons.isDue(l) },
+	},
+	{
+		fields: []string{"peers", "agreement"},
+		deadline: func(l *leadership) (at time.Time) {
+			for _, p := range l.peers {
+				at = sooner(at, sooner(p.deadline(l.now), p.removal.until))
+			}
+			return at
+		},
+		isAtRest: func(l *leadership) bool { return !slices.ContainsFunc(l.peers, l.needsOwnHeartbeat) },
+	},
+}
+
+// nextDeadline returns the earliest time at which the main loop has timed work.
+func (n *node) nextDeadline() time.Time { return firstDeadline(nodeMechanisms[:], n) }
+
+// deadline returns the earliest time at which a mechanism of the leader has timed work.
+func (l *leadership) deadline() time.Time { return firstDeadline(leaderMechanisms[:], l) }
+
+// handleDeadlines does the timed work that is common to all roles, as far as it is due.
+func (n *node) handleDeadlines() {
+	for i := range nodeMechanisms {
+		if run := nodeMechanisms[i].runDue; run != nil {
+			run(n)
+		}
+	}
+}
+
+// handleLeaderDeadlines does the leader's timed work that is due, until the leadership ends.
+func (l *leadership) handleLeaderDeadlines() {
+	for i := range leaderMechanisms {
+		if run := leaderMechanisms[i].runDue; run != nil && !l.isOver() {
+			run(l)
+		}
+	}
+}
+
+// isSettledFollower reports whether this node knows its leader, and a routine heartbeat would require no action from it.
+func (n *node) isSettledFollower() bool { return areAtRest(nodeMechanisms[:], n) }
+
+// isIdle reports whether the leader has nothing to do but replicate and keep contact, so that batched heartbeats suffice.
+func (l *leadership) isIdle() bool { return areAtRest(leaderMechanisms[:], l) }
+
+// changesNothing reports whether a heartbeat leaves the protocol state unchanged. The node's role needs
+// no check: a candidate knows no leader, and a leader rejects requests from itself.
+func (n *node) changesNothing(req *AppendEntriesRequest) bool {
+	for i := range nodeMechanisms {
+		if isNews := nodeMechanisms[i].isNews; isNews != nil && isNews(n, req) {
+			return false
+		}
+	}
+	return n.isSettledFollower()
+}
+
+func firstDeadline[T any](table []mechanism[T], owner *T) (at time.Time) {
+	for i := range table {
+		if deadline := table[i].deadline; deadline != nil {
+			at = sooner(at, deadline(owner))
+		}
+	}
+	return at
+}
+
+func areAtRest[T any](table []mechanism[T], owner *T) bool {
+	for i := range table {
+		if isAtRest := table[i].isAtRest; isAtRest != nil && !isAtRest(owner) {
+			return false
+		}
+	}
+	return true
+}
+
+// sooner returns the earlier of two deadlines. The zero time means no deadline.
+func sooner(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
