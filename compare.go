@@ -76,9 +76,9 @@ func (r *Raft) CompareStates(ctx context.Context) (c Comparison, err error) {
 
 // AskToCompare asks the member at target to call [Raft.CompareStates]. It is meant for operators' tools, like [AskToAdd].
 func AskToCompare(ctx context.Context, trans Transport, target ServerAddress) (c Comparison, err error) {
-	resp, err := ask(ctx, trans, "", "", target, &ForwardRequest{Kind: ForwardCompare, Session: timeLeft(ctx)})
+	resp, err := ask(ctx, trans, "", "", target, leaderCallRequest(ForwardCompare, 0).until(ctx))
 	if err == nil {
-		err = json.Unmarshal(resp.Status, &c)
+		err = json.Unmarshal(resp.result(), &c)
 	}
 	return c, unsupportedIfUnknown(err)
 }
@@ -139,12 +139,12 @@ func (r *Raft) collectDigests(ctx context.Context, members Configuration, index 
 	}
 	return compare.Collect(ctx, ids, func(ctx context.Context, id ServerID) (a compare.Answer, err error) {
 		member, _ := members.find(id)
-		resp, err := r.askMember(ctx, member, ForwardDigest, index, tag)
+		resp, err := r.askMember(ctx, member, digestRequest(index, tag))
 		if errors.Is(err, errors.ErrUnsupported) {
 			return a, fmt.Errorf("the server has restarted, or runs a library that cannot compare states: %w", err)
 		}
 		if err == nil {
-			err = json.Unmarshal(resp.Status, &a)
+			err = json.Unmarshal(resp.result(), &a)
 		}
 		return a, err
 	})
@@ -158,15 +158,14 @@ func (r *Raft) announce(ctx context.Context, members Configuration, v *judgement
 	text, _ := json.Marshal(v) // these types always encode
 	var wg sync.WaitGroup
 	for _, s := range members.Servers {
-		wg.Go(func() { _, _ = r.askMember(ctx, s, ForwardVerdict, 0, text) })
+		wg.Go(func() { _, _ = r.askMember(ctx, s, verdictRequest(text)) })
 	}
 	wg.Wait()
 }
 
 // askMember sends a digest request or a verdict to a member, which may be this server itself.
-func (r *Raft) askMember(ctx context.Context, s Server, kind ForwardKind, number uint64, data []byte) (*ForwardResponse, error) {
-	req := r.forwardRequest(kind)
-	req.Number, req.Commands = number, [][]byte{data}
+func (r *Raft) askMember(ctx context.Context, s Server, req *ForwardRequest) (*ForwardResponse, error) {
+	r.signed(req)
 	if s.ID == r.localID {
 		return r.serveComparison(ctx, req)
 	}
@@ -188,24 +187,26 @@ const notComparable = "the server's FSM does not implement ComparableFSM"
 
 // serveComparison answers the leader's request for a digest, or takes its verdict.
 func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *ForwardResponse, err error) {
-	if len(req.Commands) != 1 {
+	index, data, ok := req.comparison()
+	if !ok {
 		return nil, errors.New("a digest or verdict request must have exactly one command")
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.config.Load().answerTime())
 	defer cancel()
 	resp = r.forwardResponse()
 	if req.Kind == ForwardVerdict {
-		return resp, r.takeVerdict(ctx, req.Commands[0])
+		return resp, r.takeVerdict(ctx, data)
 	}
 	a := compare.Answer{Missing: notComparable}
 	switch {
 	case r.fsm.digests == nil:
-	case r.WaitApplied(ctx, req.Number) != nil:
-		a = compare.Answer{Missing: fmt.Sprintf("the server's FSM is at entry %d, and has not reached %d", r.applied(), req.Number), Wait: compare.ForEntry}
+	case r.WaitApplied(ctx, index) != nil:
+		a = compare.Answer{Missing: fmt.Sprintf("the server's FSM is at entry %d, and has not reached %d", r.applied(), index), Wait: compare.ForEntry}
 	default:
-		a = r.fsm.digests.Answer(ctx, req.Commands[0])
+		a = r.fsm.digests.Answer(ctx, data)
 	}
-	resp.Status, err = json.Marshal(a)
+	result, err := json.Marshal(a)
+	resp.setResult(result)
 	return resp, err
 }
 

@@ -138,10 +138,11 @@ var errUnmatched = errors.New("this server's log has not matched the leader's ye
 // read index would be met by entries of another history (rule 7). In the leader's history the entry
 // at a read index is of the leader's term. During a dispute the read just waits.
 func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
-	if e.err != nil || e.call.round == nil || len(e.resp.Indexes) != 1 || f.dispute != nil {
+	index, isRead := e.readIndex()
+	if !isRead || f.dispute != nil {
 		return e
 	}
-	if f.log.last.term < e.call.req.Term && e.resp.Indexes[0] <= max(f.commitment.protected(), f.applied()) {
+	if f.log.last.term < e.call.req.Term && index <= max(f.commitment.protected(), f.applied()) {
 		e.err = errUnmatched
 	}
 	return e

@@ -5,7 +5,9 @@ import (
 	"go/token"
 	"go/types"
 	"maps"
+	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -116,4 +118,18 @@ func sourceFiles(t *testing.T) (files []*ast.File) {
 		}
 	}
 	return files
+}
+
+// The fields are recognized by the names that the code gives to requests and responses.
+func TestOneFileKnowsTheFieldsOfForwardedMessages(t *testing.T) {
+	use := regexp.MustCompile(`ForwardRequest\{|\b(req|resp)\.(Session|Number|Commands|Server|Address|Indexes|Status)\b`)
+	names, err := filepath.Glob("*.go")
+	must(t, err)
+	for _, name := range names {
+		source, err := os.ReadFile(name)
+		must(t, err)
+		if found := use.Find(source); found != nil && name != "forward_messages.go" && !strings.HasSuffix(name, "_test.go") {
+			t.Errorf("%s has %s: use a constructor or an accessor of forward_messages.go", name, found)
+		}
+	}
 }

@@ -13,7 +13,7 @@ import (
 // maxLeaderCall limits how long the leader works on one such call.
 const maxLeaderCall = time.Hour
 
-// callFailure is a set of flags that say why a call failed on the leader. It is sent in the Number field of a failed response.
+// callFailure is a set of flags that say why a call failed on the leader.
 type callFailure uint64
 
 const (
@@ -24,14 +24,14 @@ const (
 
 // callLeader sends a request of the given kind to the leader, and returns the encoded result. It waits while there is
 // no leader.
-func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, number uint64) (result []byte, err error) {
+func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, version uint64) (result []byte, err error) {
 	if r.shared == nil {
 		return nil, errNotStarted
 	}
 	for hadEffect := false; ; {
-		resp, err := r.tryLeader(ctx, kind, number)
+		resp, err := r.tryLeader(ctx, kind, version)
 		if err == nil {
-			return resp.Status, nil
+			return resp.result(), nil
 		}
 		hadEffect = hadEffect || !errors.Is(err, ErrNoEffect)
 		var repeatable *repeatableError
@@ -54,9 +54,8 @@ type repeatableError struct{ error }
 func (e *repeatableError) Unwrap() error { return e.error }
 
 // tryLeader makes one attempt of callLeader.
-func (r *Raft) tryLeader(ctx context.Context, kind ForwardKind, number uint64) (*ForwardResponse, error) {
-	req := r.forwardRequest(kind)
-	req.Term, req.Number = onlyLeader, number
+func (r *Raft) tryLeader(ctx context.Context, kind ForwardKind, version uint64) (*ForwardResponse, error) {
+	req := r.signed(leaderCallRequest(kind, version).forLeaderOnly())
 	if r.State() == Leader {
 		resp := r.serveAsLeader(ctx, req)
 		return resp, resp.callError()
@@ -71,8 +70,7 @@ func (r *Raft) tryLeader(ctx context.Context, kind ForwardKind, number uint64) (
 	case leader.ID == "" || leader.ID == r.localID || r.forwarder == nil:
 		return nil, &repeatableError{withoutEffect(errNoLeaderKnown)}
 	}
-	req.Session = timeLeft(ctx)
-	switch err := r.forwarder.Forward(ctx, leader.ID, leader.Address, req, resp); {
+	switch err := r.forwarder.Forward(ctx, leader.ID, leader.Address, req.until(ctx), resp); {
 	case err == nil:
 		return resp, resp.callError()
 	case isUnknownForward(err):
@@ -87,35 +85,25 @@ func errOldLeader(id ServerID) error {
 	return withoutEffect(&matchingError{text, []error{ErrOldVersion, errors.ErrUnsupported}})
 }
 
-// timeLeft returns the nanoseconds until the deadline of ctx, or 0 if it has none.
-func timeLeft(ctx context.Context) uint64 {
-	if deadline, ok := ctx.Deadline(); ok {
-		return uint64(max(time.Until(deadline), 1))
-	}
-	return 0
-}
-
 // serveAsLeader executes a RequireVersion or CompareStates request on the leader. A follower rejects such requests, with
 // one exception: it forwards a request from AskToCompare to the leader.
 func (r *Raft) serveAsLeader(ctx context.Context, req *ForwardRequest) *ForwardResponse {
-	timeout := maxLeaderCall
-	if req.Session > 0 {
-		timeout = time.Duration(min(req.Session, uint64(maxLeaderCall)))
-	}
-	ctx, cancel := r.whileRunning(ctx, timeout)
+	ctx, cancel := r.whileRunning(ctx, req.timeout(maxLeaderCall))
 	defer cancel()
 	resp := r.forwardResponse()
+	var result []byte
 	var err error
 	switch {
-	case req.Kind == ForwardCompare && req.Term == 0:
-		resp.Status, err = r.callLeader(ctx, req.Kind, 0)
+	case req.Kind == ForwardCompare && req.mayBeRelayed():
+		result, err = r.callLeader(ctx, req.Kind, 0)
 	case r.State() != Leader:
 		err = ErrNotLeader
 	case req.Kind == ForwardCompare:
-		resp.Status, err = r.compareOnRequest(ctx)
+		result, err = r.compareOnRequest(ctx)
 	default:
-		err = r.requireAsLeader(ctx, req.Number)
+		err = r.requireAsLeader(ctx, req.version())
 	}
+	resp.setResult(result)
 	if err == nil {
 		return resp
 	}
@@ -129,7 +117,7 @@ func (r *Raft) serveAsLeader(ctx context.Context, req *ForwardRequest) *ForwardR
 	if !errors.Is(err, ErrNoEffect) {
 		how |= failedWithEffect
 	}
-	resp.Reason, resp.Number = []byte(err.Error()), uint64(how)
+	resp.setFailure(err, how)
 	return resp
 }
 
@@ -138,7 +126,7 @@ func (r *ForwardResponse) callError() (err error) {
 	if len(r.Reason) == 0 {
 		return nil
 	}
-	how, failure := callFailure(r.Number), &matchingError{text: string(r.Reason)}
+	how, failure := r.failure(), &matchingError{text: string(r.Reason)}
 	if how&failedByOldMember != 0 {
 		failure.matches = append(failure.matches, ErrOldVersion)
 	}

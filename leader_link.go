@@ -44,7 +44,7 @@ func (d dialer) testLink(k *leaderLink, leader serverRef, term uint64) {
 		for attempt := 1; s.status().leader.Term == term; attempt++ {
 			pause := s.config.Load().answerTime()
 			ctx, cancel := s.whileRunning(context.Background(), 2*pause)
-			resp, err := ask(ctx, s.trans, s.localID, leader.id, leader.addr, &ForwardRequest{Kind: ForwardIdentity})
+			resp, err := ask(ctx, s.trans, s.localID, leader.id, leader.addr, plainRequest(ForwardIdentity))
 			cancel()
 			if err == nil {
 				err = s.checkSender(Server{ID: leader.id, Address: leader.addr}, resp)

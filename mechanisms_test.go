@@ -49,8 +49,8 @@ func TestHeartbeatWithNewsTakesAStep(t *testing.T) {
 		"RequiredVersion": func(r *AppendEntriesRequest) { r.RequiredVersion++ },
 		"ProposedVersion": func(r *AppendEntriesRequest) { r.ProposedVersion++ },
 	}
-	// isHeartbeat, checkCluster and the sender's address cover these fields.
-	checkedBefore := strings.Fields("Leader PrevLogEntry PrevLogTerm Entries LeaderCommitIndex Cluster")
+	// isHeartbeat, checkCluster and the sender's address cover these fields. No heartbeat has a Recall.
+	checkedBefore := strings.Fields("Leader PrevLogEntry PrevLogTerm Entries LeaderCommitIndex Cluster Recall")
 	s := staged(t, "cluster 3")
 	l, follower := s.node("n1").raft.leading, s.node("n2").raft
 	if !follower.changesNothing(l.heartbeatFor(l.peer("n2"))) {

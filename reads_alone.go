@@ -19,8 +19,8 @@ const loneReadPatience = 10 * time.Millisecond
 
 // loneReads decides which reads bypass the read queue and send their own heartbeat. Any goroutine may use it.
 type loneReads struct {
-	leader loneReadLeader // nil if the transport can't support lone reads
-	trans  *transport.Transport
+	node  loneReadLeader // nil if the transport can't support lone reads
+	trans *transport.Transport
 
 	// isBarred is true while new reads must use the read queue. That is the case while a lone read is in flight, after a
 	// lone read has failed, and while there are enough reads to make shared heartbeat rounds cheaper. sendHeartbeats sets
@@ -38,7 +38,7 @@ type loneReadLeader interface {
 // because the goroutine might hold a lock that the provider needs.
 func (a *loneReads) enable(leader loneReadLeader, trans Transport) {
 	if t, ok := trans.(*NetworkTransport); ok && t.provider == nil && t.core.HasSpareConnections() {
-		a.leader, a.trans = leader, &t.core
+		a.node, a.trans = leader, &t.core
 	}
 }
 
@@ -55,10 +55,10 @@ type loneRead struct {
 // begin prepares a read that sends its own heartbeat, or returns nil if the read must use the read queue. It does not block.
 // If the read is a call of VerifyLeader, f is its future, and otherwise nil.
 func (a *loneReads) begin(f *verifyFuture) *loneRead {
-	if a.leader == nil || a.isBarred.Load() {
+	if a.node == nil || a.isBarred.Load() {
 		return nil
 	}
-	return a.leader.beginLoneRead(f)
+	return a.node.beginLoneRead(f)
 }
 
 // beginLoneRead chooses the index and the voter of a lone read, between two steps. It returns nil if

@@ -114,7 +114,7 @@ func TestLoneReadBelongsToItsLeadership(t *testing.T) {
 		},
 	} {
 		n := staged(t, "cluster 3").node("n1").raft
-		n.readers.lone.leader = n // without a transport, an attempt to send the heartbeat would panic
+		n.readers.lone.node = n // without a transport, an attempt to send the heartbeat would panic
 		f := n.api.VerifyLeader().(*verifyFuture)
 		if f.alone.Load() == nil {
 			t.Fatal("the read has not gone alone")

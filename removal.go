@@ -35,7 +35,7 @@ func (r *ownRemoval) check(w *addressBook, leader serverRef) {
 		r.askAt = w.now.Add(r.asked)
 		for _, s := range w.configs.latest().config.Servers {
 			if s.ID != w.localID {
-				w.out.identify(w.locate(s), w.forwardRequest(ForwardMembership), nil)
+				w.out.identify(w.locate(s), w.signed(plainRequest(ForwardMembership)), nil)
 			}
 		}
 	}
@@ -46,7 +46,7 @@ func (r *ownRemoval) check(w *addressBook, leader serverRef) {
 func (s *shared) membership(of ServerID) *ForwardResponse {
 	st, resp := s.status(), s.forwardResponse()
 	if _, ok := st.latest.config.find(of); !ok && st.latest.index <= st.commit {
-		resp.Indexes = []uint64{st.latest.index}
+		resp.setIndex(st.latest.index)
 	}
 	return resp
 }

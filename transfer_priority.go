@@ -15,16 +15,13 @@ import (
 // marks a transfer as automatic. So the old leader first announces an automatic transfer in a round of heartbeats. The
 // target treats an unannounced transfer as a caller's choice.
 
-// priorityShift is the position of a priority within Capabilities.
-const priorityShift = 32
-
 // announcePriority returns the Capabilities that tell a leader this server's priority. The result is 0 if neither this server nor the
 // leader has set a priority.
 func (c *Config) announcePriority(leaders Capabilities) Capabilities {
 	if c.LeaderPriority == 0 && leaders&HasPriority == 0 {
 		return 0
 	}
-	return HasPriority | Capabilities(uint32(c.LeaderPriority))<<priorityShift
+	return priorityCapabilities(c.LeaderPriority)
 }
 
 // ranking holds the facts that determine how suitable a peer is as the next leader. They come from its last heartbeat response.
@@ -35,7 +32,7 @@ type ranking struct {
 }
 
 func rankingOf(c Capabilities) ranking {
-	return ranking{c&HasPriority != 0, int(int32(c >> priorityShift)), c&WatchesDisk != 0}
+	return ranking{c&HasPriority != 0, c.priority(), c&WatchesDisk != 0}
 }
 
 // priorityOffers returns the priority-related Capabilities that this leader sends in its heartbeats.

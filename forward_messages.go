@@ -1,0 +1,326 @@
+package raft
+
+import (
+	"context"
+	"time"
+
+	"github.com/hashicorp/raft/internal/backupcall"
+	"github.com/hashicorp/raft/internal/clusterid"
+)
+
+// This file defines ForwardRequest and ForwardResponse. Several of their fields change their meaning with
+// the request's kind, and only this file knows how: other code uses the constructors and accessors below.
+// A constructor leaves the header empty, for shared.signed or ask to fill in.
+
+// ForwardKind is the operation that a [ForwardRequest] asks for.
+type ForwardKind uint64
+
+const (
+	// ForwardCommands asks the leader of Term to append Commands.
+	ForwardCommands ForwardKind = iota + 1
+
+	// ForwardRead asks a leader for an index at which a read that begins now is linearizable.
+	ForwardRead
+
+	// ForwardAddServer asks the leader to add Server at Address to the cluster. If Term is 0, the request may go to any
+	// server that knows the leader.
+	ForwardAddServer
+
+	// ForwardIdentity asks a server for its ID, its leader, and whether it has any state.
+	ForwardIdentity
+
+	// ForwardAdmission asks the leader to admit a server that has no log. The leader makes the server a non-voter, even
+	// if it was a voter before, and then responds with the index of the new configuration.
+	ForwardAdmission
+
+	// ForwardHistory asks a server for its identity and for the index, term and checksum of a sample of its log
+	// entries (ForwardResponse.History).
+	ForwardHistory
+
+	// ForwardMoved tells a leader that Server is reached at Address, and not where the configuration says.
+	ForwardMoved
+
+	// ForwardArrived asks a follower how many bytes of a snapshot it has received. Number holds the transfer's Delivery.
+	ForwardArrived
+
+	// ForwardStatus asks a server for its [Status].
+	ForwardStatus
+
+	// ForwardMembership asks a server whether the sender was removed from the cluster. If so, the response
+	// has the index of a committed configuration without the sender.
+	ForwardMembership
+
+	// ForwardRemoveServer asks the leader to remove Server. ForwardTransfer asks the leader to transfer
+	// leadership to Server, or to a voter of its choice if Server is empty.
+	ForwardRemoveServer
+	ForwardTransfer
+
+	// ForwardHeartbeats carries the heartbeats of many groups from one [Coordinator] to another.
+	ForwardHeartbeats
+
+	// ForwardVersion asks the leader to require the version in Number. ForwardCompare asks the leader to compare the members'
+	// states; if Term is 0, it may go to any member. For both kinds, Session holds the caller's timeout in nanoseconds, or 0.
+	ForwardVersion
+	ForwardCompare
+
+	// ForwardDigest asks a member for the digest of its state at the log index in Number. Commands has one element, the
+	// random tag in the Extensions of the entry at that index. ForwardVerdict tells a member the result of the comparison.
+	ForwardDigest
+	ForwardVerdict
+
+	// ForwardBackup is a step of raftctl backup or restore. A node serves it only if one of this library's transports has
+	// verified the sender's certificate.
+	ForwardBackup
+)
+
+// ForwardRequest carries an operation that the sender needs the leader or another member to perform; see
+// [WithForwarding]. hashicorp/raft does not have this message.
+type ForwardRequest struct {
+	RPCHeader
+
+	Kind ForwardKind
+	Term uint64
+
+	// Session and Number identify a batch of commands, so that the leader appends it only once however often
+	// it is sent. A server picks a random Session at startup and increases Number with each batch.
+	Session uint64
+	Number  uint64
+
+	Commands [][]byte
+
+	Server  []byte // the ID of the server that the request is about, such as a server to be added
+	Address []byte
+
+	// Cluster is the sender's cluster ID, as in [AppendEntriesRequest].
+	Cluster uint64 `codec:",omitempty"`
+}
+
+func (r *ForwardRequest) GetRPCHeader() RPCHeader { return r.RPCHeader }
+
+// ForwardResponse carries the result of an operation that one server has asked another to perform, or the reason
+// for refusing it.
+type ForwardResponse struct {
+	RPCHeader
+
+	Term uint64
+
+	// Indexes holds the numeric results of a request, whose meaning depends on its kind. For ForwardCommands it holds
+	// each command's log index, or 0 for a command that this request has not appended and never will. It is empty if
+	// the receiver does not know the outcome. For ForwardRead it holds the read index, and for ForwardArrived the
+	// number of bytes received. For ForwardIdentity it holds the random ID of the server's disk, the hash of the
+	// server's address list, and the disk IDs of the cluster's founders.
+	Indexes []uint64
+
+	// Number is the sequence number of the last batch of forwarded commands that the receiver has seen from the
+	// sender's ID. For ForwardIdentity it is the cluster ID that the server had before RecoverCluster, or 0.
+	Number uint64
+
+	// Reason explains why the request was refused or, for ForwardArrived, why a completely received snapshot
+	// was not installed.
+	Reason []byte
+
+	// Leader and LeaderAddress identify the receiver's leader. They are empty if it has none.
+	Leader        []byte
+	LeaderAddress []byte
+
+	// Empty means that the receiver has never been part of a cluster, or has lost all its state.
+	Empty bool
+
+	// History is a sample of the responding server's log, by which the requester checks that both belong to one
+	// cluster. It is a flat list of triples. The first holds the latest configuration's log index, 0, and the
+	// CRC-64 (ECMA) of the encoded configuration. Each further one holds an entry's index, its term, and the
+	// CRC-64 of its data, newest entry first.
+	History []uint64
+
+	// Status is the responding server's [Status], encoded as JSON. For the requests that compare states, it is the
+	// digest or the result of the comparison, also as JSON. For ForwardBackup it is a piece of the archive.
+	Status []byte
+
+	// Cluster is the sender's cluster ID, as in [AppendEntriesRequest].
+	Cluster uint64 `codec:",omitempty"`
+}
+
+func (r *ForwardResponse) GetRPCHeader() RPCHeader { return r.RPCHeader }
+
+// Several kinds.
+
+// plainRequest returns a request of a kind that has no arguments.
+func plainRequest(kind ForwardKind) *ForwardRequest { return &ForwardRequest{Kind: kind} }
+
+// requestAbout returns a request of a kind that names a server. address is empty if the kind needs none.
+func requestAbout(kind ForwardKind, id ServerID, address ServerAddress) *ForwardRequest {
+	req := &ForwardRequest{Kind: kind, Server: []byte(id)}
+	if address != "" {
+		req.Address = []byte(address)
+	}
+	return req
+}
+
+// subject returns the server that a request of requestAbout names.
+func (r *ForwardRequest) subject() (ServerID, ServerAddress) {
+	return ServerID(r.Server), ServerAddress(r.Address)
+}
+
+// forLeaderOnly marks a request that a follower must reject, and not relay. Any Term but 0 means that.
+func (r *ForwardRequest) forLeaderOnly() *ForwardRequest {
+	r.Term = 1
+	return r
+}
+
+func (r *ForwardRequest) mayBeRelayed() bool { return r.Term == 0 }
+
+// setIndex sets the log index that answers ForwardRead, ForwardAdmission or ForwardMembership.
+func (r *ForwardResponse) setIndex(index uint64) { r.Indexes = []uint64{index} }
+
+// index returns the argument of setIndex. ok is false if the response has no index.
+func (r *ForwardResponse) index() (index uint64, ok bool) {
+	if len(r.Indexes) != 1 {
+		return 0, false
+	}
+	return r.Indexes[0], true
+}
+
+// setResult sets the encoded result of ForwardStatus, ForwardCompare, ForwardDigest or ForwardBackup.
+func (r *ForwardResponse) setResult(result []byte) { r.Status = result }
+
+func (r *ForwardResponse) result() []byte { return r.Status }
+
+// ForwardCommands.
+
+// batchID identifies a batch of forwarded commands among those of its sender (R22).
+type batchID struct{ session, number uint64 }
+
+func commandsRequest(id batchID, commands [][]byte) *ForwardRequest {
+	return &ForwardRequest{Kind: ForwardCommands, Session: id.session, Number: id.number, Commands: commands}
+}
+
+func (r *ForwardRequest) batch() (id batchID, commands [][]byte) {
+	return batchID{r.Session, r.Number}, r.Commands
+}
+
+// setAppended sets each command's log index, or 0 for a command that is not appended and never will be.
+func (r *ForwardResponse) setAppended(indexes []uint64) { r.Indexes = indexes }
+
+// appended returns the argument of setAppended, or nothing if the receiver does not know the outcome.
+func (r *ForwardResponse) appended() []uint64 { return r.Indexes }
+
+// setLastBatch sets the number of the last batch that the leader has seen from the sender.
+func (r *ForwardResponse) setLastBatch(number uint64) { r.Number = number }
+
+func (r *ForwardResponse) lastBatch() uint64 { return r.Number }
+
+// ForwardIdentity and ForwardHistory.
+
+// setOrigin sets the result of founding.Admission.Numbers, and the cluster ID before a recovery.
+func (r *ForwardResponse) setOrigin(numbers []uint64, former clusterid.ID) {
+	r.Indexes, r.Number = numbers, uint64(former)
+}
+
+// origin returns the ID of the server's disk, the hash of its address list and the disk IDs of the
+// cluster's founders. All are zero for a server that was started without a list.
+func (r *ForwardResponse) origin() (disk, list uint64, founders []uint64) {
+	if len(r.Indexes) < 2 {
+		return 0, 0, nil
+	}
+	return r.Indexes[0], r.Indexes[1], r.Indexes[2:]
+}
+
+func (r *ForwardResponse) formerCluster() clusterid.ID { return clusterid.ID(r.Number) }
+
+// relayAdmission copies the leader's answer to ForwardAdmission or ForwardAddServer, which also tells
+// the admitted server the leader's cluster ID.
+func (r *ForwardResponse) relayAdmission(leaders *ForwardResponse) {
+	r.Indexes, r.Cluster = leaders.Indexes, leaders.Cluster
+}
+
+// ForwardArrived.
+
+func arrivedRequest(term, delivery uint64) *ForwardRequest {
+	return &ForwardRequest{Kind: ForwardArrived, Term: term, Number: delivery}
+}
+
+// delivery returns the InstallSnapshotRequest.Delivery that the leader asks about.
+func (r *ForwardRequest) delivery() uint64 { return r.Number }
+
+func (r *ForwardResponse) setArrived(bytes int64) { r.setIndex(uint64(bytes)) }
+
+// arrived returns how many bytes the follower has. ok is false while the follower still writes them.
+func (r *ForwardResponse) arrived() (bytes int64, ok bool) {
+	n, ok := r.index()
+	return int64(n), ok
+}
+
+// ForwardHeartbeats.
+
+func heartbeatsRequest(timeout time.Duration, encoded []byte) *ForwardRequest {
+	return &ForwardRequest{Kind: ForwardHeartbeats, Number: uint64(timeout), Commands: [][]byte{encoded}}
+}
+
+// heartbeats returns the arguments of heartbeatsRequest. ok is false for any other request.
+func (r *ForwardRequest) heartbeats() (timeout time.Duration, encoded []byte, ok bool) {
+	if r.Kind != ForwardHeartbeats || len(r.Commands) != 1 {
+		return 0, nil, false
+	}
+	return time.Duration(r.Number), r.Commands[0], true
+}
+
+// setBeats sets the answer of each group: beatAbsent, beatDiffers or beatSame.
+func (r *ForwardResponse) setBeats(answers []uint64) { r.Indexes = answers }
+
+func (r *ForwardResponse) beats() []uint64 { return r.Indexes }
+
+// ForwardVersion and ForwardCompare.
+
+// leaderCallRequest returns a request of one of these two kinds. version is 0 for ForwardCompare.
+func leaderCallRequest(kind ForwardKind, version uint64) *ForwardRequest {
+	return &ForwardRequest{Kind: kind, Number: version}
+}
+
+func (r *ForwardRequest) version() uint64 { return r.Number }
+
+// until tells the receiver the time that is left until the deadline of ctx, if it has one.
+func (r *ForwardRequest) until(ctx context.Context) *ForwardRequest {
+	if deadline, ok := ctx.Deadline(); ok {
+		r.Session = uint64(max(time.Until(deadline), 1))
+	}
+	return r
+}
+
+// timeout returns how long the caller waits for the result, but no more than limit.
+func (r *ForwardRequest) timeout(limit time.Duration) time.Duration {
+	if r.Session == 0 {
+		return limit
+	}
+	return time.Duration(min(r.Session, uint64(limit)))
+}
+
+func (r *ForwardResponse) setFailure(err error, how callFailure) {
+	r.Reason, r.Number = []byte(err.Error()), uint64(how)
+}
+
+func (r *ForwardResponse) failure() callFailure { return callFailure(r.Number) }
+
+// ForwardDigest and ForwardVerdict.
+
+func digestRequest(index uint64, tag []byte) *ForwardRequest {
+	return &ForwardRequest{Kind: ForwardDigest, Number: index, Commands: [][]byte{tag}}
+}
+
+func verdictRequest(verdict []byte) *ForwardRequest {
+	return &ForwardRequest{Kind: ForwardVerdict, Commands: [][]byte{verdict}}
+}
+
+// comparison returns the arguments of digestRequest, or 0 and the argument of verdictRequest. ok is
+// false if the request is malformed.
+func (r *ForwardRequest) comparison() (index uint64, data []byte, ok bool) {
+	if len(r.Commands) != 1 {
+		return 0, nil, false
+	}
+	return r.Number, r.Commands[0], true
+}
+
+// ForwardBackup. Package raftadmin builds these requests.
+
+func (r *ForwardRequest) backupStep() backupcall.Request {
+	return backupcall.Request{Transfer: r.Session, Step: backupcall.Step(r.Number), Data: r.Commands}
+}
