@@ -144,7 +144,7 @@ type linesFSM struct {
 	failure  error // the error with which Persist fails
 }
 
-func (f *linesFSM) Apply(l *Log) interface{} {
+func (f *linesFSM) Apply(l *Log) any {
 	if l.Type != LogCommand {
 		panic("Apply of " + l.Type.String())
 	}
@@ -152,7 +152,7 @@ func (f *linesFSM) Apply(l *Log) interface{} {
 	return nil
 }
 
-func (f *linesFSM) ApplyBatch([]*Log) []interface{} { panic("linesFSM.ApplyBatch must not be called") }
+func (f *linesFSM) ApplyBatch([]*Log) []any { panic("linesFSM.ApplyBatch must not be called") }
 
 func (f *linesFSM) Snapshot() (FSMSnapshot, error) {
 	return linesSnapshot{f.lines, &f.released, f.failure}, nil
@@ -531,7 +531,7 @@ func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 	t.Helper()
 	words := strings.Split(plan, ", ")
 	last, lastTerm, _ := strings.Cut(strings.TrimPrefix(words[1], "last "), "@")
-	term := max(parseUint(t, strings.TrimPrefix(words[0], "term ")), parseUint(t, lastTerm)) + recoveryStep
+	term := max(parseUint(t, strings.TrimPrefix(words[0], "term ")), parseUint(t, lastTerm)) + recoveryJump
 	want := fmt.Sprintf("term %d, %s, snapshot %s, 0 entries, (r s-) of 1", term, words[1], last)
 	if got := withoutDraw(t, d.mustPlan(t), term); got != want {
 		t.Errorf("%s: recovered to %s, want %s", name, got, want)
@@ -553,7 +553,7 @@ func TestRecoverClusterOfATerm(t *testing.T) {
 	if err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members("r s-")); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := withoutDraw(t, d.mustPlan(t), 3+recoveryStep), fmt.Sprintf("term %d, last 1@1, snapshot 1, 0 entries, (r s-) of 1", 3+recoveryStep); got != want {
+	if got, want := withoutDraw(t, d.mustPlan(t), 3+recoveryJump), fmt.Sprintf("term %d, last 1@1, snapshot 1, 0 entries, (r s-) of 1", 3+recoveryJump); got != want {
 		t.Errorf("recovered to %s, want %s", got, want)
 	}
 }
@@ -619,7 +619,7 @@ func TestRecoverClusterCrash(t *testing.T) {
 	const lines = "x y"
 	old := "term 3, last 9@3, snapshot 7, 2 entries, (a c) of 9"
 	stored := "term 3, last 9@3, snapshot 9, 0 entries, (r s-) of 1"
-	recovered := strings.Replace(stored, "3", fmt.Sprint(3+recoveryStep), 1)
+	recovered := strings.Replace(stored, "3", fmt.Sprint(3+recoveryJump), 1)
 	seen := make(map[string]bool)
 	for limit, finished := 0, false; !finished; limit++ {
 		for i, keep := range []crashtest.Choose{crashtest.Nothing, crashtest.Everything, crashtest.Some(1, 1), crashtest.Some(2, 2), nil} {
@@ -645,7 +645,7 @@ func TestRecoverClusterCrash(t *testing.T) {
 			}
 			d.restart(files)
 			drawn := d.mustPlan(t)
-			plan := withoutDraw(t, drawn, 3+recoveryStep)
+			plan := withoutDraw(t, drawn, 3+recoveryJump)
 			seen[plan] = true
 			if plan != old && plan != stored && plan != recovered || err == nil && plan != recovered {
 				t.Fatalf("stopped at %d (%d) with %v: %s", limit, i, err, plan)
@@ -742,7 +742,7 @@ func TestRecoverClusterWithoutFSM(t *testing.T) {
 			if got.LastIndex <= plan.LastIndex || got.ConfigurationIndex != got.LastIndex || memberText(got.Configuration) != "a" {
 				t.Errorf("%s, stopped at %d: %+v, was %+v", tt.name, limit, got, plan)
 			}
-			if hard.term != got.LastTerm || hard.vote.id != "a" || hard.term < max(plan.CurrentTerm, plan.LastTerm)+recoveryStep {
+			if hard.term != got.LastTerm || hard.vote.id != "a" || hard.term < max(plan.CurrentTerm, plan.LastTerm)+recoveryJump {
 				t.Errorf("%s, stopped at %d: %s, and the last entry is of term %d", tt.name, limit, stateText(hard), got.LastTerm)
 			}
 		}

@@ -21,7 +21,7 @@ func (l *leadership) announceTag() {
 	if l.agreement.Tag.ID() != 0 {
 		l.cluster.set(l.agreement.Tag, l.term)
 	}
-	l.ownTag.Store(uint64(l.agreement.Tag))
+	l.wireClusterID.Store(uint64(l.agreement.Tag))
 	for _, p := range l.peers {
 		p.progress.SentCommit = 0
 	}
@@ -32,7 +32,7 @@ func (l *leadership) announceTag() {
 func (l *leadership) advanceAgreement() {
 	l.endRecalls()
 	tag := l.agreement.Tag
-	census := clusterid.Census{IsCommitted: l.commit >= l.start}
+	census := clusterid.Census{IsCommitted: l.commit >= l.termStart}
 	if slices.Contains(l.voters, l.localID) {
 		census.CountLeader(l.writer.clusterDurable())
 	}
@@ -53,7 +53,7 @@ func (l *leadership) advanceAgreement() {
 // hearAcknowledgedTag records the cluster ID tag in a peer's successful response to AppendEntries.
 func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
 	tag := clusterid.Tag(e.resp.Cluster)
-	if p.cluster.Hear(tag); e.req.match() >= l.start {
+	if p.cluster.Hear(tag); e.req.match() >= l.termStart {
 		l.agreement.Acknowledged(&p.cluster, clusterid.Tag(e.req.req.Cluster), tag)
 	}
 }

@@ -38,7 +38,7 @@ func (l *leadership) endRecalls() {
 	if recalled := l.cluster.record.Recalled; recalled != "" {
 		l.setRecalled(slices.DeleteFunc(recalled.IDs(), func(id string) bool {
 			p := l.peer(ServerID(id))
-			return p == nil || p.progress.Match >= l.start
+			return p == nil || p.progress.Match >= l.termStart
 		}))
 	}
 }
@@ -106,5 +106,5 @@ func (l *leadership) heartbeatTag(p *peer) uint64 {
 			return uint64(former.ID().Offer())
 		}
 	}
-	return l.ownTag.Load()
+	return l.wireClusterID.Load()
 }

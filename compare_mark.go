@@ -225,17 +225,17 @@ func (c *comparisons) setMark(logger hclog.Logger, w *writer, by *Comparison) {
 func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	interval := l.compareInterval(l.conf())
 	asks := func(p *peer) bool {
-		return p.reported&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.start
+		return p.reported&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.termStart
 	}
 	switch {
 	case interval < 0:
-		return longest
+		return longestInterval
 	case l.fsm.digests.IsUnjudged() || slices.ContainsFunc(l.peers, asks):
 		return c.repeats.Delay(min(2*l.conf().answerTime(), interval), interval)
 	case l.fsm.digests.HasChanged.Load():
 		return interval
 	default:
-		return longest
+		return longestInterval
 	}
 }
 
@@ -246,7 +246,7 @@ func (c *comparisons) hasStaleRequest(p *peer) bool {
 
 // isDue reports whether a leader should start a comparison.
 func (c *comparisons) isDue(l *leadership) bool {
-	return l.fsm.digests != nil && len(l.peers) > 0 && len(c.turn) == 0 && l.commit >= l.start && l.transfer == nil &&
+	return l.fsm.digests != nil && len(l.peers) > 0 && len(c.turn) == 0 && l.commit >= l.termStart && l.transfer == nil &&
 		l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
 }
 

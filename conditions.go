@@ -31,7 +31,7 @@ type selfCheck struct {
 func (n *node) conditions() health.Conditions {
 	return n.diskConditions() | n.fsmConditions() | n.memberConditions() | n.comparisons.conditions(&n.environment, n.configs.latest().config) |
 		health.If(n.forks.dispute != nil, health.Disputing) |
-		health.If(n.versions.lacked.Load() > n.versions.own, health.TooOld)
+		health.If(n.versions.lacked.Load() > n.versions.supported, health.TooOld)
 }
 
 func (n *node) diskConditions() health.Conditions {
@@ -41,7 +41,7 @@ func (n *node) diskConditions() health.Conditions {
 		health.If(n.storeOutage != nil, health.DiskFails) |
 		health.If(n.log.damage != nil || !n.work.unreadable.IsZero(), health.LogUnreadable) |
 		health.If(n.snapshotFailure() != nil, health.SnapshotsFail) |
-		health.If(n.self.refusedKeys != nil || n.versions.own < n.conf().Version, health.LimitedStore)
+		health.If(n.self.refusedKeys != nil || n.versions.supported < n.conf().Version, health.LimitedStore)
 }
 
 func (n *node) fsmConditions() health.Conditions {
@@ -122,7 +122,7 @@ func (n *node) cause(c health.Conditions) error {
 	case c == health.DiskFails:
 		return n.storeOutage.err
 	case c == health.TooOld:
-		return errTooOld(n.localID, n.versions.own, n.versions.lacked.Load())
+		return errTooOld(n.localID, n.versions.supported, n.versions.lacked.Load())
 	case c == health.NoState:
 		return n.work.cause
 	case c == health.LogUnreadable && n.log.damage != nil:
@@ -194,7 +194,7 @@ func (n *node) examine(isDue bool) {
 	s := &n.self
 	if n.work.restore != nil {
 		s.replayTo, n.comparisons.isProven = 0, false
-	} else if l := n.leading; l != nil && l.commit >= l.start {
+	} else if l := n.leading; l != nil && l.commit >= l.termStart {
 		s.hearCommit(n.now, l.commit, n.applied())
 	} else {
 		s.hearCommit(n.now, n.forwarding.commit, n.applied())

@@ -18,7 +18,7 @@ import (
 type peerHealth struct {
 	reported   Capabilities // the flags of the peer's last heartbeat response
 	reportedAt time.Time    // when that heartbeat was sent
-	seen       health.Conditions
+	observed   health.Conditions
 	lag        health.Lag
 
 	refusedSince time.Time // when the first request failed since the peer last took entries; zero if none has
@@ -30,14 +30,14 @@ type peerHealth struct {
 
 // conditions returns the conditions that do not depend on the time since the last contact.
 func (p *peer) conditions() health.Conditions {
-	return p.seen | conditionsIn(p.reported) | health.If(p.lostLog, health.LostLog) | health.If(p.needsSnapshot, health.NoState)
+	return p.observed | conditionsIn(p.reported) | health.If(p.lostLog, health.LostLog) | health.If(p.needsSnapshot, health.NoState)
 }
 
 // holdsUpFirstCommit reports whether this server has seen no commit for health.Late, even before it
 // was elected, and the peer lacks the first entry of its term. The time spans terms, because peer.lag
 // starts again with each leadership, and so never expires while leaders change quickly.
 func (l *leadership) holdsUpFirstCommit(p *peer) bool {
-	return l.commit < l.start && p.progress.Match < l.start && l.self.commitLag.IsLate()
+	return l.commit < l.termStart && p.progress.Match < l.termStart && l.self.commitLag.IsLate()
 }
 
 // conditionsOf returns the conditions that a peer is in, as far as this leader knows. A peer that
@@ -88,7 +88,7 @@ func (l *leadership) votersWithout(id ServerID) []ServerID {
 
 // lacksMajority reports whether this leader cannot commit because voters that answer take no entries.
 func (l *leadership) lacksMajority() bool {
-	takesNone := func(p *peer) bool { return !p.seen.Allow(health.Acknowledge) }
+	takesNone := func(p *peer) bool { return !p.observed.Allow(health.Acknowledge) }
 	return slices.ContainsFunc(l.peers, takesNone) && !l.isMajority(l.voters, func(p *peer) bool { return !takesNone(p) && !l.isOverdue(p) })
 }
 
@@ -107,7 +107,7 @@ func (l *leadership) welcomeBack(p *peer) {
 
 // forgive ends all doubt about a peer, because the peer has taken entries or needs none.
 func (p *peer) forgive() {
-	p.refusedSince, p.doubtedUntil, p.seen = time.Time{}, time.Time{}, p.seen&^health.NoEntries
+	p.refusedSince, p.doubtedUntil, p.observed = time.Time{}, time.Time{}, p.observed&^health.NoEntries
 }
 
 // examinePeer updates a peer's conditions from its response to the heartbeat sent at the given time.
@@ -117,7 +117,7 @@ func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time
 		p.forgive()
 	}
 	isRefusing := !p.refusedSince.IsZero() && l.now.Sub(p.refusedSince) >= l.conf().lastingAfter()
-	p.seen = health.If(!l.takesSnapshot(p) && isRefusing, health.NoEntries) |
+	p.observed = health.If(!l.takesSnapshot(p) && isRefusing, health.NoEntries) |
 		health.If(resp.Version < l.versions.required.Load(), health.TooOld) |
 		health.If(p.lag.IsLate(), health.CatchingUp) |
 		health.If(p.server.Suffrage == Staging && p.failureLogs.callBack.Lasts(), health.CannotForward)

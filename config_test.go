@@ -14,7 +14,7 @@ import (
 
 func TestConfigGolden(t *testing.T) {
 	var g struct {
-		DefaultConfig map[string]interface{}
+		DefaultConfig map[string]any
 		Validate      []struct{ Change, Error string } `json:"ValidateConfig_of_DefaultConfig_with"`
 	}
 	loadGolden(t, "config.json", &g)

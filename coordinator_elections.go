@@ -133,7 +133,7 @@ func (n *node) handleTurn() {
 // isElecting reports whether the node is probing its leader, or is in an election that it can still win.
 func (n *node) isElecting() bool {
 	c := n.campaign
-	return n.election.failureDetector != nil || c != nil && c.refused < c.needed
+	return n.election.failureDetector != nil || c != nil && c.refusals < c.needed
 }
 
 // releaseTurn gives back the permission to campaign.

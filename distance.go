@@ -116,7 +116,7 @@ func (l *leadership) majorityTrip() time.Duration {
 // of that index and peer.awaits in awaitsFirst, so that a later call does not postpone the notice for
 // an earlier one. Entries that have not been sent yet will share a request, and so a notice.
 func (p *peer) keepAwaited(index uint64) {
-	first := min(index, p.awaits)
+	first := min(index, p.awaitedIndex)
 	if first > p.progress.SentCommit && first < p.progress.Next && len(p.awaitsFirst) < maxDepth && !slices.Contains(p.awaitsFirst, first) {
 		p.awaitsFirst = append(p.awaitsFirst, first)
 	}
@@ -127,5 +127,5 @@ func (p *peer) keepAwaited(index uint64) {
 func (p *peer) awaitsCommit(known uint64) bool {
 	told := p.progress.SentCommit
 	p.awaitsFirst = slices.DeleteFunc(p.awaitsFirst, func(index uint64) bool { return index <= told })
-	return told < p.awaits && p.awaits <= known || len(p.awaitsFirst) > 0 && slices.Min(p.awaitsFirst) <= known
+	return told < p.awaitedIndex && p.awaitedIndex <= known || len(p.awaitsFirst) > 0 && slices.Min(p.awaitsFirst) <= known
 }

@@ -316,7 +316,7 @@ var leaderHours = flag.Float64("leader.hours", 0.1, "how many hours of its time 
 func (w *world) awaitLeader() *simNode {
 	for {
 		for _, id := range w.ids {
-			if n := w.nodes[id]; n.raft != nil && n.raft.leading != nil && n.raft.commit >= n.raft.leading.start {
+			if n := w.nodes[id]; n.raft != nil && n.raft.leading != nil && n.raft.commit >= n.raft.leading.termStart {
 				return n
 			}
 		}
@@ -350,7 +350,7 @@ func TestLoyalVoterIsAskedOnce(t *testing.T) {
 		s.do(strings.Fields(line))
 	}
 	asked := 0
-	s.refuses = func(to ServerID, cmd interface{}) bool { // The test answers in place of n3.
+	s.refuses = func(to ServerID, cmd any) bool { // The test answers in place of n3.
 		if to == "n3" {
 			asked++
 			s.node("n2").step(preVoteAnsweredEvent{s.node("n2").raft.election.failureDetector.poll, "n3", 3, &RequestPreVoteResponse{Term: 2}, nil})
@@ -425,7 +425,7 @@ func TestLoyalVoterMayCampaign(t *testing.T) {
 	s.run(nil)
 	n2 := s.node("n2").raft
 	failureDetector := n2.election.failureDetector
-	if failureDetector == nil || !failureDetector.gone {
+	if failureDetector == nil || !failureDetector.isLeaderGone {
 		t.Fatal("n2 does not know that the leader is gone")
 	}
 	clear(failureDetector.poll.granted)
@@ -534,7 +534,7 @@ func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 		for _, n := range []*simNode{n1, n2} {
 			req := n.raft.preVoteRequest(n.raft.hard.term + 1)
 			req.ID, req.Addr = []byte("n3"), []byte(w.nodes["n3"].addr)
-			n.receive(req, nil, func(interface{}, error) {})
+			n.receive(req, nil, func(any, error) {})
 		}
 		w.in(500*time.Millisecond, ask)
 	}

@@ -58,7 +58,7 @@ func (t *table) Get(key string) (value string) {
 }
 
 // Apply writes the row and the entry's position in one transaction: a crash leaves both or neither.
-func (t *table) Apply(e *raft.Log) interface{} {
+func (t *table) Apply(e *raft.Log) any {
 	key, value, ok := bytes.Cut(e.Data, []byte("="))
 	if !ok || len(key) == 0 {
 		return errors.New("want key=value")

@@ -39,7 +39,7 @@ func (s *kv) Get(key string) string {
 }
 
 // Apply must be deterministic, so it must not use the clock, randomness or external services.
-func (s *kv) Apply(l *raft.Log) interface{} {
+func (s *kv) Apply(l *raft.Log) any {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	key, value, ok := strings.Cut(string(l.Data), "=")
@@ -220,8 +220,8 @@ type counter struct {
 	total int
 }
 
-func (c *counter) ApplyBatch(entries []*raft.Log) []interface{} {
-	results := make([]interface{}, len(entries))
+func (c *counter) ApplyBatch(entries []*raft.Log) []any {
+	results := make([]any, len(entries))
 	for i, e := range entries {
 		if e.Type == raft.LogCommand { // The other entries are of type LogConfiguration.
 			c.total += len(e.Data)

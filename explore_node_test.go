@@ -41,10 +41,10 @@ func (m move) isChange() bool { return clientWrites < m && m <= changeMembers }
 // message is a request, or the answer to one.
 type message struct {
 	from, to int
-	cmd      interface{}
+	cmd      any
 	copy     int   // distinguishes equal requests that are in flight at the same time
 	request  int32 // for an answer, the number of its request
-	resp     interface{}
+	resp     any
 	err      error
 }
 
@@ -246,10 +246,10 @@ type exploredNode struct {
 	book  *book
 	sends []*replicator
 
-	expected map[int32]interface{} // for each unanswered request, the event that will carry its answer
-	calls    []*logFuture          // the clients' calls that have not completed
-	known    entryID               // the last entry that the node ever knew to be committed
-	replies  map[*batch][]move     // the moves that queued each write batch's replies; the replies are closures and cannot be compared
+	expected map[int32]any     // for each unanswered request, the event that will carry its answer
+	calls    []*logFuture      // the clients' calls that have not completed
+	known    entryID           // the last entry that the node ever knew to be committed
+	replies  map[*batch][]move // the moves that queued each write batch's replies; the replies are closures and cannot be compared
 
 	// The remaining fields describe the current move.
 	move      move
@@ -304,7 +304,7 @@ func (x *explorer) boot(i int) *exploredNode {
 		c.ClusterIDDisabled = true // Cluster IDs are left out here, because package clusterid tests them with its own exhaustive search.
 		return c
 	}
-	n := &exploredNode{simNode: w.add(nodeID(i)), x: x, i: i, check: newChecker(), expected: map[int32]interface{}{}, replies: map[*batch][]move{}}
+	n := &exploredNode{simNode: w.add(nodeID(i)), x: x, i: i, check: newChecker(), expected: map[int32]any{}, replies: map[*batch][]move{}}
 	n.book = n.check.open(n.id, n.disk)
 	var c Configuration
 	for k := range x.members() {
@@ -366,7 +366,7 @@ func writeName(m move) string { return fmt.Sprintf("w%d", clientWrites-m+1) }
 // take delivers a message to the node.
 func (n *exploredNode) take(m *message, id int32) {
 	if !m.isAnswer() {
-		n.receive(m.cmd, nil, func(resp interface{}, err error) {
+		n.receive(m.cmd, nil, func(resp any, err error) {
 			if err == nil {
 				n.check.answers(n.id, nodeID(m.from), m.cmd, resp)
 			}
@@ -425,7 +425,7 @@ func (n *exploredNode) ask(Server, *RequestPreVoteRequest, *joinCall) {
 }
 
 // request sends a request, and keeps the event that will deliver its answer to the node.
-func (n *exploredNode) request(to ServerID, cmd, event interface{}) {
+func (n *exploredNode) request(to ServerID, cmd, event any) {
 	n.check.sends(n.id, cmd)
 	m := message{from: n.i, to: int(to[1] - '1'), cmd: cmd}
 	id := n.x.messages.number(&m)
@@ -483,7 +483,7 @@ func (n *exploredNode) look() {
 func (n *exploredNode) key() string {
 	n.raft.leaderLost = "" // This text contains a duration, and no decision depends on it.
 	w := walker{hidden: n.x.hidden, replies: n.replies}
-	for _, v := range []interface{}{n.raft, n.disk, n.expected, n.calls, n.known} {
+	for _, v := range []any{n.raft, n.disk, n.expected, n.calls, n.known} {
 		w.walk(reflect.ValueOf(v))
 	}
 	sum := sha256.Sum256(w.b)
@@ -503,7 +503,7 @@ type walker struct {
 // These types deal with time, monitoring, optimizations, the test harness, or request forwarding, which no search uses.
 var immaterial = func() map[reflect.Type]bool {
 	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true, reflect.TypeFor[pauses.Log](): true}
-	for _, v := range []interface{}{
+	for _, v := range []any{
 		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmWatch{}, overload.Limit{}, quota{},
 		&notes{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
 		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, published{}, comparisons{}, forwarding{}, goneBytes(0),

@@ -62,7 +62,7 @@ func (s *sim) takeOver(commits bool) {
 	}
 	s.tickUntil(func() bool {
 		sv := s.leader()
-		return sv != nil && sv.id != "n1" && (!commits || sv.node.raft.commit >= sv.node.raft.leading.start)
+		return sv != nil && sv.id != "n1" && (!commits || sv.node.raft.commit >= sv.node.raft.leading.termStart)
 	})
 	clear(s.cut)
 }

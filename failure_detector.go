@@ -34,10 +34,10 @@ type failureDetector struct {
 	candidacy
 	election *electionTimer // the timer that owns this detector; the detector removes itself from the timer when it ends
 
-	leader serverRef // the leader being probed
-	term   uint64    // the leader's term; any term change ends the detector
-	since  time.Time
-	bound  time.Time // a lease promise forbids campaigning and voting until this time (R20)
+	leader        serverRef // the leader being probed
+	term          uint64    // the leader's term; any term change ends the detector
+	since         time.Time
+	promisedUntil time.Time // a lease promise forbids campaigning and voting until this time (R20)
 
 	// addresses lists the leader's addresses that have not yet refused a connection. There are two if the
 	// leader advertises another address than the configured one, because it has moved or one is a host name.
@@ -53,7 +53,7 @@ type failureDetector struct {
 	// this node may be about to campaign. The next round of requests resets the count.
 	unanswered int
 
-	gone         bool      // the leader is confirmed dead or deposed
+	isLeaderGone bool      // the leader is confirmed dead or deposed
 	hasDrawbacks bool      // this node would make a poor leader, and lets others campaign first
 	yieldsUntil  time.Time // until this time, this node supports any candidate with an equal log
 
@@ -95,7 +95,7 @@ func (n *node) suspectLeader(from ServerID) {
 	n.logger.Debug("no connection from the leader is left, asking whether it still leads", "leader", n.leader.id)
 	e.failureDetector = &failureDetector{
 		environment: &n.environment, candidacy: n, election: e,
-		leader: n.leader, term: n.hard.term, since: n.now, bound: n.promised.until,
+		leader: n.leader, term: n.hard.term, since: n.now, promisedUntil: n.promised.until,
 		addresses: addressesOf(n.leader, n.configs.latest().config, n.localAddr), poll: n.newCampaign(true), wait: firstQuestionWait,
 		loyal: map[ServerID]bool{}, hasDrawbacks: n.letsOthersGoFirst(),
 	}
@@ -146,8 +146,8 @@ func (s *failureDetector) ask() {
 		s.election.failureDetector = nil
 		return
 	}
-	if s.now.Before(s.bound) {
-		s.askAt = s.bound
+	if s.now.Before(s.promisedUntil) {
+		s.askAt = s.promisedUntil
 		return
 	}
 	isFirst := s.wait == firstQuestionWait
@@ -155,7 +155,7 @@ func (s *failureDetector) ask() {
 	s.wait = min(2*s.wait, lastQuestionWait)
 	req := s.preVoteRequest(s.term + 1)
 	req.LeaderLost = true
-	if !s.gone {
+	if !s.isLeaderGone {
 		s.out.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)
 		return
 	}
@@ -184,7 +184,7 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 	if granted && slices.ContainsFunc(s.otherVoters(), func(o Server) bool { return o.ID == e.from }) {
 		s.poll.granted[e.from] = true
 	}
-	if !s.gone && e.from == s.leader.id {
+	if !s.isLeaderGone && e.from == s.leader.id {
 		refused := dial.IsRefused(e.err)
 		switch {
 		case refused && len(s.addresses) > 1:
@@ -193,7 +193,7 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 			s.ask()
 		case granted || e.err == nil && e.resp.NotLeading || refused:
 			s.logger.Info("the leader is gone", "leader", s.leader.id)
-			s.gone, s.wait = true, firstQuestionWait
+			s.isLeaderGone, s.wait = true, firstQuestionWait
 			s.yieldsUntil = s.now
 			if s.hasDrawbacks {
 				s.yieldsUntil = s.now.Add(lastQuestionWait)
@@ -211,7 +211,7 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 	if e.err == nil && !granted && !e.resp.NotLeading {
 		s.loyal[e.from] = true
 	}
-	if s.gone && s.mayCampaign() {
+	if s.isLeaderGone && s.mayCampaign() {
 		s.campaignIfBacked()
 	}
 }
@@ -248,7 +248,7 @@ func (s *failureDetector) campaignIfBacked() bool {
 // and returns "". last is this node's last log entry.
 func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 	switch {
-	case s == nil || !s.gone:
+	case s == nil || !s.isLeaderGone:
 		return ""
 	case s.now.Before(s.backedUntil):
 		if !s.backed.from.is(q.from) && s.backed.last.atLeast(q.last) {

@@ -19,8 +19,8 @@ import (
 //  3. Until the base is confirmed, no read completes, and no snapshot is taken.
 //  4. A tentative base gives way to the snapshot of a leader that contradicts it. Committed entries give way only by
 //     an operator's choice: either none of them is a command (R24), or the leader's term shows that RecoverCluster has run since.
-//  5. A snapshot that sorts below the base lacks entries that this server has acknowledged, so the server keeps
-//     its base until the leader's log has replaced those entries too. See switchover.
+//  5. If the leader's snapshot is older than the base, installing it would drop entries that this server has acknowledged. So the
+//     server first copies the leader's log, and votes with its base until that log has an entry of a later term. See switchover.
 //  6. Any other contradiction is a dispute. The server keeps its log, snapshots and FSM, takes no entries and serves
 //     no reads, also after a restart. It still votes, since a vote overwrites nothing. The dispute ends when a leader
 //     proves that its log has the disputed entry. The leftovers of a hashicorp/raft leader are no contradiction; see
@@ -42,13 +42,13 @@ type forks struct {
 
 	marks forkMarks
 
-	isTentative bool   // no leader has confirmed the log's base snapshot; the commit index is then the base's index
-	hasRestored bool   // the FSM has restored a snapshot since the start
-	yieldsIn    uint64 // the term in which this server agreed to give up its state for the leader's snapshot; 0 once a leader's log matches
-	askedIn     uint64 // the last term in which this server has asked its leader for a newer snapshot
-	unproven    uint64 // the first entry that may be a leftover of a hashicorp/raft leader; 0 if there is none
-	dispute     *disputeError
-	switchover  *switchover
+	isTentative        bool   // no leader has confirmed the log's base snapshot; the commit index is then the base's index
+	hasRestored        bool   // the FSM has restored a snapshot since the start
+	replaceStateInTerm uint64 // the term in which this server agreed to give up its state for the leader's snapshot; 0 once a leader's log matches
+	askedNewerInTerm   uint64 // the last term in which this server has asked its leader for a newer snapshot
+	firstUnproven      uint64 // the first entry that may be a leftover of a hashicorp/raft leader; 0 if there is none
+	dispute            *disputeError
+	switchover         *switchover
 }
 
 // forkOwner is the part of a node that forks needs besides the log, the commit index and the FSM's work.
@@ -80,7 +80,7 @@ func (m forkMarks) settled(base uint64) forkMarks {
 	return m
 }
 
-func (f *forks) mark(m forkMarks) {
+func (f *forks) setMarks(m forkMarks) {
 	if m != f.marks {
 		f.marks = m
 		f.node.saveSnapshotRecord()
@@ -123,7 +123,7 @@ func (f *forks) mayBeAbandoned() bool {
 	if f.hasMissedRecovery() {
 		return true
 	}
-	return f.isTentative || f.yieldsIn != 0 || f.dispute != nil
+	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil
 }
 
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
@@ -150,15 +150,17 @@ func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 
 // startOver forgets what was committed after the log's base, which is tentative again if it is a snapshot.
 func (f *forks) startOver() {
-	f.yieldsIn, f.unproven, f.dispute, f.isTentative = 0, 0, nil, f.log.snap.index > 0
-	f.mark(forkMarks{})
+	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isTentative = 0, 0, nil, f.log.snap.index > 0
+	f.setMarks(forkMarks{})
 }
 
-// yields reports whether this server is waiting to replace its state with a snapshot from the current leader.
-func (f *forks) yields() bool { return f.yieldsIn != 0 && f.yieldsIn == f.node.currentTerm() }
+// awaitsReplacement reports whether this server is waiting to replace its state with a snapshot from the current leader.
+func (f *forks) awaitsReplacement() bool {
+	return f.replaceStateInTerm != 0 && f.replaceStateInTerm == f.node.currentTerm()
+}
 
 // needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable state.
-func (f *forks) needsSnapshot() bool { return f.yields() || f.work.broken }
+func (f *forks) needsSnapshot() bool { return f.awaitsReplacement() || f.work.broken }
 
 var errTentative = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
 
@@ -170,7 +172,7 @@ func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 	case f.isTentative && !f.hasRestored:
 		return false, ErrNothingNewToSnapshot
 	case f.isTentative, applied <= f.marks.from.term && f.marks.from.index > 0: // a store would rank the new snapshot as older than the replaced base snapshot
-		return leader != (serverRef{}) && f.yieldsIn == 0, errTentative
+		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errTentative
 	default:
 		return false, nil
 	}
@@ -186,17 +188,17 @@ func (f *forks) confirm() {
 func (f *forks) markConfirmed() {
 	if m := f.marks; !f.isTentative {
 		m.confirmed = f.log.snap
-		f.mark(m)
+		f.setMarks(m)
 	}
 }
 
-// agree records that the leader, which may be this server, has every entry that is committed here. That ends a dispute.
-func (f *forks) agree() {
-	f.yieldsIn = 0
+// endDispute records that the leader, which may be this server, has every entry that is committed here. That ends a dispute.
+func (f *forks) endDispute() {
+	f.replaceStateInTerm = 0
 	if m := f.marks; f.dispute != nil {
 		f.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", f.dispute.entry.String())
 		f.dispute, m.disputed = nil, entryID{}
-		f.mark(m)
+		f.setMarks(m)
 	}
 }
 
@@ -206,14 +208,14 @@ func (f *forks) committed(isLeader bool) {
 		f.confirm()
 	}
 	if isLeader {
-		f.unproven = 0
-		f.agree()
+		f.firstUnproven = 0
+		f.endDispute()
 	}
 }
 
 // areAtRest reports whether this server's history is neither tentative, disputed, unproven nor being replaced.
 func (f *forks) areAtRest() bool {
-	return !f.isTentative && f.yieldsIn == 0 && f.unproven == 0 && f.dispute == nil && f.switchover == nil && f.work.lost == nil
+	return !f.isTentative && f.replaceStateInTerm == 0 && f.firstUnproven == 0 && f.dispute == nil && f.switchover == nil && f.work.lost == nil
 }
 
 // revise decides how a follower handles an AppendEntries request that may concern a forked history. plan is
@@ -232,19 +234,19 @@ func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader server
 	}
 	switch {
 	case plan.verdict == contradiction:
-		if !f.yields() && f.dispute == nil {
+		if !f.awaitsReplacement() && f.dispute == nil {
 			f.note.contradicted(leader, req, f.log.snap, commit)
 		}
-		if last := f.lastCommitted(); !f.mayYield() {
+		if last := f.lastCommitted(); !f.mayGiveUpState() {
 			f.commitment.holdInDispute(last.index)
 			return plan, f.beginDispute(last, leader)
 		}
-		f.yield()
+		f.giveUpState()
 	case plan.verdict == fits && f.isTentative && f.switchover == nil && f.work.comingBase() != (entryID{}):
 		return plan, errTentative // a snapshot that is being installed may discard these entries
 	case plan.verdict == fits && plan.match >= min(commit, f.log.last.index) && (f.dispute == nil || plan.match >= f.dispute.entry.index):
-		f.agree()
-	case f.yields():
+		f.endDispute()
+	case f.awaitsReplacement():
 		plan.verdict = mismatch // the leader then runs out of entries to try, and sends its snapshot
 	}
 	return plan, nil
@@ -265,20 +267,20 @@ func (f *forks) lastCommitted() entryID {
 	return entryID{index, term}
 }
 
-// mayYield reports whether this server's state may be replaced by the current leader's state (R39, rule 4).
-func (f *forks) mayYield() bool {
+// mayGiveUpState reports whether this server's state may be replaced by the current leader's state (R39, rule 4).
+func (f *forks) mayGiveUpState() bool {
 	return f.isTentative || f.log.snap.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
 }
 
 // isRecoveredSince reports whether RecoverCluster has run since the given entry was appended. The current term shows this,
-// because only a recovery raises the term by as much as recoveryStep.
+// because only a recovery raises the term by as much as recoveryJump.
 func (f *forks) isRecoveredSince(id entryID) bool {
-	return f.node.currentTerm() >= id.term+recoveryStep
+	return f.node.currentTerm() >= id.term+recoveryJump
 }
 
-func (f *forks) yield() {
-	f.agree() // giving up this server's state also ends any dispute
-	f.yieldsIn = f.node.currentTerm()
+func (f *forks) giveUpState() {
+	f.endDispute() // giving up this server's state also ends any dispute
+	f.replaceStateInTerm = f.node.currentTerm()
 }
 
 // judgeSnapshot decides whether to install a leader's snapshot that ends at id, if the history has forked (rules 4 to 6).
@@ -292,7 +294,7 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 		return false, false
 	case f.marks.from.index > 0 && !id.atLeast(f.marks.from):
 		return false, true // a store would rank this snapshot as older than the replaced base snapshot
-	case f.yields():
+	case f.awaitsReplacement():
 		return id.atLeast(base) || f.maySwitch(), true
 	default:
 		return false, f.dispute != nil || contradicts(f.log, f.commitment.protected(), id)
@@ -309,14 +311,14 @@ func (f *forks) hearSnapshot(id entryID) error {
 		if id != f.log.snap {
 			f.switchover.giveUp()
 		}
-	case (d != nil || contradicts(f.log, f.commitment.protected(), id)) && f.mayYield():
-		f.yield()
+	case (d != nil || contradicts(f.log, f.commitment.protected(), id)) && f.mayGiveUpState():
+		f.giveUpState()
 	case d == nil && contradicts(f.log, f.commitment.protected(), id) && !contradicts(f.log, f.proven(f.commitment.protected()), id):
-		f.yield()
+		f.giveUpState()
 	case d != nil && (id.term != d.entry.term || id.index < d.entry.index):
 		return d
 	case d != nil, id == f.log.snap:
-		f.agree()
+		f.endDispute()
 	}
 	return nil
 }
@@ -324,7 +326,7 @@ func (f *forks) hearSnapshot(id entryID) error {
 // leaveBase discards the entries after an unconfirmed base snapshot, before a leader's newer snapshot is stored. Otherwise a
 // restart could load the new snapshot and find entries above it that belong to the abandoned history.
 func (n *node) leaveBase() {
-	if n.forks.yields() && n.forks.isTentative {
+	if n.forks.awaitsReplacement() && n.forks.isTentative {
 		n.discardLog()
 	}
 }
@@ -339,18 +341,18 @@ func (n *node) discardLog() {
 // rebase sets the commit index for a snapshot that the FSM has restored, before that snapshot becomes the log's base.
 func (f *forks) rebase(id entryID) {
 	isKnown := f.log.contains(id)
-	if f.yieldsIn != 0 || f.isTentative && !isKnown { // the old commit index belongs to the abandoned history
+	if f.replaceStateInTerm != 0 || f.isTentative && !isKnown { // the old commit index belongs to the abandoned history
 		f.commitment.abandonAfter(0)
 	}
 	if isKnown {
 		f.isTentative = f.isTentative && id == f.log.snap
 	} else {
 		f.isTentative = id.index > f.commitment.commit
-		f.unproven = 0
+		f.firstUnproven = 0
 	}
 	f.commitment.adoptSnapshot(id.index)
 	f.hasRestored = true
-	f.agree()
+	f.endDispute()
 }
 
 // flush advances a running switchover (the replacement of the base by a leader's older snapshot). Afterwards it clears
@@ -362,7 +364,7 @@ func (f *forks) flush(leader serverRef, isStoreFailing bool) {
 	case m.from.index == 0:
 	case f.log.snap.atLeast(m.from):
 		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
-		f.mark(m)
+		f.setMarks(m)
 	}
 }
 
@@ -379,7 +381,7 @@ func (d *disputeError) Error() string {
 func (f *forks) beginDispute(entry entryID, leader serverRef) error {
 	if m := f.marks; f.dispute == nil {
 		f.dispute, m.disputed = &disputeError{entry}, entry
-		f.mark(m)
+		f.setMarks(m)
 		f.logger.Error("this server disputes its leader's log", "leader-id", leader.id, "error", f.dispute)
 	}
 	return f.dispute

@@ -14,13 +14,13 @@ package raft
 
 // mayHaveLeftovers reports whether the sender of a request may run hashicorp/raft.
 func (n *node) mayHaveLeftovers(req *AppendEntriesRequest) bool {
-	return req.Cluster == 0 && req.Capabilities == 0 && n.introducedIn != req.Term
+	return req.Cluster == 0 && req.Capabilities == 0 && n.capabilitiesHeardIn != req.Term
 }
 
 // proven limits a commit index to the entries that cannot be leftovers.
 func (f *forks) proven(commit uint64) uint64 {
-	if f.unproven > 0 {
-		return min(commit, f.unproven-1)
+	if f.firstUnproven > 0 {
+		return min(commit, f.firstUnproven-1)
 	}
 	return commit
 }
@@ -30,17 +30,17 @@ func (f *forks) noteProof(req *AppendEntriesRequest, plan appendPlan, mayHaveLef
 	switch {
 	case !mayHaveLeftovers || lastTerm(req) == req.Term:
 		if len(plan.entries) > 0 || plan.match >= f.log.last.index {
-			f.unproven = 0
+			f.firstUnproven = 0
 		}
 	case len(plan.entries) > 0:
-		f.unproven = f.proven(plan.entries[0].Index-1) + 1
+		f.firstUnproven = f.proven(plan.entries[0].Index-1) + 1
 	}
 }
 
 // allowForLeftovers revises the plan for a request that does not fit this server's log, in case
 // the request or the log has leftovers. It returns false if the plan stands.
 func (f *forks) allowForLeftovers(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) (appendPlan, bool) {
-	if f.dispute != nil || f.mayYield() {
+	if f.dispute != nil || f.mayGiveUpState() {
 		return plan, false
 	}
 	commit := f.commitment.protected()
@@ -48,7 +48,7 @@ func (f *forks) allowForLeftovers(req *AppendEntriesRequest, plan appendPlan, ma
 	if plan.verdict == contradiction && proven < commit {
 		switch planAppend(f.log, proven, req).verdict {
 		case fits:
-			f.yield()
+			f.giveUpState()
 			fallthrough
 		case mismatch:
 			return appendPlan{verdict: mismatch}, true

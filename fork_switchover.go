@@ -71,10 +71,10 @@ func (f *forks) maySwitch() bool {
 // prefersNewer reports whether to refuse a snapshot that would need a switchover. A server refuses once in each term,
 // which makes the leader take a new snapshot.
 func (f *forks) prefersNewer(id entryID) bool {
-	if !f.yields() || id.atLeast(f.log.snap) || f.askedIn == f.node.currentTerm() {
+	if !f.awaitsReplacement() || id.atLeast(f.log.snap) || f.askedNewerInTerm == f.node.currentTerm() {
 		return false
 	}
-	f.askedIn = f.node.currentTerm()
+	f.askedNewerInTerm = f.node.currentTerm()
 	return true
 }
 
@@ -87,8 +87,8 @@ func (n *node) beginSwitchover(id entryID, config configEntry, sink SnapshotSink
 	f.switchover = &switchover{forks: f, node: n, writer: &n.writer, term: n.hard.term, former: n.configs.at(f.log.snap.index), config: config, sink: sink}
 	m := f.marks
 	m.from, m.to, m.voidIn = f.log.snap, id, n.hard.term
-	f.mark(m)
-	f.yieldsIn = 0
+	f.setMarks(m)
+	f.replaceStateInTerm = 0
 	n.startLogAt(id, config)
 }
 
@@ -111,7 +111,7 @@ func (s *switchover) advance(leader serverRef, isStoreFailing bool) {
 		switch {
 		case durable > s.marks.from.term:
 			s.restore()
-		case isStoreFailing, !s.isComplete() && (s.node.currentTerm() != s.term || leader == serverRef{} || s.yieldsIn != 0):
+		case isStoreFailing, !s.isComplete() && (s.node.currentTerm() != s.term || leader == serverRef{} || s.replaceStateInTerm != 0):
 			s.giveUp()
 		}
 	}
@@ -130,7 +130,7 @@ func (s *switchover) advance(leader serverRef, isStoreFailing bool) {
 func (s *switchover) restore() {
 	sink, m := s.sink, s.marks
 	s.stage, s.sink, m.voidIn = restoring, nil, 0
-	s.mark(m)
+	s.setMarks(m)
 	s.node.closeUnrestored(sink, m.to, func(snapshot string, err error) {
 		if err != nil {
 			s.fail(err)
@@ -179,8 +179,8 @@ func (s *switchover) fail(err error) {
 	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.marks.from.String(), "error", err)
 	m := s.marks
 	m.voidIn = s.node.currentTerm()
-	s.mark(m)
-	s.yieldsIn = s.term
+	s.setMarks(m)
+	s.replaceStateInTerm = s.term
 	s.node.startLogAt(m.from, s.former)
 }
 

@@ -220,7 +220,7 @@ func (f *diskFSM) flush() { f.flushed = f.copy() }
 // crash discards the state that was not flushed.
 func (f *diskFSM) crash() { f.diskState = f.flushed.copy() }
 
-func (f *diskFSM) Apply(e *Log) interface{} {
+func (f *diskFSM) Apply(e *Log) any {
 	if e.Index <= f.last.index {
 		panic(fmt.Sprintf("entry %v applied after %v", idOf(e), f.last))
 	}
@@ -672,7 +672,7 @@ func TestRecoverClusterWithDurableFSM(t *testing.T) {
 // wastefulFSM is an FSM that erases each entry that it applies.
 type wastefulFSM struct{ journal }
 
-func (f *wastefulFSM) Apply(e *Log) interface{} {
+func (f *wastefulFSM) Apply(e *Log) any {
 	data := string(e.Data)
 	*e = Log{}
 	return data
@@ -680,7 +680,7 @@ func (f *wastefulFSM) Apply(e *Log) interface{} {
 
 type wastefulBatches struct{ wastefulFSM }
 
-func (f *wastefulBatches) ApplyBatch(logs []*Log) (responses []interface{}) {
+func (f *wastefulBatches) ApplyBatch(logs []*Log) (responses []any) {
 	for i, e := range logs {
 		responses = append(responses, f.Apply(e))
 		logs[i] = nil

@@ -31,7 +31,7 @@ type ApplyFuture interface {
 
 	// Response is what FSM.Apply returned on this node, nil if the entry never
 	// reached the FSM.
-	Response() interface{}
+	Response() any
 }
 
 // ConfigurationFuture is the result of asking a node for the cluster's membership, see [Raft.GetConfiguration].
@@ -88,7 +88,7 @@ func (f *future) Error() error {
 type logFuture struct {
 	future
 	log      *Log // the entry to append; allocated separately, so that keeping the entry does not keep the future in memory
-	response interface{}
+	response any
 
 	claim       atomic.Uint32  // who owns a command from Propose, see propose.go; 0 for other calls
 	isQueued    bool           // the future is among the items of a proposalQueue, whose lock guards this field
@@ -107,7 +107,7 @@ func (f *logFuture) Index() uint64 {
 	return f.log.Index
 }
 
-func (f *logFuture) Response() interface{} {
+func (f *logFuture) Response() any {
 	f.pending.Wait()
 	return f.response
 }
@@ -116,7 +116,7 @@ func (f *logFuture) Response() interface{} {
 func (f *logFuture) respond(err error) { f.applied(nil, err) }
 
 // applied completes the future with the FSM's response.
-func (f *logFuture) applied(resp interface{}, err error) {
+func (f *logFuture) applied(resp any, err error) {
 	if f.set.CompareAndSwap(false, true) {
 		f.response, f.err = resp, err
 		f.pending.Done()

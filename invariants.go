@@ -25,7 +25,7 @@ func (n *node) checkInvariants() error {
 		{"no entry is of a later term than the node", log.last.term <= n.hard.term},
 		{"exactly a candidate has a campaign", (n.campaign != nil) == (n.state == Candidate)},
 		{"a candidate knows no leader", n.state != Candidate || n.leader == serverRef{}},
-		{"a candidate past its pre-vote has voted for itself", n.campaign == nil || n.campaign.pre || isSelf(n.hard.vote)},
+		{"a candidate past its pre-vote has voted for itself", n.campaign == nil || n.campaign.isPreVote || isSelf(n.hard.vote)},
 		{"exactly a leader has a leadership", (l != nil) == (n.state == Leader)},
 		{"exactly a leader is its own leader", isSelf(n.leader) == (n.state == Leader)},
 		{"a leader has voted for itself in its term", l == nil || l.term == n.hard.term && isSelf(n.hard.vote)},

@@ -106,8 +106,8 @@ func TestSettlesWhatIsCommitted(t *testing.T) {
 	if array[0] != nil || array[1] == nil {
 		t.Error("the array of pending futures still references the completed one")
 	}
-	if len(r.leading.futures) != 1 || string(r.leading.futures[0].log.Data) != "y" || len(r.settled) != 1 {
-		t.Errorf("%d futures wait and %d are settled, want one each", len(r.leading.futures), len(r.settled))
+	if len(r.leading.futures) != 1 || string(r.leading.futures[0].log.Data) != "y" || len(r.committedFutures) != 1 {
+		t.Errorf("%d futures wait and %d are settled, want one each", len(r.leading.futures), len(r.committedFutures))
 	}
 }
 
@@ -149,7 +149,7 @@ func TestBestSuccessor(t *testing.T) {
 		return &peer{server: Server{Voter, id, "addr"}, progress: progress.Progress{Match: match}, contact: now}
 	}
 	silent, late := voter("s", 99), voter("l", 98)
-	silent.seen, late.seen = health.Down, health.Down
+	silent.observed, late.observed = health.Down, health.Down
 	nonvoter := voter("n", 99)
 	nonvoter.server.Suffrage = Nonvoter
 	bad, avoiding := voter("bad", 99), voter("avoiding", 98)
@@ -190,7 +190,7 @@ func TestNextSuccessor(t *testing.T) {
 	do := func(args ...string) { s.do(args) }
 	do("cluster", "3")
 	do("lead", "n1")
-	s.refuses = func(to ServerID, cmd interface{}) bool {
+	s.refuses = func(to ServerID, cmd any) bool {
 		_, isTimeoutNow := cmd.(*TimeoutNowRequest)
 		return isTimeoutNow && to == "n2"
 	}
@@ -212,7 +212,7 @@ func TestCallsWaitOutOwnTransfer(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
 	s.do([]string{"cluster", "3"})
-	s.refuses = func(_ ServerID, cmd interface{}) bool {
+	s.refuses = func(_ ServerID, cmd any) bool {
 		_, isTimeoutNow := cmd.(*TimeoutNowRequest)
 		return isTimeoutNow
 	}
@@ -299,8 +299,8 @@ func TestHandingOverStaysPrompt(t *testing.T) {
 	for range 3 {
 		s.do([]string{"lead", "n1"})
 		s.do([]string{"wait", "2s", "n1"})
-		if n.leading != nil || n.election.yields != (again.Backoff{}) {
-			t.Fatalf("n1 is %v, and its transfer backoff is %v; want a follower without backoff", n.state, n.election.yields)
+		if n.leading != nil || n.election.yieldBackoff != (again.Backoff{}) {
+			t.Fatalf("n1 is %v, and its transfer backoff is %v; want a follower without backoff", n.state, n.election.yieldBackoff)
 		}
 		s.now = s.now.Add(24 * time.Hour)
 	}
@@ -309,7 +309,7 @@ func TestHandingOverStaysPrompt(t *testing.T) {
 // A late TimeoutNow error from an earlier leadership transfer does not end the current transfer.
 func TestLateAnswerOfEarlierTransfer(t *testing.T) {
 	l := staged(t, "cluster 2").node("n1").raft.leading
-	l.transfer = &transfer{target: l.peer("n2").server, future: newFuture(), asked: new(TimeoutNowRequest)}
+	l.transfer = &transfer{target: l.peer("n2").server, future: newFuture(), timeoutNow: new(TimeoutNowRequest)}
 	l.handleTimeoutNowAnswered(timeoutNowAnsweredEvent{new(TimeoutNowRequest), errors.New("timeout")})
 	if l.transfer == nil {
 		t.Error("the transfer has ended")
@@ -323,7 +323,7 @@ func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 	s.do([]string{"cluster", "3"})
 	s.do([]string{"lead", "n1"})
 	l := s.node("n1").raft.leading
-	l.beginTransfer(&transfer{target: l.peers[0].server, future: newFuture(), own: true}, time.Second)
+	l.beginTransfer(&transfer{target: l.peers[0].server, future: newFuture(), automatic: true}, time.Second)
 	other, f, late := l.peers[1].server.ID, newFuture(), newFuture()
 	l.startTransfer(transferCall{id: &other, future: late})
 	l.startTransfer(transferCall{future: f})

@@ -11,7 +11,7 @@ func TestStepsCopyNoEntries(t *testing.T) {
 	s := staged(t, "cluster 2")
 	leader, follower := s.node("n1"), s.node("n2").raft
 	var sent *AppendEntriesRequest
-	s.sending = func(_, _ ServerID, cmd interface{}) {
+	s.sending = func(_, _ ServerID, cmd any) {
 		if req, ok := cmd.(*AppendEntriesRequest); ok && len(req.Entries) > 0 {
 			sent = req
 		}

@@ -44,7 +44,7 @@ var nodeMechanisms = [...]mechanism[node]{
 			return n.election.at
 		},
 		isNews: func(n *node, req *AppendEntriesRequest) bool {
-			return n.election.leaderYields != (req.Capabilities&YieldsLeadership != 0)
+			return n.election.transferAnnounced != (req.Capabilities&YieldsLeadership != 0)
 		},
 	},
 	{
@@ -170,10 +170,10 @@ var leaderMechanisms = [...]mechanism[leadership]{
 		isAtRest: func(l *leadership) bool { return l.transfer == nil },
 	},
 	{
-		fields: []string{"changes", "joins", "alone", "aloneAt"},
+		fields: []string{"changes", "joins", "alone", "soleVoterWaitsUntil"},
 		deadline: func(l *leadership) (at time.Time) {
-			if l.alone > l.commit && l.now.Before(l.aloneAt) {
-				at = l.aloneAt
+			if l.soleVoterChange > l.commit && l.now.Before(l.soleVoterWaitsUntil) {
+				at = l.soleVoterWaitsUntil
 			}
 			for _, c := range l.changes {
 				at = sooner(at, c.deadline)

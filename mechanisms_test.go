@@ -10,7 +10,7 @@ import (
 // These fields have no timed work, and never need a heartbeat to take a step.
 const (
 	passiveInNode = `environment api note window sharesEntries requests mu sleeper state cluster terms indexes log configs
-		space commitment campaign preVoteUsers leaderLost introducedIn settled receiving userRestoring storedSnapshots
+		space commitment campaign preVoteUsers leaderLost capabilitiesHeardIn settled receiving userRestoring storedSnapshots
 		leaving warned`
 	passiveInLeadership = `node leaderTerm start voters futures backlog overload`
 )

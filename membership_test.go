@@ -17,18 +17,18 @@ import (
 func TestAdmission(t *testing.T) {
 	vote, entries := &RequestVoteRequest{Term: 5, LastLogTerm: 4}, &AppendEntriesRequest{Term: 5}
 	candidate, leader := &RequestPreVoteRequest{Term: 5, LastLogTerm: 4}, &RequestPreVoteRequest{Term: 5, LastLogTerm: 5}
-	all := []interface{}{vote, entries, &InstallSnapshotRequest{Term: 5}, candidate, leader}
+	all := []any{vote, entries, &InstallSnapshotRequest{Term: 5}, candidate, leader}
 	for _, tt := range []struct {
 		what          string
 		admission     *admission
 		configuration uint64
-		refused       []interface{}
+		refused       []any
 	}{
 		{"it was started without JoinCluster", nil, 0, nil},
 		{"no cluster has taken it in", &admission{Number: 1}, 0, all[:4]},
 		{"the cluster was founded with another disk", &admission{Number: 1, Founders: []uint64{2, 3}}, 0, all[:4]},
 		{"the cluster was founded with this disk", &admission{Number: 1, Founders: []uint64{2, 1}}, 0, nil},
-		{"the leader has taken it in", &admission{Number: 1, Since: 7}, 6, []interface{}{vote, candidate}},
+		{"the leader has taken it in", &admission{Number: 1, Since: 7}, 6, []any{vote, candidate}},
 		{"it has caught up", &admission{Number: 1, Since: 7}, 7, nil},
 	} {
 		for _, request := range all {
@@ -135,7 +135,7 @@ func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 		t.Fatal("bad setup: the leader does not wait for n2")
 	}
 	j := newJoinCall("n2", addrOf("n2"))
-	j.isAdmission, j.allowed = true, true
+	j.isAdmission, j.hasPassedProbe = true, true
 	l.joins.calls = append(l.joins.calls, j)
 	l.takeChanges()
 	if n2, _ := l.configs.latest().config.find("n2"); n2.Suffrage != Staging {
@@ -237,7 +237,7 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 		s.do([]string{"cluster", "1"})
 		s.do([]string{"lead", "n1"})
 		n1, refused := s.node("n1"), false
-		n1.receive(req, nil, func(_ interface{}, err error) { refused = err != nil })
+		n1.receive(req, nil, func(_ any, err error) { refused = err != nil })
 		if s.run(nil); !refused || n1.raft.state != Leader || n1.raft.log.last != (entryID{2, 2}) {
 			t.Errorf("%+v: refused %t, n1 is %v with %v", req, refused, n1.raft.state, n1.raft.log.last)
 		}
@@ -248,7 +248,7 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 	s.do([]string{"cluster", "1"})
 	s.do([]string{"lead", "n1"})
 	n1 := s.node("n1")
-	n1.receive(&AppendEntriesRequest{RPCHeader: named, Term: 3, Leader: named.Addr, PrevLogEntry: 4, PrevLogTerm: 3}, nil, func(interface{}, error) {})
+	n1.receive(&AppendEntriesRequest{RPCHeader: named, Term: 3, Leader: named.Addr, PrevLogEntry: 4, PrevLogTerm: 3}, nil, func(any, error) {})
 	if s.run(nil); n1.raft.state != Follower || n1.raft.hard.term != 3 {
 		t.Errorf("n1 is %v in term %d", n1.raft.state, n1.raft.hard.term)
 	}

@@ -18,7 +18,7 @@ type Observation struct {
 	// Data says what happened. It is a value of one of the types RaftState,
 	// [LeaderObservation], [PeerObservation], [FailedHeartbeatObservation],
 	// [ResumedHeartbeatObservation], [RequestVoteRequest], [RequestPreVoteRequest].
-	Data interface{}
+	Data any
 }
 
 // LeaderObservation reports that the leader known to the node has changed. Its fields are empty if none is

@@ -258,9 +258,9 @@ func TestSnapshotArrivesAtTheEnd(t *testing.T) {
 	must(t, n.api.Shutdown().Error())
 	answer := make(chan RPCResponse, 1)
 	in := &incomingSnapshot{rpc: RPC{RespChan: answer}}
-	for _, e := range []func(SnapshotSink) interface{}{
-		func(s SnapshotSink) interface{} { return snapshotReceivedEvent{incoming: in, sink: s} },
-		func(s SnapshotSink) interface{} { return restoreWrittenEvent{sink: s} },
+	for _, e := range []func(SnapshotSink) any{
+		func(s SnapshotSink) any { return snapshotReceivedEvent{incoming: in, sink: s} },
+		func(s SnapshotSink) any { return restoreWrittenEvent{sink: s} },
 	} {
 		sink := new(cancelledSink)
 		if n.deliver(e(sink)); !sink.cancelled {

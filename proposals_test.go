@@ -328,7 +328,7 @@ func TestSaturatedLeaderDeposed(t *testing.T) {
 	}
 	lead.receive(&AppendEntriesRequest{
 		RPCHeader: RPCHeader{3, []byte("nx"), []byte("addr-nx")}, Term: lead.raft.hard.term + 1, Leader: []byte("addr-nx"),
-	}, nil, func(interface{}, error) {})
+	}, nil, func(any, error) {})
 	if lead.raft.state != Follower {
 		t.Fatalf("the old leader is still %v", lead.raft.state)
 	}
@@ -366,7 +366,7 @@ func TestLeaderBoundsWhatItHolds(t *testing.T) {
 			for _, e := range n1.raft.writer.pending.entries {
 				held += logSize(e)
 			}
-			for _, f := range n1.raft.settled {
+			for _, f := range n1.raft.committedFutures {
 				held += logSize(f.log)
 			}
 			if held > 2*maxUnapplied {

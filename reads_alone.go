@@ -93,7 +93,7 @@ func isVerified(r read) bool {
 
 // loneConfirmer returns the fastest voter that can confirm a read at the commit index with one heartbeat response, or nil if none can.
 func (l *leadership) loneConfirmer() (nearest *peer) {
-	if l == nil || quorumSize(len(l.voters)) != 2 || !l.isVoter() || l.commit < l.start || l.applied() < l.commit || l.asksPromises(l.conf()) {
+	if l == nil || quorumSize(len(l.voters)) != 2 || !l.isVoter() || l.commit < l.termStart || l.applied() < l.commit || l.asksPromises(l.conf()) {
 		return nil
 	}
 	for _, p := range l.peers {

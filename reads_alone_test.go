@@ -25,7 +25,7 @@ func TestLoneConfirmer(t *testing.T) {
 		{"n2 has no vote", "cluster 3", func(l *leadership) { l.peer("n2").server.Suffrage = Nonvoter }, "n3"},
 		{"n2 is removed", "cluster 3", func(l *leadership) { l.peer("n2").removal.index = 1 }, "n3"},
 		{"the leader has no vote", "cluster 3", func(l *leadership) { l.localID = "n9" }, ""},
-		{"no entry of the term is committed", "cluster 3", func(l *leadership) { l.start = l.commit + 1 }, ""},
+		{"no entry of the term is committed", "cluster 3", func(l *leadership) { l.termStart = l.commit + 1 }, ""},
 		{"the FSM is behind", "cluster 3", func(l *leadership) { l.commit++ }, ""},
 	} {
 		l := staged(t, tt.cluster).node("n1").raft.leading

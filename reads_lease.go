@@ -79,7 +79,7 @@ func (n *node) promising() bool { return n.now.Before(n.promised.until) }
 
 // asksPromises reports whether this leader's heartbeats ask the voters to promise not to vote, as lease reads
 // require.
-func (l *leadership) asksPromises(c *Config) bool { return c.LeaseReads && l.release == 0 }
+func (l *leadership) asksPromises(c *Config) bool { return c.LeaseReads && l.releaseRound == 0 }
 
 // promisedBy records peer p's promise not to vote, and recomputes the leader's read lease. The promise lasts for the
 // given length, counted from when the request was sent. The length is capped at this leader's HeartbeatTimeout, so that
@@ -99,7 +99,7 @@ func (l *leadership) promisedBy(p *peer, sent time.Time, length time.Duration) {
 // There is no lease until an entry of this term is committed, because the commit index may be stale before that (R5).
 func (l *leadership) updateReadLease() {
 	l.readLease = time.Time{}
-	if !l.asksPromises(l.conf()) || l.commit < l.start || l.userRestoring || l.forks.isTentative {
+	if !l.asksPromises(l.conf()) || l.commit < l.termStart || l.userRestoring || l.forks.isTentative {
 		return
 	}
 	left := quorumValue(l.voters, func(id ServerID) time.Duration {
@@ -122,7 +122,7 @@ func (l *leadership) giveUpLease() {
 	if !l.asksPromises(l.conf()) {
 		return
 	}
-	l.release, l.readLease = l.reads.round+1, time.Time{}
+	l.releaseRound, l.readLease = l.reads.round+1, time.Time{}
 	l.publish() // readers must stop using the lease before any voter is released
 	l.sendHeartbeats()
 }
@@ -130,19 +130,19 @@ func (l *leadership) giveUpLease() {
 // hasReleased reports whether p and a majority of the voters have answered a heartbeat that released them from
 // their lease promises.
 func (l *leadership) hasReleased(p *peer) bool {
-	if l.release == 0 {
+	if l.releaseRound == 0 {
 		return true
 	}
 	heard := quorumValue(l.voters, func(id ServerID) uint64 {
 		if id == l.localID {
-			return l.release
+			return l.releaseRound
 		}
 		if p := l.peer(id); p != nil {
 			return p.heartbeatRound
 		}
 		return 0
 	})
-	return min(p.heartbeatRound, heard) >= l.release
+	return min(p.heartbeatRound, heard) >= l.releaseRound
 }
 
 // leasedIndex returns the read index if this node holds a valid leader lease. Any goroutine may call it. It reads the commit

@@ -256,7 +256,7 @@ func TestNoLeaseBeforeOwnEntry(t *testing.T) {
 	if r.leading.updateReadLease(); r.leading.readLease.IsZero() {
 		t.Fatal("bad setup: the leader has no lease")
 	}
-	r.leading.start = r.commit + 1
+	r.leading.termStart = r.commit + 1
 	if r.leading.updateReadLease(); !r.leading.readLease.IsZero() {
 		t.Error("the leader has a lease before the first entry of the term is committed")
 	}
@@ -313,7 +313,7 @@ func TestTransferWaitsForRelease(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	s.do([]string{"wait", "100ms", "n1"})
 	lost := 0
-	s.refuses = func(_ ServerID, cmd interface{}) bool {
+	s.refuses = func(_ ServerID, cmd any) bool {
 		m, ok := cmd.(*AppendEntriesRequest)
 		if !ok || !isHeartbeat(m) || m.Lease || lost == 4 {
 			return false

@@ -175,9 +175,9 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	return deleteLog(logs)
 }
 
-// recoveryStep is the minimum amount by which a recovery raises the term. It is more than the lost servers' terms can
+// recoveryJump is the minimum amount by which a recovery raises the term. It is more than the lost servers' terms can
 // have grown, but small enough that a new server accepts the jump (R28).
-const recoveryStep = termStep / 2
+const recoveryJump = termJump / 2
 
 // recoverInLog makes this server the only member of its cluster by appending a configuration entry.
 //
@@ -211,7 +211,7 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err != nil {
 		return err
 	}
-	entry.Index, entry.Term = plan.LastIndex+1, max(plan.CurrentTerm, plan.LastTerm)+recoveryStep+rand.Uint64N(recoveryStep)
+	entry.Index, entry.Term = plan.LastIndex+1, max(plan.CurrentTerm, plan.LastTerm)+recoveryJump+rand.Uint64N(recoveryJump)
 	values, err := renewedClusterID(stable, plan, idOf(&entry))
 	if err != nil {
 		return err

@@ -17,8 +17,8 @@ import (
 
 const (
 	// recoverySpread is the range from which a recovery with an FSM draws its term. It is well below
-	// recoveryStep, so that the distance between two draws is never taken for a later recovery (R39).
-	recoverySpread = recoveryStep / 4
+	// recoveryJump, so that the distance between two draws is never taken for a later recovery (R39).
+	recoverySpread = recoveryJump / 4
 
 	// electionSpread is the range from which a candidate draws its term after a leap.
 	electionSpread = 1 << 16
@@ -29,14 +29,14 @@ const (
 
 // drawRecoveryTerm returns the term for a recovery with an FSM of a server that has seen the given term.
 func drawRecoveryTerm(known uint64) uint64 {
-	return known + recoveryStep + rand.Uint64N(recoverySpread)
+	return known + recoveryJump + rand.Uint64N(recoverySpread)
 }
 
 // areDrawnApart reports whether two terms look like separate draws for the recovery of one cluster.
 // The upper limit also bounds how far a candidate that keeps failing can raise its term by rule 3.
 func areDrawnApart(a, b uint64) bool {
 	distance := max(a, b) - min(a, b)
-	return min(a, b) >= recoveryStep && distance >= minLeap && distance < recoverySpread*3/2
+	return min(a, b) >= recoveryJump && distance >= minLeap && distance < recoverySpread*3/2
 }
 
 var errRecoveredApart = errors.New("this server " + otherCluster + ": it and the sender were recovered separately, and it has taken writes since. " +

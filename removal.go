@@ -8,7 +8,7 @@ import "time"
 
 // ownRemoval is the state of a leaderless server's inquiry into whether it has been removed.
 type ownRemoval struct {
-	asked time.Duration // the current pause between two inquiries; it doubles each time
+	pause time.Duration // the current pause between two inquiries; it doubles each time
 	askAt time.Time     // when to ask next; zero if there is a leader or nobody to ask
 	index uint64        // the index of a committed configuration that omits this server, as reported by a member; 0 if none
 }
@@ -28,11 +28,11 @@ func (r *ownRemoval) check(w *addressBook, leader serverRef) {
 	case leader != (serverRef{}) || !w.canSearch() || w.configs.latest().index == 0:
 		*r = ownRemoval{}
 	case r.askAt.IsZero():
-		r.asked = askMembershipAfter * w.conf().HeartbeatTimeout
-		r.askAt = w.now.Add(r.asked)
+		r.pause = askMembershipAfter * w.conf().HeartbeatTimeout
+		r.askAt = w.now.Add(r.pause)
 	case !w.now.Before(r.askAt):
-		r.asked = min(2*r.asked, maxMembershipPause)
-		r.askAt = w.now.Add(r.asked)
+		r.pause = min(2*r.pause, maxMembershipPause)
+		r.askAt = w.now.Add(r.pause)
 		for _, s := range w.configs.latest().config.Servers {
 			if s.ID != w.localID {
 				w.out.identify(w.locate(s), w.signed(plainRequest(ForwardMembership)), nil)

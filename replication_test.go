@@ -279,7 +279,7 @@ func TestRequestsAreSmallAfterABreak(t *testing.T) {
 	s.node("n1").applyAll(slices.Repeat([]string{"x"}, 20)...)
 	for broken, want := range map[bool]int{false: 20, true: l.conf().MaxAppendEntries} {
 		p.progress = progress.Progress{State: progress.Streaming, Match: 2, Next: 3}
-		p.calls = 1
+		p.rpcsBeforePipeline = 1
 		if broken {
 			l.noteSession(p, appendAnsweredEvent{err: io.EOF})
 		}

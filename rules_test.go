@@ -619,7 +619,7 @@ func TestGrowthLimit(t *testing.T) {
 // still start later terms, and the other servers accept those terms.
 func TestTermCanGrowBeyondMaxPlausible(t *testing.T) {
 	var c growthLimit
-	if !c.allows(maxPlausible, maxPlausible+termStep, termStep) || !isStep(maxAnswered, maxPlausible+termStep+1, termStep) {
+	if !c.allows(maxPlausible, maxPlausible+termJump, termJump) || !isPlausibleJump(maxAnswered, maxPlausible+termJump+1, termJump) {
 		t.Error("terms just above maxPlausible are rejected")
 	}
 }
@@ -676,7 +676,7 @@ func TestTermOfAnAnswer(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
 	r := s.node("n1").raft
-	if r.adoptTerm(math.MaxUint64) || !r.adoptTerm(maxAnswered) || !r.adoptTerm(maxAnswered+termStep) {
+	if r.adoptTerm(math.MaxUint64) || !r.adoptTerm(maxAnswered) || !r.adoptTerm(maxAnswered+termJump) {
 		t.Errorf("the node adopted or rejected the wrong term, and is in term %d", r.hard.term)
 	}
 }

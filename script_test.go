@@ -134,7 +134,7 @@ type call struct {
 
 func newStage(t *testing.T) *stage {
 	s := &stage{world: newWorld(t, 1), options: map[string]string{}, slow: map[link]time.Duration{}, joins: map[string]*joinCall{}}
-	s.trace = func(format string, args ...interface{}) {
+	s.trace = func(format string, args ...any) {
 		line := fmt.Sprintf(format, args...)
 		if s.beats || !strings.Contains(line, "beat ") {
 			s.log.WriteString(line)
@@ -502,7 +502,7 @@ func (s *stage) deliver(from, to string, words []string) {
 	default:
 		h.Addr = []byte(addrOf(ServerID(at)))
 	}
-	var cmd interface{}
+	var cmd any
 	var payload []byte
 	term, last, prev := number(get("term")), id(get("last")), id(get("prev"))
 	switch words[0] {
@@ -534,7 +534,7 @@ func (s *stage) deliver(from, to string, words []string) {
 	case "stand-now":
 		cmd = &TimeoutNowRequest{RPCHeader: h}
 	}
-	s.send(ServerID(from), ServerID(to), cmd, payload, func(interface{}, error) {})
+	s.send(ServerID(from), ServerID(to), cmd, payload, func(any, error) {})
 }
 
 func (s *stage) leased(n *simNode) {

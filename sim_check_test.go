@@ -57,7 +57,7 @@ type breach struct{ text string }
 
 func (b breach) Error() string { return b.text }
 
-func breakf(format string, args ...interface{}) { panic(breach{fmt.Sprintf(format, args...)}) }
+func breakf(format string, args ...any) { panic(breach{fmt.Sprintf(format, args...)}) }
 
 func newChecker() *checker {
 	return &checker{
@@ -204,7 +204,7 @@ func (n *simNode) view() *view {
 		before: r.configs.at(r.configs.latest().index - 1).config, refused: stateOf(r.fsm.fsm).refused || r.userRestoring,
 	}
 	if r.leading != nil {
-		v.start = r.leading.start
+		v.start = r.leading.termStart
 	}
 	v.isTentative, v.shown = r.forks.isTentative || r.forks.switchover != nil, r.fsm.waiters.shown.Load()
 	return v
@@ -503,7 +503,7 @@ func (c *checker) hasApplied(v *view) {
 }
 
 // sends checks a request at the moment when it is sent.
-func (c *checker) sends(from ServerID, cmd interface{}) {
+func (c *checker) sends(from ServerID, cmd any) {
 	switch m := cmd.(type) {
 	case *AppendEntriesRequest:
 		c.claim(from, m.Term)
@@ -540,7 +540,7 @@ func (c *checker) votes(voter ServerID, term uint64, for_ serverRef) {
 }
 
 // answers checks an answer at the moment when it is sent.
-func (c *checker) answers(from, to ServerID, cmd, resp interface{}) {
+func (c *checker) answers(from, to ServerID, cmd, resp any) {
 	b := c.books[from]
 	switch m := resp.(type) {
 	case *RequestVoteResponse:

@@ -232,7 +232,7 @@ func (p *legacyPeer) startCampaign() {
 		}
 	}
 	req := &RequestPreVoteRequest{RPCHeader: p.header(), Term: p.term + 1, LastLogIndex: p.last().index, LastLogTerm: p.last().term}
-	p.ask(req, func(resp interface{}, err error) {
+	p.ask(req, func(resp any, err error) {
 		r, ok := resp.(*RequestPreVoteResponse)
 		switch {
 		case p.round != round || err != nil || !ok:
@@ -265,7 +265,7 @@ func (p *legacyPeer) elect() {
 	}
 	req := &RequestVoteRequest{RPCHeader: p.header(), Term: p.term, Candidate: []byte(addrOf(p.id)),
 		LastLogIndex: p.last().index, LastLogTerm: p.last().term, LeadershipTransfer: p.asked}
-	p.ask(req, func(resp interface{}, err error) {
+	p.ask(req, func(resp any, err error) {
 		r, ok := resp.(*RequestVoteResponse)
 		switch {
 		case p.round != round || err != nil || !ok:
@@ -282,14 +282,14 @@ func (p *legacyPeer) elect() {
 
 // ask sends a request to all other voters once the current disk write is done. It passes each answer to the callback,
 // which runs on the main loop.
-func (p *legacyPeer) ask(req interface{}, answered func(interface{}, error)) {
+func (p *legacyPeer) ask(req any, answered func(any, error)) {
 	p.replies = append(p.replies, func() {
 		for _, s := range p.newest.config.Servers {
 			if s.Suffrage != Voter || s.ID == p.id {
 				continue
 			}
 			life := p.life
-			p.w.send(p.id, s.ID, req, nil, func(resp interface{}, err error) {
+			p.w.send(p.id, s.ID, req, nil, func(resp any, err error) {
 				if p.life == life {
 					p.main(func() { answered(resp, err) })
 				}
@@ -306,12 +306,12 @@ func (p *legacyPeer) last() entryID {
 }
 
 // receive takes a request from another server.
-func (p *legacyPeer) receive(cmd interface{}, payload []byte, reply func(interface{}, error)) {
+func (p *legacyPeer) receive(cmd any, payload []byte, reply func(any, error)) {
 	if !p.up {
 		reply(nil, errUnreachable)
 		return
 	}
-	answer := func(resp interface{}, err error) {
+	answer := func(resp any, err error) {
 		p.replies = append(p.replies, func() { reply(resp, err) })
 	}
 	handle := func() {
@@ -339,7 +339,7 @@ func (p *legacyPeer) receive(cmd interface{}, payload []byte, reply func(interfa
 	p.main(handle)
 }
 
-func (p *legacyPeer) handlePreVote(req *RequestPreVoteRequest, answer func(interface{}, error)) {
+func (p *legacyPeer) handlePreVote(req *RequestPreVoteRequest, answer func(any, error)) {
 	resp := &RequestPreVoteResponse{RPCHeader: p.header(), Term: p.term}
 	defer func() { answer(resp, nil) }()
 	s, known := p.newest.config.find(ServerID(req.ID))
@@ -361,7 +361,7 @@ func (p *legacyPeer) handlePreVote(req *RequestPreVoteRequest, answer func(inter
 	resp.Granted = entryID{req.LastLogIndex, req.LastLogTerm}.atLeast(p.last())
 }
 
-func (p *legacyPeer) handleVote(req *RequestVoteRequest, answer func(interface{}, error)) {
+func (p *legacyPeer) handleVote(req *RequestVoteRequest, answer func(any, error)) {
 	resp := &RequestVoteResponse{RPCHeader: p.header(), Term: p.term}
 	defer func() { answer(resp, nil) }()
 	s, known := p.newest.config.find(ServerID(req.ID))
@@ -396,7 +396,7 @@ func (p *legacyPeer) handleVote(req *RequestVoteRequest, answer func(interface{}
 	p.contact = p.w.now
 }
 
-func (p *legacyPeer) handleAppend(req *AppendEntriesRequest, answer func(interface{}, error)) {
+func (p *legacyPeer) handleAppend(req *AppendEntriesRequest, answer func(any, error)) {
 	resp := &AppendEntriesResponse{RPCHeader: p.header(), Term: p.term, LastLog: p.last().index}
 	defer func() { answer(resp, nil) }()
 	if req.Term < p.term {
@@ -499,7 +499,7 @@ func (p *legacyPeer) commitTo(index uint64) {
 	}
 }
 
-func (p *legacyPeer) handleInstall(req *InstallSnapshotRequest, payload []byte, answer func(interface{}, error)) {
+func (p *legacyPeer) handleInstall(req *InstallSnapshotRequest, payload []byte, answer func(any, error)) {
 	resp := &InstallSnapshotResponse{RPCHeader: p.header(), Term: p.term}
 	if req.Term < p.term {
 		answer(resp, nil)
@@ -751,7 +751,7 @@ func (p *legacyPeer) advanceTransfer() {
 	}
 	if f := p.follower(t.to); f != nil && f.match >= p.last().index {
 		t.sent = true
-		p.w.send(p.id, t.to, &TimeoutNowRequest{RPCHeader: p.header()}, nil, func(interface{}, error) {})
+		p.w.send(p.id, t.to, &TimeoutNowRequest{RPCHeader: p.header()}, nil, func(any, error) {})
 	}
 }
 
@@ -850,7 +850,7 @@ func (p *legacyPeer) beatLoop(f *legacyFollower) {
 		again(errUnreachable)
 		return
 	}
-	p.w.send(p.id, f.server.ID, req, nil, func(_ interface{}, err error) { again(err) })
+	p.w.send(p.id, f.server.ID, req, nil, func(_ any, err error) { again(err) })
 }
 
 // replicateLoop triggers a follower's replication every CommitTimeout.
@@ -915,7 +915,7 @@ func (p *legacyPeer) sendNext(f *legacyFollower) {
 		return
 	}
 	life := p.life
-	p.w.send(p.id, f.server.ID, req, nil, func(resp interface{}, err error) {
+	p.w.send(p.id, f.server.ID, req, nil, func(resp any, err error) {
 		if p.life != life || f.dead {
 			return
 		}
@@ -957,7 +957,7 @@ func (p *legacyPeer) pipeline(f *legacyFollower) {
 	}
 	f.ahead += uint64(len(req.Entries))
 	life, session := p.life, f.session
-	p.w.send(p.id, f.server.ID, req, nil, func(resp interface{}, err error) {
+	p.w.send(p.id, f.server.ID, req, nil, func(resp any, err error) {
 		if p.life != life || f.dead || f.session != session || !f.piped {
 			return
 		}
@@ -1004,7 +1004,7 @@ func (p *legacyPeer) sendSnapshot(f *legacyFollower) {
 	m := s.meta
 	req := (&outgoingSnapshot{leaderTerm: &leaderTerm{term: f.lead.term}}).request(p.header(), &m)
 	life := p.life
-	p.w.send(p.id, f.server.ID, req, bytes.Clone(s.buf.Bytes()), func(resp interface{}, err error) {
+	p.w.send(p.id, f.server.ID, req, bytes.Clone(s.buf.Bytes()), func(resp any, err error) {
 		if p.life != life || f.dead {
 			return
 		}

@@ -80,7 +80,7 @@ func (s *sim) cutShort(sv *simServer) {
 // restore with an older snapshot from the leader. countForks also fails the run if a server reports a conflict with a
 // committed entry, unless that server has received a forged request.
 func (s *sim) countForks(sv *simServer, r *node) {
-	if r.forks.yields() && sv.yieldedIn != r.hard.term {
+	if r.forks.awaitsReplacement() && sv.yieldedIn != r.hard.term {
 		s.count("tentative state given up")
 		sv.yieldedIn = r.hard.term
 	}
@@ -98,7 +98,7 @@ func (s *sim) countForks(sv *simServer, r *node) {
 func (s *sim) endDisputes() {
 	for _, sv := range s.servers {
 		if sv.node != nil && s.up(sv) && sv.node.raft.forks.dispute != nil {
-			sv.node.raft.forks.agree()
+			sv.node.raft.forks.endDispute()
 		}
 	}
 }
@@ -191,7 +191,7 @@ func (v *simVault) listed() (meta SnapshotMeta) {
 	return meta
 }
 
-func (v *simVault) ApplyBatch(entries []*Log) []interface{} {
+func (v *simVault) ApplyBatch(entries []*Log) []any {
 	responses, meta := simBatchFSM{v.simFSM}.ApplyBatch(entries), v.listed()
 	for _, e := range entries {
 		if e.Index <= meta.Index {

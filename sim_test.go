@@ -106,7 +106,7 @@ func TestSimReplays(t *testing.T) {
 		for i := range hashes {
 			h := fnv.New64a()
 			s := newSim(t, seed, 800)
-			s.trace = func(format string, args ...interface{}) {
+			s.trace = func(format string, args ...any) {
 				fmt.Fprintf(h, "%d ", s.elapsed())
 				fmt.Fprintf(h, format, args...)
 			}
@@ -229,7 +229,7 @@ func newSim(t testing.TB, seed uint64, steps int) *sim {
 	s.conf = func(id ServerID) *Config { return s.server(id).conf }
 	s.delay = s.drawDelay
 	s.linger = s.drawLinger
-	s.duplicate = func(to ServerID, cmd interface{}) bool {
+	s.duplicate = func(to ServerID, cmd any) bool {
 		if _, once := cmd.(*ForwardRequest); once || s.rng.Float64() >= s.plan.duplicate || s.healed {
 			return false
 		}
@@ -364,7 +364,7 @@ func (s *sim) drawDelay(from, to ServerID) time.Duration {
 
 // drawLinger returns a random extra delay for some vote responses. Without this delay a vote would hardly ever arrive
 // after its election, because a message takes much less time than an election timeout.
-func (s *sim) drawLinger(resp interface{}) time.Duration {
+func (s *sim) drawLinger(resp any) time.Duration {
 	if _, ok := resp.(*RequestVoteResponse); !ok || s.healed || s.rng.Float64() >= s.late {
 		return 0
 	}
@@ -381,8 +381,8 @@ func (s *sim) drawTear(payload []byte) []byte {
 }
 
 func (s *sim) traceTo(w io.Writer) {
-	s.trace = func(format string, args ...interface{}) {
-		fmt.Fprintf(w, "%8.3f "+format, append([]interface{}{s.elapsed().Seconds()}, args...)...)
+	s.trace = func(format string, args ...any) {
+		fmt.Fprintf(w, "%8.3f "+format, append([]any{s.elapsed().Seconds()}, args...)...)
 	}
 }
 
@@ -577,7 +577,7 @@ func (s *sim) checkFailureDetector(sv *simServer, r *node) {
 		s.count("fast failover")
 	}
 	d := r.election.failureDetector
-	if d != nil && d.gone && !sv.leaderGone {
+	if d != nil && d.isLeaderGone && !sv.leaderGone {
 		leader := s.server(r.leader.id) // The result is nil if the follower has already forgotten its silent leader.
 		if leader != nil && s.up(leader) {
 			if v := s.viewOf(leader); v.state == Leader && v.term == r.hard.term {
@@ -585,7 +585,7 @@ func (s *sim) checkFailureDetector(sv *simServer, r *node) {
 			}
 		}
 	}
-	sv.leaderGone = d != nil && d.gone
+	sv.leaderGone = d != nil && d.isLeaderGone
 }
 
 // checkOwnTransfer fails if a leader starts an automatic leadership transfer without a valid reason.
@@ -666,7 +666,7 @@ func (s *sim) nodeEnded(n *simNode) {
 	s.restartIn(sv, s.around(200*time.Millisecond))
 }
 
-func (s *sim) seeRequest(from, to ServerID, cmd interface{}) {
+func (s *sim) seeRequest(from, to ServerID, cmd any) {
 	s.check.sends(from, cmd)
 	m, ok := cmd.(*InstallSnapshotRequest)
 	if n := s.nodes[from]; ok && n != nil && n.raft.leading != nil && s.ordered(from, to) {
@@ -676,7 +676,7 @@ func (s *sim) seeRequest(from, to ServerID, cmd interface{}) {
 	}
 }
 
-func (s *sim) seeAnswer(from, to ServerID, cmd, resp interface{}) {
+func (s *sim) seeAnswer(from, to ServerID, cmd, resp any) {
 	s.check.answers(from, to, cmd, resp)
 	if r, ok := resp.(*InstallSnapshotResponse); ok && r.Success {
 		s.count("snapshot install")
@@ -685,7 +685,7 @@ func (s *sim) seeAnswer(from, to ServerID, cmd, resp interface{}) {
 
 // forgotten reports whether a request must be dropped because its receiver's disk was wiped. Answering could contradict
 // the votes or acknowledgements that the receiver gave before the wipe, and no protocol is safe against that.
-func (s *sim) forgotten(to ServerID, cmd interface{}) bool {
+func (s *sim) forgotten(to ServerID, cmd any) bool {
 	sv := s.server(to)
 	had := sv.forgets
 	switch m := cmd.(type) {
@@ -927,7 +927,7 @@ type simFSM struct {
 	refused bool // The FSM has refused a snapshot at least once.
 }
 
-func (f *simFSM) Apply(e *Log) interface{} {
+func (f *simFSM) Apply(e *Log) any {
 	if e.Index > f.last {
 		f.simState = simState{chainHash(f.sum, e.Data), e.Index}
 	}
@@ -983,8 +983,8 @@ func (simState) Release() {}
 // simBatchFSM takes entries in batches.
 type simBatchFSM struct{ *simFSM }
 
-func (f simBatchFSM) ApplyBatch(entries []*Log) []interface{} {
-	responses := make([]interface{}, len(entries))
+func (f simBatchFSM) ApplyBatch(entries []*Log) []any {
+	responses := make([]any, len(entries))
 	for i, e := range entries {
 		if e.Type == LogCommand {
 			responses[i] = f.Apply(e)
@@ -1010,7 +1010,7 @@ func (f *simDiskFSM) flush() { f.flushed.state, f.flushed.last = f.simState, f.l
 // reopen resets the FSM to its last flushed state, as a restart after a crash does.
 func (f *simDiskFSM) reopen() { f.simState, f.last, f.refused = f.flushed.state, f.flushed.last, false }
 
-func (f *simDiskFSM) Apply(e *Log) interface{} {
+func (f *simDiskFSM) Apply(e *Log) any {
 	if e.Index <= f.last.index {
 		breakf("entry %v is applied again, after %v", idOf(e), f.last)
 	}
@@ -1734,12 +1734,12 @@ func (s *sim) accost(sv *simServer) {
 		h.ID, h.Addr = []byte(from), []byte(addrOf(from))
 	}
 	own := r.hard.term
-	terms := []uint64{own, own + 1, own + 1 + s.rng.Uint64N(termStep), own + termStep, maxPlausible, maxAnswered, math.MaxUint64}
+	terms := []uint64{own, own + 1, own + 1 + s.rng.Uint64N(termJump), own + termJump, maxPlausible, maxAnswered, math.MaxUint64}
 	if slices.ContainsFunc(s.servers, func(sv *simServer) bool { return sv.peer != nil }) {
 		terms = terms[:2] // Use only small terms. A hashicorp/raft leader ignores a non-voter's higher term, and reaches it only one term at a time.
 	}
 	term := terms[s.rng.IntN(len(terms))]
-	var cmd interface{}
+	var cmd any
 	var payload []byte
 	switch s.rng.IntN(6) {
 	case 0:
@@ -1763,7 +1763,7 @@ func (s *sim) accost(sv *simServer) {
 		}
 	}
 	s.tracef("# %q accosts %s: %v\n", from, sv.id, describe(cmd))
-	x := &talk{w: s.world, from: from, to: sv.id, cmd: cmd, payload: payload, reply: func(interface{}, error) {}}
+	x := &talk{w: s.world, from: from, to: sv.id, cmd: cmd, payload: payload, reply: func(any, error) {}}
 	s.in(s.plan.latency, x.arrive)
 }
 

@@ -20,7 +20,7 @@ type choosyFSM struct {
 	discards bool // If set, the FSM erases its state before it refuses a snapshot.
 }
 
-func (f *choosyFSM) Apply(e *Log) interface{} {
+func (f *choosyFSM) Apply(e *Log) any {
 	if e.Index <= f.last.index {
 		return nil
 	}

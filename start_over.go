@@ -67,8 +67,8 @@ func (n *node) mayStartOverFor(cmd any) bool {
 	case from == serverRef{} || n.hasDurableChanges():
 		return false
 	case n.log.snap.index > 0:
-		return n.isRecoveredApart(term) && term >= n.log.snap.term+recoveryStep && !own.Tag.Refuses(theirs, true) && lone.yieldsTo(term, from)
-	case isLeaders && lone.yieldsTo(term, from):
+		return n.isRecoveredApart(term) && term >= n.log.snap.term+recoveryJump && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
+	case isLeaders && lone.givesWayTo(term, from):
 		isOther := own.Tag.ID() != 0 && own.Tag.ID() != theirs.ID() || n.leading != nil && term >= n.hard.term
 		return isOther && own.Recovery.Index == 0
 	default:
@@ -87,7 +87,7 @@ func (n *node) inviteVoter(id ServerID, err error) {
 		return
 	}
 	if voter, ok := n.configs.latest().config.find(id); ok {
-		n.out.ask(voter, &RequestPreVoteRequest{RPCHeader: n.header, Cluster: n.ownTag.Load(), Term: n.hard.term + 1}, nil)
+		n.out.ask(voter, &RequestPreVoteRequest{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term + 1}, nil)
 	}
 }
 
@@ -122,7 +122,7 @@ func (n *node) hasDurableChanges() bool {
 func (n *node) isOccupied() bool {
 	w := &n.work
 	return w.busy || w.broken || w.lost != nil || w.comingBase() != entryID{} || n.taking.busy || n.receiving != nil ||
-		n.forks.switchover != nil || n.unfit() != nil || n.leading != nil && n.leading.restore != nil
+		n.forks.switchover != nil || n.checkWritable() != nil || n.leading != nil && n.leading.restore != nil
 }
 
 // startOver makes this server a follower that has only its first entry or its snapshot. The

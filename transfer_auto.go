@@ -86,7 +86,7 @@ func (l *leadership) diskCheckAt() time.Time {
 	case l.autoTransfer.probedAt.After(since): // the followers were already tested during this write
 		return l.autoTransfer.probedAt.Add(l.autoTransfer.probedAt.Sub(since))
 	default:
-		return since.Add(l.writer.times.moves.Delay(at.Sub(since), worthMoving(l.conf())))
+		return since.Add(l.writer.times.transferBackoff.Delay(at.Sub(since), worthMoving(l.conf())))
 	}
 }
 
@@ -144,7 +144,7 @@ func (l *leadership) advanceAutoTransfer() {
 	case l.transfer != nil || l.restore != nil:
 	case l.autoTransfer.probeIndex > 0:
 		l.transferFromStalledDisk()
-	case l.commit < l.start && !l.withholdsState():
+	case l.commit < l.termStart && !l.withholdsState():
 	case l.conf().Coordinator.drains() || l.withholdsState():
 		if !l.now.Before(l.autoTransfer.drainAt) {
 			l.transferToFitter()
@@ -235,9 +235,9 @@ func (l *leadership) transferFromStalledDisk() {
 		return
 	}
 	l.autoTransfer.tried = append(l.autoTransfer.tried, best.server.ID)
-	l.writer.times.left = true
+	l.writer.times.hasCausedTransfer = true
 	l.note.leavesDisk(l.writer.age(l.now), best.server)
-	l.beginTransfer(&transfer{target: best.server, future: newFuture(), own: true}, age)
+	l.beginTransfer(&transfer{target: best.server, future: newFuture(), automatic: true}, age)
 }
 
 // transferToFitter starts a leadership transfer to a voter with smaller drawbacks (AvoidLeadership, a slow or full disk) than this leader, if
@@ -249,7 +249,8 @@ func (l *leadership) transferToFitter() {
 	better := l.votersWhere(func(p *peer) bool {
 		its, keepsUp := l.conditionsOf(p).Against(health.Lead), l.keepsUp(p)
 		isUrgent := l.conf().Coordinator.isWellIntoStall(p.reportedAt) && p.progress.Match >= l.commit
-		if space != 0 && !p.watchesDisk || isStuck && !p.counts {
+		// A peer that can't resume a snapshot runs hashicorp/raft or an early release.
+		if space != 0 && !p.watchesDisk || isStuck && !p.canResumeSnapshot {
 			return false // the peer does not report on its disk space or its FSM, which may be as bad as the leader's
 		}
 		isBetter := its&^ignored < own&^ignored && !its.Has(withoutState) && (l.work.broken || !its.Has(health.DiskFull))
@@ -275,7 +276,7 @@ func (l *leadership) transferToFitter() {
 	case l.isDiverged(): // pause longer, because each attempt blocks writes and there is no limit on the number of attempts
 		l.autoTransfer.drainAt = l.now.Add(10 * l.conf().ElectionTimeout)
 	default:
-		e.yieldAt = nextYield(&e.yields, e.yieldAt, l.now)
+		e.yieldAt = nextYield(&e.yieldBackoff, e.yieldAt, l.now)
 	}
 	l.transferAutomatically(best)
 }
@@ -292,7 +293,7 @@ func nextYield(yields *again.Backoff, allowedAt, now time.Time) time.Time {
 }
 
 func (l *leadership) transferAutomatically(p *peer) {
-	l.beginTransfer(&transfer{target: p.server, future: newFuture(), own: true}, l.conf().ElectionTimeout)
+	l.beginTransfer(&transfer{target: p.server, future: newFuture(), automatic: true}, l.conf().ElectionTimeout)
 }
 
 // writeTimes tracks the latency of a server's disk writes, and the backoff that results from stalls and
@@ -303,8 +304,8 @@ type writeTimes struct {
 	stalled time.Time     // when the last stalled write completed; zero if none has stalled
 	stalls  again.Backoff // grows with each stall long enough to justify a transfer
 
-	left  bool          // the current write has triggered a leadership transfer
-	moves again.Backoff // grows when a write completes soon after triggering a transfer
+	hasCausedTransfer bool          // the current write has triggered a leadership transfer
+	transferBackoff   again.Backoff // grows when a write completes soon after triggering a transfer
 
 	refusedAt time.Time     // when a write last failed
 	refusals  again.Backoff // grows with each write that fails soon after the previous failure
@@ -314,7 +315,7 @@ type writeTimes struct {
 func (t *writeTimes) add(c *Config, now time.Time, took time.Duration) {
 	isFirst, isLong := now.Sub(t.stalled) >= backoffMemory, took >= worthMoving(c)
 	if isFirst {
-		t.stalls, t.moves = again.Backoff{}, again.Backoff{}
+		t.stalls, t.transferBackoff = again.Backoff{}, again.Backoff{}
 	}
 	if took >= t.limit(c) {
 		t.stalled = now
@@ -322,12 +323,12 @@ func (t *writeTimes) add(c *Config, now time.Time, took time.Duration) {
 			t.stalls.Fail()
 		}
 	}
-	if t.left && isLong {
-		t.moves.Reset()
-	} else if t.left {
-		t.moves.Fail()
+	if t.hasCausedTransfer && isLong {
+		t.transferBackoff.Reset()
+	} else if t.hasCausedTransfer {
+		t.transferBackoff.Fail()
 	}
-	t.last, t.left = took, false
+	t.last, t.hasCausedTransfer = took, false
 	t.usual = min(max(took, t.usual/2), 2*max(t.usual, time.Millisecond))
 }
 

@@ -40,7 +40,7 @@ func (l *leadership) priorityOffers() (c Capabilities) {
 	if l.conf().LeaderPriority != 0 {
 		c |= HasPriority
 	}
-	if t := l.transfer; t != nil && t.announcedIn > 0 && (t.own || t.isYield) {
+	if t := l.transfer; t != nil && t.announcedIn > 0 && (t.automatic || t.isYield) {
 		c |= YieldsLeadership
 	}
 	return c
@@ -81,7 +81,7 @@ func (l *leadership) transferByPriority() {
 	}
 	if best != nil && l.conf().Coordinator.permitsBalancing() {
 		l.logger.Info("another server has a higher priority, transferring leadership", "to", best.server.ID)
-		l.election.balanceAt = nextYield(&l.election.balances, l.election.balanceAt, l.now)
+		l.election.balanceAt = nextYield(&l.election.balanceBackoff, l.election.balanceAt, l.now)
 		l.transferAutomatically(best)
 	}
 }

@@ -39,7 +39,7 @@ type versions struct {
 	required atomic.Uint64 // the version that receivers of entries must have; never above floor
 	lacked   atomic.Uint64 // the version that the leader requires, if this server is too old for it
 
-	own       uint64        // the version to announce: Config.Version, or 0 if the StableStore cannot store the floor
+	supported uint64        // the version to announce: Config.Version, or 0 if the StableStore cannot store the floor
 	satisfied atomic.Uint64 // the highest version for which RequireVersion has succeeded here
 }
 
@@ -76,7 +76,7 @@ func (v *versions) load(e *environment) error {
 	if refusal != nil {
 		e.logger.Warn("this server counts as version 0, because its StableStore cannot store a required version", "error", refusal)
 	} else {
-		v.own = e.conf().Version
+		v.supported = e.conf().Version
 	}
 	return err
 }
@@ -109,8 +109,8 @@ func (v *versions) set(w *writer, floor, required uint64) {
 // hear stores two versions from a leader's request: the proposed floor and the required version (R42). It returns an
 // error if this server is too old to receive entries.
 func (v *versions) hear(s *shared, w *writer, proposed, required uint64) error {
-	if required > v.own {
-		err := errTooOld(s.localID, v.own, required)
+	if required > v.supported {
+		err := errTooOld(s.localID, v.supported, required)
 		if v.lacked.Swap(required) != required {
 			s.logger.Error("this server gets no entries until it is upgraded", "error", err)
 		}
@@ -119,7 +119,7 @@ func (v *versions) hear(s *shared, w *writer, proposed, required uint64) error {
 	if required < v.satisfied.Load() { // RequireVersion may have succeeded in another cluster, or before a recovery
 		v.satisfied.Store(required)
 	}
-	if proposed > v.own {
+	if proposed > v.supported {
 		proposed = 0
 	}
 	v.raise(w, proposed, required)
@@ -130,7 +130,7 @@ func (v *versions) hear(s *shared, w *writer, proposed, required uint64) error {
 // cluster's required version. The hint says that the server gets no entries until it is upgraded.
 func (v *versions) explainWait(self ServerID, err error) error {
 	if required := v.lacked.Load(); err != nil && err != ErrRaftShutdown && required > 0 {
-		return fmt.Errorf("%w: this server gets no entries until it is upgraded: %v", err, errTooOld(self, v.own, required))
+		return fmt.Errorf("%w: this server gets no entries until it is upgraded: %v", err, errTooOld(self, v.supported, required))
 	}
 	return err
 }
@@ -152,8 +152,8 @@ func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
 	if version == 0 || r.shared != nil && version <= r.versions.satisfied.Load() {
 		return nil
 	}
-	if r.shared != nil && version > r.versions.own {
-		return withoutEffect(errTooOld(r.localID, r.versions.own, version))
+	if r.shared != nil && version > r.versions.supported {
+		return withoutEffect(errTooOld(r.localID, r.versions.supported, version))
 	}
 	if _, err := r.callLeader(ctx, ForwardVersion, version); err != nil {
 		if version <= r.versions.floor.Load() {
@@ -261,7 +261,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	case err != nil:
 		c.respond(err)
 		return true
-	case !isComplete || l.commit < l.start || l.configs.latest().index > l.commit: // an uncommitted removal of an old server could still be undone
+	case !isComplete || l.commit < l.termStart || l.configs.latest().index > l.commit: // an uncommitted removal of an old server could still be undone
 		return false
 	case c.isStoring:
 		l.logger.Info("requiring a version of all servers", "version", c.version)
@@ -289,7 +289,7 @@ func (c *versionCall) beginRound(l *leadership) {
 // that are too old or silent.
 func (c *versionCall) poll(l *leadership) (isComplete bool, err error) {
 	var objections []string
-	if own := l.versions.own; own < c.version {
+	if own := l.versions.supported; own < c.version {
 		objections = append(objections, fmt.Sprintf("%s has version %d", l.localID, own))
 	}
 	isComplete = true

@@ -18,7 +18,7 @@ const (
 )
 
 // next removes one reason for waking the main loop from the set, and returns the corresponding event. The set must not be empty.
-func (w *wakeup) next() interface{} {
+func (w *wakeup) next() any {
 	reason := *w & -*w
 	*w &^= reason
 	switch reason {

@@ -423,15 +423,15 @@ func TestWriterTruncatesWhatWasSplitOff(t *testing.T) {
 // not lose it when a batch is split or the log store fails.
 func TestWriterKeepsPromiseLength(t *testing.T) {
 	large := func(index uint64) *Log { return &Log{Index: index, Term: 1, Data: make([]byte, maxBatchBytes-1000)} }
-	b := &batch{stableWrites: stableWrites{longest: time.Second, hard: &hardState{term: 1}}, entries: []*Log{large(1), large(2)}}
-	if first, rest := b.split(); first.longest != time.Second || first.hard == nil || rest.urgent() {
+	b := &batch{stableWrites: stableWrites{longestPromise: time.Second, hard: &hardState{term: 1}}, entries: []*Log{large(1), large(2)}}
+	if first, rest := b.split(); first.longestPromise != time.Second || first.hard == nil || rest.urgent() {
 		t.Errorf("split into %v and %v: want all StableStore writes in the first batch", first, rest)
 	}
 	w := newWriter(nil, nil, nil)
 	w.setLongest(time.Second)
 	w.setHard(hardState{term: 1})
 	w.append([]*Log{large(1)})
-	if w.fail(); w.pending.longest != time.Second || w.pending.hard == nil || len(w.pending.entries) > 0 {
+	if w.fail(); w.pending.longestPromise != time.Second || w.pending.hard == nil || len(w.pending.entries) > 0 {
 		t.Errorf("after a failure of the log store %v is left to write", w.pending)
 	}
 }
@@ -1064,8 +1064,8 @@ func (b *batch) String() string {
 		}
 		parts = append(parts, s)
 	}
-	if b.longest > 0 {
-		parts = append(parts, fmt.Sprintf("promise=%v", b.longest))
+	if b.longestPromise > 0 {
+		parts = append(parts, fmt.Sprintf("promise=%v", b.longestPromise))
 	}
 	if b.unrestored != nil {
 		parts = append(parts, fmt.Sprintf("unrestored=%v", b.unrestored.snapshots))

@@ -32,7 +32,7 @@ func TestFailureLog(t *testing.T) {
 			var lines []string
 			start := time.Unix(1e9, 0)
 			for at := time.Duration(0); at < 4*time.Minute; at += interval {
-				log := func(text string, args ...interface{}) {
+				log := func(text string, args ...any) {
 					lines = append(lines, fmt.Sprint(at, " ", text, " ", args))
 				}
 				if tt.failed(at) {

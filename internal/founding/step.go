@@ -105,7 +105,7 @@ func ClusterID(now []Introduction, founders []uint64) (id clusterid.ID) {
 // obstacle returns the reasons why the cluster cannot be founded yet, or "" if there are none.
 func (a *Admission) obstacle(now []Introduction) string {
 	var found []string
-	note := func(format string, args ...interface{}) { found = append(found, fmt.Sprintf(format, args...)) }
+	note := func(format string, args ...any) { found = append(found, fmt.Sprintf(format, args...)) }
 	at := map[string]string{}
 	for i, s := range now {
 		addr := a.Servers[i]

@@ -19,8 +19,8 @@ import (
 func New(l *slog.Logger) hclog.Logger { return &logger{out: l} }
 
 type logger struct {
-	out     *slog.Logger  // the destination, which already carries the implied arguments
-	implied []interface{} // the arguments passed to With, for ImpliedArgs
+	out     *slog.Logger // the destination, which already carries the implied arguments
+	implied []any        // the arguments passed to With, for ImpliedArgs
 	name    string
 }
 
@@ -33,7 +33,7 @@ var levels = map[hclog.Level]slog.Level{
 }
 
 // write logs a record whose source location is the code that called the logging method.
-func (l *logger) write(level hclog.Level, msg string, args []interface{}) {
+func (l *logger) write(level hclog.Level, msg string, args []any) {
 	if !l.logs(level) {
 		return
 	}
@@ -48,7 +48,7 @@ func (l *logger) write(level hclog.Level, msg string, args []interface{}) {
 }
 
 // formatted returns a copy of args in which each hclog.Format value is rendered as a string.
-func formatted(args []interface{}) []interface{} {
+func formatted(args []any) []any {
 	args = slices.Clone(args)
 	for i, arg := range args {
 		if f, ok := arg.(hclog.Format); ok && len(f) > 0 {
@@ -63,14 +63,14 @@ func (l *logger) logs(level hclog.Level) bool {
 	return ok && l.out.Enabled(context.Background(), to)
 }
 
-func (l *logger) Log(level hclog.Level, msg string, args ...interface{}) {
+func (l *logger) Log(level hclog.Level, msg string, args ...any) {
 	l.write(level, msg, args)
 }
-func (l *logger) Trace(msg string, args ...interface{}) { l.write(hclog.Trace, msg, args) }
-func (l *logger) Debug(msg string, args ...interface{}) { l.write(hclog.Debug, msg, args) }
-func (l *logger) Info(msg string, args ...interface{})  { l.write(hclog.Info, msg, args) }
-func (l *logger) Warn(msg string, args ...interface{})  { l.write(hclog.Warn, msg, args) }
-func (l *logger) Error(msg string, args ...interface{}) { l.write(hclog.Error, msg, args) }
+func (l *logger) Trace(msg string, args ...any) { l.write(hclog.Trace, msg, args) }
+func (l *logger) Debug(msg string, args ...any) { l.write(hclog.Debug, msg, args) }
+func (l *logger) Info(msg string, args ...any)  { l.write(hclog.Info, msg, args) }
+func (l *logger) Warn(msg string, args ...any)  { l.write(hclog.Warn, msg, args) }
+func (l *logger) Error(msg string, args ...any) { l.write(hclog.Error, msg, args) }
 
 func (l *logger) IsTrace() bool { return l.logs(hclog.Trace) }
 func (l *logger) IsDebug() bool { return l.logs(hclog.Debug) }
@@ -78,9 +78,9 @@ func (l *logger) IsInfo() bool  { return l.logs(hclog.Info) }
 func (l *logger) IsWarn() bool  { return l.logs(hclog.Warn) }
 func (l *logger) IsError() bool { return l.logs(hclog.Error) }
 
-func (l *logger) ImpliedArgs() []interface{} { return l.implied }
+func (l *logger) ImpliedArgs() []any { return l.implied }
 
-func (l *logger) With(args ...interface{}) hclog.Logger {
+func (l *logger) With(args ...any) hclog.Logger {
 	return &logger{l.out.With(formatted(args)...), slices.Concat(l.implied, args), l.name}
 }
 

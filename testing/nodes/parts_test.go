@@ -139,7 +139,7 @@ func TestNodePipelines(t *testing.T) {
 // scribbling is an FSM that changes the entries that it is given.
 type scribbling struct{ raft.FSM }
 
-func (s scribbling) Apply(l *raft.Log) interface{} {
+func (s scribbling) Apply(l *raft.Log) any {
 	defer clear(l.Data)
 	return s.FSM.Apply(l)
 }

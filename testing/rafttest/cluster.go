@@ -399,13 +399,13 @@ func (c *Cluster) IndexOf(r *raft.Raft) int {
 }
 
 // Failf logs a formatted message and marks the test as failed. The test continues.
-func (c *Cluster) Failf(format string, args ...interface{}) {
+func (c *Cluster) Failf(format string, args ...any) {
 	c.t.Helper()
 	c.t.Errorf(format, args...)
 }
 
 // FailNowf logs a formatted message, marks the test as failed and ends it at once.
-func (c *Cluster) FailNowf(format string, args ...interface{}) {
+func (c *Cluster) FailNowf(format string, args ...any) {
 	c.t.Helper()
 	c.t.Fatalf(format, args...)
 }

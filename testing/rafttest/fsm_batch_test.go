@@ -21,7 +21,7 @@ func TestApplyBatch(t *testing.T) {
 		{Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)},
 		{Type: raft.LogCommand, Data: []byte("two")},
 	})
-	if want := []interface{}{1, nil, 2}; !slices.Equal(got, want) {
+	if want := []any{1, nil, 2}; !slices.Equal(got, want) {
 		t.Errorf("results %v, want %v", got, want)
 	}
 	if logs := fsm.Logs(); len(logs) != 2 || string(logs[1]) != "two" {

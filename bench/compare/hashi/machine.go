@@ -16,7 +16,7 @@ type fsm struct{ *load.Machine }
 // NewFSM returns an FSM that applies its commands to m.
 func NewFSM(m *load.Machine) raft.FSM { return fsm{m} }
 
-func (f fsm) Apply(l *raft.Log) interface{} { return f.Machine.Apply(l.Data) }
+func (f fsm) Apply(l *raft.Log) any { return f.Machine.Apply(l.Data) }
 
 func (f fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return nil, errors.New("the benchmark's FSM takes no snapshots")

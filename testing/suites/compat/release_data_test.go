@@ -45,7 +45,7 @@ type wordList struct {
 	words []string
 }
 
-func (l *wordList) Apply(e *raft.Log) interface{} {
+func (l *wordList) Apply(e *raft.Log) any {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.words = append(l.words, string(e.Data))

@@ -203,7 +203,7 @@ type listFSM struct {
 	commands []string
 }
 
-func (f *listFSM) Apply(log *raft.Log) interface{} {
+func (f *listFSM) Apply(log *raft.Log) any {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.commands = append(f.commands, string(log.Data))

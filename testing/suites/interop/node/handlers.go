@@ -137,7 +137,7 @@ func (n *node) member(r *http.Request) control.Result {
 // addServer calls Raft.AddServer. If the library lacks that method, as hashicorp/raft does, addServer calls AddVoter
 // instead, which makes the server a voter at once.
 func (n *node) addServer(ctx context.Context, id raft.ServerID, addr raft.ServerAddress) control.Result {
-	r, ok := interface{}(n.raft).(interface {
+	r, ok := any(n.raft).(interface {
 		AddServer(context.Context, raft.ServerID, raft.ServerAddress) error
 	})
 	if !ok {

@@ -47,7 +47,7 @@ func recordOf(l *raft.Log) control.Record {
 }
 
 // Apply returns the command's control.Record.
-func (m *machine) Apply(l *raft.Log) interface{} {
+func (m *machine) Apply(l *raft.Log) any {
 	rec := recordOf(l)
 	m.mu.Lock()
 	defer m.mu.Unlock()
