@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,13 +9,17 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/again"
 	"github.com/hashicorp/raft/internal/compare"
+	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/stablekeys"
 )
 
-// This file compares the state machines of a cluster. compare_mark.go schedules the comparisons and acts on their
-// results.
+// This file compares the state machines of a cluster.
 //
 // The leader appends a no-op with a random tag in its Extensions. Each server captures its state just before its FSM
 // reaches that no-op. All digests thus describe the same log index, even if a server lags. The leader then collects the
@@ -230,4 +235,279 @@ func (f *fsmRunner) untilComparison(entries []*Log) int {
 		}
 	}
 	return len(entries)
+}
+
+// --- Schedule and verdicts
+//
+// This section schedules the comparisons of states, and marks a server whose state has diverged.
+//
+// R41: A server is marked as diverged if its digest differs from that of a majority of all voters. The mark stays until a
+// later digest agrees with such a majority. A server accepts only a verdict about its latest digest. A marked server does
+// not spread its state. It leads only if no better server can (R25), and makes no backup. It sends no snapshot as long as a
+// voter from that majority responds. Nothing is stopped or repaired, because the majority may be the side that is wrong.
+//
+// After a server restores its state or computes a digest, its heartbeat responses ask for a comparison until it gets a verdict.
+// So a comparison follows each restart and restored snapshot, and is repeated if the leader dies before sending the verdict.
+
+// comparisons holds the results and the schedule of a server's state comparisons (R41). Any goroutine may use it,
+// except where a field says otherwise.
+type comparisons struct {
+	last atomic.Pointer[Comparison] // the latest verdict; nil if there was none
+	mark atomic.Pointer[Comparison] // the verdict that found this server's state diverged; nil if it is not diverged
+
+	turn            chan struct{}             // capacity 1; filled while this server runs a comparison
+	endedAt         atomic.Pointer[time.Time] // the end of the last comparison, or the server's start
+	cancelAutomatic atomic.Pointer[context.CancelFunc]
+
+	// Owned by the main loop.
+	keepsMark bool          // the StableStore accepts the key that records a diverged state
+	repeats   again.Backoff // the pause between comparisons, which grows while servers keep asking for more
+	isProven  bool          // the state has been compared since the start, and since the last restored snapshot
+	missed    error         // why the last comparison left this server out; nil if it did not
+}
+
+// judgement is the message by which the leader tells the members the result of a comparison.
+type judgement struct {
+	Comparison
+	Tag         []byte `json:"tag"`
+	HasMajority bool   `json:"has_majority"`
+}
+
+// verdictEvent passes the result of a state comparison to the main loop.
+type verdictEvent struct {
+	judgement
+	stored chan error // capacity 1
+}
+
+// defaultCompareInterval applies if Config.CompareInterval is 0.
+const defaultCompareInterval = time.Hour
+
+// loadComparisons prepares a new node for state comparisons. If the node has a ComparableFSM, it also reads from the
+// StableStore whether the node's state has diverged.
+func (n *node) loadComparisons() error {
+	c := &n.comparisons
+	c.turn = make(chan struct{}, 1)
+	fsm, ok := n.fsm.fsm.(ComparableFSM)
+	if !ok {
+		return nil
+	}
+	n.fsm.digests = &compare.Digester{Capture: fsm.Digest, Turn: n.conf().Coordinator.digestTurn(), Go: func(compute func()) {
+		n.spawn(func() {
+			defer n.fsm.namePanic(digestTask{})
+			compute()
+		})
+	}}
+	atStart := n.log.last
+	n.fsm.isNews = func(id entryID) bool { return id.term == n.status().term && !atStart.atLeast(id) }
+	if atStart.index > 1 {
+		n.fsm.digests.Discard()
+	}
+	value, refusal, err := keysOf(n.stable).OpenAdded(stablekeys.Diverged, []byte("null"))
+	var mark *Comparison
+	if err == nil && len(value) > 0 {
+		err = json.Unmarshal(value, &mark)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to load the result of the last comparison of states: %w", err)
+	}
+	if c.keepsMark = refusal == nil; !c.keepsMark {
+		n.self.refusedKeys = refusal
+		n.logger.Warn("a restart will make this server forget that its state has diverged, until the next comparison", "error", refusal)
+	}
+	c.mark.Store(mark)
+	c.last.Store(mark)
+	return nil
+}
+
+func (c *comparisons) noteEnd(now time.Time) { c.endedAt.Store(&now) }
+
+func (c *comparisons) endTurn() {
+	c.noteEnd(time.Now())
+	<-c.turn
+}
+
+func (s *shared) isDiverged() bool { return s.comparisons.mark.Load() != nil }
+
+// conditions returns the conditions that comparisons have found a server to be in.
+func (c *comparisons) conditions(e *environment, members Configuration) health.Conditions {
+	awaits := !c.isProven && (c.missed != nil || e.fsm.digests.IsUnjudged()) && len(members.Servers) > 1 && e.compareInterval(e.conf()) > 0
+	return health.If(awaits, health.Uncompared) | health.If(e.isDiverged(), health.Diverged) |
+		health.If(c.last.Load().differ(members), health.StatesDiffer)
+}
+
+// differ reports whether the comparison found different states among the given members, and no
+// majority for one of them.
+func (c *Comparison) differ(members Configuration) bool {
+	if c == nil || len(c.Equal) < 2 || len(c.Diverged) > 0 {
+		return false
+	}
+	states := 0
+	for _, set := range c.Equal {
+		if slices.ContainsFunc(members.Servers, func(s Server) bool { return slices.Contains(set, s.ID) }) {
+			states++
+		}
+	}
+	return states > 1
+}
+
+// compareInterval returns the time between automatic comparisons, or a negative time if this server
+// starts none.
+func (s *shared) compareInterval(conf *Config) time.Duration {
+	if s.fsm.digests == nil {
+		return -1
+	}
+	return cmp.Or(conf.CompareInterval, defaultCompareInterval)
+}
+
+// errDiverged is the reason why a server with a diverged state makes no backup and sends no snapshot.
+var errDiverged = errors.New("this server's state differs from that of a majority of the voters")
+
+// stateCapabilities returns the flags by which a follower tells its leader that its state has diverged, or needs
+// a comparison.
+func (s *shared) stateCapabilities() (c Capabilities) {
+	if s.isDiverged() {
+		c |= StateDiverged
+	}
+	if s.fsm.digests.IsUnjudged() {
+		c |= StateUnjudged
+	}
+	return c
+}
+
+// takeVerdict passes a comparison's encoded result to the main loop. If the result changes whether this server counts
+// as diverged, takeVerdict waits until that change is durable.
+func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
+	e := verdictEvent{stored: make(chan error, 1)}
+	if err := json.Unmarshal(text, &e.judgement); err != nil {
+		return err
+	}
+	s.submit(e, func(err error) { e.stored <- err })
+	select {
+	case err := <-e.stored:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// handleVerdict keeps the result of a comparison for Status, and records whether this server's state has diverged.
+func (c *comparisons) handleVerdict(env *environment, w *writer, e verdictEvent) {
+	c.noteEnd(env.now)
+	isOwn := env.fsm.digests.Judged(e.Tag)
+	// If the FSM is not a ComparableFSM, no comparison runs automatically, and an old result could stay in Status forever.
+	// Such a server therefore discards results until one of them shows that the states differ.
+	if last := c.last.Load(); isOwn || (last == nil || e.Index > last.Index) && (env.fsm.digests != nil || last != nil || len(e.Equal) > 1) {
+		c.last.Store(&e.Comparison)
+	}
+	if len(e.Equal) > 1 {
+		env.logger.Error("the states of the servers differ", "index", e.Index, "equal", fmt.Sprint(e.Equal), "diverged", fmt.Sprint(e.Diverged))
+	}
+	if isOwn {
+		c.noteOwn(env.logger, e.Missing[env.localID])
+	}
+	switch {
+	case !isOwn || !e.HasMajority || len(e.Equal) == 0:
+	case slices.Contains(e.Diverged, env.localID):
+		c.setMark(env.logger, w, &e.Comparison)
+	case slices.Contains(e.Equal[0], env.localID):
+		c.setMark(env.logger, w, nil)
+	}
+	w.whenHardSynced(func(err error) { e.stored <- err })
+}
+
+// noteOwn records whether a comparison has used this server's digest. missing is the reason why it
+// has not, or "". A digest of another scheme can never be compared, so nothing waits for that.
+func (c *comparisons) noteOwn(logger hclog.Logger, missing string) {
+	if missing == "" || compare.IsOtherScheme(missing) {
+		c.isProven, c.missed = true, nil
+		return
+	}
+	c.missed = errors.New(missing)
+	logger.Warn("a comparison of states has left this server out", "error", c.missed)
+}
+
+// setMark records the comparison that has found this server's state diverged, or clears the record if by is nil.
+func (c *comparisons) setMark(logger hclog.Logger, w *writer, by *Comparison) {
+	switch old := c.mark.Swap(by); {
+	case old == nil && by == nil:
+		return
+	case old == nil:
+		logger.Error("this server's state has diverged: keep a copy of its files to find the cause, then replace it like a server with a lost disk", "index", by.Index)
+	case by == nil:
+		logger.Info("this server's state no longer counts as diverged")
+	}
+	if c.keepsMark {
+		text, _ := json.Marshal(by) // this type always encodes
+		w.pending.diverged = &StableValue{Key: stablekeys.Diverged, Bytes: text}
+	}
+}
+
+// dueAfter returns how long after the last comparison the next automatic one is due, or the longest possible duration
+// if none is needed.
+func (c *comparisons) dueAfter(l *leadership) time.Duration {
+	interval := l.compareInterval(l.conf())
+	asks := func(p *peer) bool {
+		return p.reported&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.termStart
+	}
+	switch {
+	case interval < 0:
+		return longestInterval
+	case l.fsm.digests.IsUnjudged() || slices.ContainsFunc(l.peers, asks):
+		return c.repeats.Delay(min(2*l.conf().answerTime(), interval), interval)
+	case l.fsm.digests.HasChanged.Load():
+		return interval
+	default:
+		return longestInterval
+	}
+}
+
+// hasStaleRequest reports whether a peer asked for a comparison before the last comparison ended, and has not reported since.
+func (c *comparisons) hasStaleRequest(p *peer) bool {
+	return p.reported&StateUnjudged != 0 && !p.reportedAt.After(*c.endedAt.Load())
+}
+
+// isDue reports whether a leader should start a comparison.
+func (c *comparisons) isDue(l *leadership) bool {
+	return l.fsm.digests != nil && len(l.peers) > 0 && len(c.turn) == 0 && l.commit >= l.termStart && l.transfer == nil &&
+		l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
+}
+
+// advance starts a comparison if one is due. It also clears the diverged mark of a server that is its cluster's only
+// member, because there is no other state to differ from.
+func (c *comparisons) advance(l *leadership) {
+	if len(l.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
+		c.setMark(l.logger, &l.writer, nil)
+	}
+	if !c.isDue(l) {
+		return
+	}
+	select {
+	case c.turn <- struct{}{}:
+	default:
+		return // a call of CompareStates has just started a comparison
+	}
+	if l.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*l.conf().answerTime(), defaultCompareInterval) {
+		c.repeats.Reset()
+	} else {
+		c.repeats.Fail()
+	}
+	r := l.api
+	ctx, cancel := r.whileRunning(context.Background(), maxLeaderCall)
+	c.cancelAutomatic.Store(&cancel)
+	l.spawn(func() {
+		defer cancel()
+		if _, err := r.compareInTurn(ctx); err != nil {
+			r.logger.Debug("an automatic comparison of states has failed", "error", err)
+		}
+	})
+}
+
+// withholdsSnapshot reports whether the leader must not send a snapshot because its state has diverged. The receiver
+// would get the diverged state, and a majority could end up with it. A snapshot from Restore does not come from the
+// leader's FSM, so it is still sent.
+func (c *comparisons) withholdsSnapshot(l *leadership) bool {
+	mark := c.mark.Load()
+	return mark != nil && len(mark.Equal) > 0 && !l.forks.isTentative && len(l.votersWhere(func(p *peer) bool {
+		return slices.Contains(mark.Equal[0], p.server.ID) && p.reported&StateDiverged == 0 && l.can(p, health.Vote)
+	})) > 0
 }

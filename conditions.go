@@ -2,15 +2,22 @@ package raft
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft/internal/failurelog"
 	"github.com/hashicorp/raft/internal/health"
 )
 
-// This file finds a server's own conditions, and keeps them for Status and the log. Package
+// This file finds the conditions of a server and of its peers.
+
+// --- A server's own conditions
+//
+// This section finds a server's own conditions, and keeps them for Status and the log. Package
 // internal/health has the list of conditions, and the abilities that each takes away.
 
 // selfCheck holds what a server records only in order to know its conditions.
@@ -283,4 +290,199 @@ const farBehind = 256
 // Low space causes no delay, because the disks of a cluster tend to fill together.
 func (n *node) letsOthersGoFirst() bool {
 	return !(n.conditions() &^ health.DiskLow).Allow(health.Lead) && len(n.otherVoters()) > 0
+}
+
+// --- The link to the leader
+
+// leaderLink tests whether a follower can reach its leader. Heartbeats and entries travel on the
+// leader's connections, so a follower can be up to date although its calls never arrive. The groups
+// of a host do not use a leaderLink, because the host tests its connections for all of them.
+type leaderLink struct {
+	isTesting atomic.Bool
+	broken    atomic.Pointer[brokenLink]
+}
+
+// brokenLink is the reason why the leader of a term cannot be reached.
+type brokenLink struct {
+	term uint64
+	err  error
+}
+
+// linkAttempts is how many requests must fail in a row before the link counts as broken.
+const linkAttempts = 3
+
+// failure returns why the leader of the given term cannot be reached, or nil.
+func (k *leaderLink) failure(term uint64) error {
+	if b := k.broken.Load(); b != nil && b.term == term {
+		return b.err
+	}
+	return nil
+}
+
+// testLink asks the leader for its identity on a worker goroutine, until the leader answers or is
+// replaced.
+func (d dialer) testLink(k *leaderLink, leader serverRef, term uint64) {
+	s := d.shared
+	if s.forwarder == nil || !k.isTesting.CompareAndSwap(false, true) {
+		return
+	}
+	s.workers.Go(func() {
+		defer k.isTesting.Store(false)
+		defer k.broken.Store(nil)
+		for attempt := 1; s.status().leader.Term == term; attempt++ {
+			pause := s.config.Load().answerTime()
+			ctx, cancel := s.whileRunning(context.Background(), 2*pause)
+			resp, err := ask(ctx, s.trans, s.localID, leader.id, leader.addr, plainRequest(ForwardIdentity))
+			cancel()
+			if err == nil {
+				err = s.checkSender(Server{ID: leader.id, Address: leader.addr}, resp)
+			}
+			if err == nil {
+				return
+			}
+			if attempt >= linkAttempts {
+				k.broken.Store(&brokenLink{term, err})
+			}
+			select {
+			case <-time.After(pause):
+			case <-s.stopping:
+				return
+			}
+		}
+	})
+}
+
+// --- A leader's peers
+//
+// This section finds the conditions of a leader's peers, and counts the voters that have an ability.
+//
+// A peer may answer heartbeats and yet take no entries. The evidence for that is always a failed
+// request, and never a lack of progress: a slow line, a slow disk or a long restore keeps a healthy
+// peer's match index still for minutes.
+
+// peerHealth is the leader's evidence of a peer's conditions.
+type peerHealth struct {
+	reported   Capabilities // the flags of the peer's last heartbeat response
+	reportedAt time.Time    // when that heartbeat was sent
+	observed   health.Conditions
+	lag        health.Lag
+
+	refusedSince time.Time // when the first request failed since the peer last took entries; zero if none has
+	doubtedUntil time.Time // until then, only an acknowledgement shows that the peer takes entries
+
+	sent    int64     // how many bytes of the running snapshot transfer were sent at the last heartbeat
+	movedAt time.Time // when that number last grew
+}
+
+// conditions returns the conditions that do not depend on the time since the last contact.
+func (p *peer) conditions() health.Conditions {
+	return p.observed | conditionsIn(p.reported) | health.If(p.lostLog, health.LostLog) | health.If(p.needsSnapshot, health.NoState)
+}
+
+// holdsUpFirstCommit reports whether this server has seen no commit for health.Late, even before it
+// was elected, and the peer lacks the first entry of its term. The time spans terms, because peer.lag
+// starts again with each leadership, and so never expires while leaders change quickly.
+func (l *leadership) holdsUpFirstCommit(p *peer) bool {
+	return l.commit < l.termStart && p.progress.Match < l.termStart && l.self.commitLag.IsLate()
+}
+
+// conditionsOf returns the conditions that a peer is in, as far as this leader knows. A peer that
+// has not answered a new leader yet counts as up until a request fails or the lease runs out.
+func (l *leadership) conditionsOf(p *peer) health.Conditions {
+	hasMissed := p.silent && (!p.answered || p.contact.Before(p.missedAt)) || !p.answered && p.failures > 0
+	return p.conditions() | health.If(hasMissed || l.isOverdue(p), health.Down)
+}
+
+// isOverdue reports whether a peer's last answer arrived more than a LeaderLeaseTimeout ago.
+func (l *leadership) isOverdue(p *peer) bool {
+	trip := p.roundTrip
+	if !p.answered {
+		trip = l.election.voteTook
+	}
+	return l.now.Sub(p.contact)-trip >= l.conf().LeaderLeaseTimeout
+}
+
+// can reports whether a peer has all of the given abilities.
+func (l *leadership) can(p *peer, a health.Abilities) bool { return l.conditionsOf(p).Allow(a) }
+
+// isInDoubt reports whether it is too early to tell if a peer takes entries: the peer has not
+// answered yet, has just come back, or its latest requests have failed. A decision that cannot be
+// undone waits.
+func (l *leadership) isInDoubt(p *peer) bool {
+	hasFailed := !p.refusedSince.IsZero() || l.now.Before(p.doubtedUntil)
+	return !p.answered || p.silent || hasFailed && p.sending == nil && !p.restores
+}
+
+// lastingAfter is how long a peer must fail to take entries before it counts as down.
+func (c *Config) lastingAfter() time.Duration { return max(failurelog.Lasting, c.hungAfter()) }
+
+// isMajority reports whether this leader and the peers that count are a majority of the given voters.
+func (l *leadership) isMajority(voters []ServerID, counts func(*peer) bool) bool {
+	found := 0
+	for _, id := range voters {
+		if p := l.peer(id); id == l.localID || p != nil && counts(p) {
+			found++
+		}
+	}
+	return found >= quorumSize(len(voters))
+}
+
+// votersWithout returns the voters other than the given server.
+func (l *leadership) votersWithout(id ServerID) []ServerID {
+	return slices.DeleteFunc(slices.Clone(l.voters), func(voter ServerID) bool { return voter == id })
+}
+
+// lacksMajority reports whether this leader cannot commit because voters that answer take no entries.
+func (l *leadership) lacksMajority() bool {
+	takesNone := func(p *peer) bool { return !p.observed.Allow(health.Acknowledge) }
+	return slices.ContainsFunc(l.peers, takesNone) && !l.isMajority(l.voters, func(p *peer) bool { return !takesNone(p) && !l.isOverdue(p) })
+}
+
+// refusedBy records that a request with entries or a snapshot has failed.
+func (l *leadership) refusedBy(p *peer) {
+	if p.refusedSince.IsZero() {
+		p.refusedSince, p.doubtedUntil = l.now, l.now.Add(l.conf().lastingAfter())
+	}
+}
+
+// welcomeBack records that a silent peer answers again. Its failures while it was away say nothing
+// about what it will do now.
+func (l *leadership) welcomeBack(p *peer) {
+	p.refusedSince, p.doubtedUntil = time.Time{}, l.now.Add(l.conf().lastingAfter())
+}
+
+// forgive ends all doubt about a peer, because the peer has taken entries or needs none.
+func (p *peer) forgive() {
+	p.refusedSince, p.doubtedUntil, p.observed = time.Time{}, time.Time{}, p.observed&^health.NoEntries
+}
+
+// examinePeer updates a peer's conditions from its response to the heartbeat sent at the given time.
+func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time.Time) {
+	p.reported, p.reportedAt = resp.Capabilities, sent
+	if p.lag.Observe(l.now, p.progress.Match, l.log.last.index); p.progress.Match == l.log.last.index {
+		p.forgive()
+	}
+	isRefusing := !p.refusedSince.IsZero() && l.now.Sub(p.refusedSince) >= l.conf().lastingAfter()
+	p.observed = health.If(!l.takesSnapshot(p) && isRefusing, health.NoEntries) |
+		health.If(resp.Version < l.versions.required.Load(), health.TooOld) |
+		health.If(p.lag.IsLate(), health.CatchingUp) |
+		health.If(p.server.Suffrage == Staging && p.failureLogs.callBack.Lasts(), health.CannotForward)
+}
+
+// takesSnapshot reports whether a peer is receiving or restoring a snapshot. The bytes that are sent
+// at the start of a transfer prove nothing, because they may only have filled a buffer.
+func (l *leadership) takesSnapshot(p *peer) bool {
+	if p.restores || p.sending == nil {
+		return p.restores
+	}
+	data := p.sending.data.Load()
+	if data == nil {
+		return true // the transfer waits for its turn
+	}
+	if sent := data.Count(); sent != p.sent {
+		if p.sent = sent; l.now.Sub(p.sending.sent) > l.conf().HeartbeatTimeout {
+			p.movedAt = l.now
+		}
+	}
+	return l.now.Sub(p.movedAt) < l.conf().lastingAfter()
 }

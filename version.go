@@ -26,7 +26,7 @@ import (
 //  4. A no-op is committed. Every later leader has that entry, and therefore has also stored the required version.
 //
 // The required version stays with the data, through recoveries, restores and backups. Only a server that has no data, and
-// leaves its cluster for another, drops it (start_over.go).
+// leaves its cluster for another, drops it (lone_leader.go).
 
 // ErrOldVersion reports a server whose Config.Version is below the version that its cluster requires or is about to require. The
 // errors of [Raft.RequireVersion], [NewRaft], [RecoverCluster] and the calls that add a server may match it.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/rafttest"
