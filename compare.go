@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/again"
-	"github.com/hashicorp/raft/internal/compare"
-	"github.com/hashicorp/raft/internal/health"
-	"github.com/hashicorp/raft/internal/stablekeys"
+	"github.com/hashicorp/raft/internal/node/again"
+	"github.com/hashicorp/raft/internal/protocol/compare"
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
 // This file compares the state machines of a cluster.

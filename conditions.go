@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/failurelog"
-	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/telemetry/failurelog"
 )
 
 // This file finds the conditions of a server and of its peers.
@@ -18,7 +18,7 @@ import (
 // --- A server's own conditions
 //
 // This section finds a server's own conditions, and keeps them for Status and the log. Package
-// internal/health has the list of conditions, and the abilities that each takes away.
+// internal/protocol/health has the list of conditions, and the abilities that each takes away.
 
 // selfCheck holds what a server records only in order to know its conditions.
 type selfCheck struct {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/hashicorp/raft/internal/printable"
-	"github.com/hashicorp/raft/internal/serverlist"
+	"github.com/hashicorp/raft/internal/codec/printable"
+	"github.com/hashicorp/raft/internal/codec/serverlist"
 )
 
 // ServerSuffrage says whether a server has a vote.

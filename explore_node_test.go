@@ -12,10 +12,9 @@ import (
 	"unsafe"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/metrics"
-	"github.com/hashicorp/raft/internal/overload"
-	"github.com/hashicorp/raft/internal/pace"
-	"github.com/hashicorp/raft/internal/pauses"
+	"github.com/hashicorp/raft/internal/protocol/overload"
+	"github.com/hashicorp/raft/internal/protocol/pace"
+	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
 // This file runs individual nodes for TestExplore. The code passes one event to a node, determines the node's resulting
@@ -502,7 +501,7 @@ type walker struct {
 // immaterial lists the types that the walker skips, because they affect no decision that a node makes during a search.
 // These types deal with time, monitoring, optimizations, the test harness, or request forwarding, which no search uses.
 var immaterial = func() map[reflect.Type]bool {
-	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true, reflect.TypeFor[pauses.Log](): true}
+	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true, reflect.TypeFor[pauseLog](): true}
 	for _, v := range []any{
 		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmWatch{}, overload.Limit{}, quota{},
 		&notes{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},

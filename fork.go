@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/hashicorp/raft/internal/stablekeys"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
 // This file decides which state a server may show to readers, and which state it may give up when a leader's log conflicts with

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/backupcall"
-	"github.com/hashicorp/raft/internal/clusterid"
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
 // This file defines ForwardRequest and ForwardResponse. Several of their fields change their meaning with

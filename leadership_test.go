@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/again"
-	"github.com/hashicorp/raft/internal/health"
-	"github.com/hashicorp/raft/internal/progress"
+	"github.com/hashicorp/raft/internal/node/again"
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/protocol/progress"
 )
 
 // A peer that is down does not keep the log from being compacted.
@@ -52,7 +52,7 @@ func TestLeaseLooksTwice(t *testing.T) {
 		do("beat", "n1")
 		s.run(nil)
 		s.now = s.now.Add(2 * time.Second) // The process pauses while n2's answer waits in the socket.
-		n1.raft.leading.stalls.Close()     // The leader does not notice, as with a short pause near the end of its lease.
+		n1.raft.leading.stalls.close()     // The leader does not notice, as with a short pause near the end of its lease.
 		if n1.step(timeoutEvent{}); n1.raft.state != Leader {
 			t.Fatalf("the leader stepped down at its first lease check after pause %d, although answers were waiting", pause+1)
 		}

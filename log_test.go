@@ -10,8 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/hashicorp/raft/internal/ring"
 )
 
 // rangeStores returns several stores that hold the same entries. Some implement ReadLogs and some do not. Each of the
@@ -290,7 +288,7 @@ func newTestCache(t *testing.T, capacity int, store LogStore) *LogCache {
 
 // cached formats the range of indexes that the cache holds.
 func cached(c *LogCache) string {
-	first, n, _ := c.recent.Contents()
+	first, n, _ := c.recent.contents()
 	if n == 0 {
 		return "none"
 	}
@@ -358,7 +356,7 @@ func TestLogCacheHolds(t *testing.T) {
 // LogCache limits its size in bytes too, so that a few large entries cannot use much memory.
 func TestLogCacheIsBoundedByBytes(t *testing.T) {
 	c := newTestCache(t, 100, NewInmemStore())
-	c.recent = ring.New(100, 1000, logSize)
+	c.recent = newEntryRing(100, 1000)
 	for i := uint64(1); i <= 20; i++ {
 		if err := c.StoreLog(&Log{Index: i, Data: make([]byte, 200-64), Extensions: make([]byte, 10)}); err != nil {
 			t.Fatal(err)
@@ -370,7 +368,7 @@ func TestLogCacheIsBoundedByBytes(t *testing.T) {
 	if err := c.StoreLog(&Log{Index: 21, Data: make([]byte, 1000)}); err != nil {
 		t.Fatal(err)
 	}
-	_, _, size := c.recent.Contents()
+	_, _, size := c.recent.contents()
 	if got := cached(c); got != "none" || size != 0 {
 		t.Errorf("the cache holds %s and counts %d bytes, want nothing: the last entry alone exceeds the limit", got, size)
 	}
@@ -484,7 +482,7 @@ func TestLogCacheAgreesWithStore(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	store := NewInmemStore()
 	c := newTestCache(t, 5, store)
-	c.recent = ring.New(5, 300, logSize)
+	c.recent = newEntryRing(5, 300)
 	for step := range 5000 {
 		lo := rng.Uint64N(18) + 1
 		hi := lo + rng.Uint64N(4)
@@ -500,7 +498,7 @@ func TestLogCacheAgreesWithStore(t *testing.T) {
 		if got, want := contents(t, c), contents(t, store); got != want {
 			t.Fatalf("step %d: got %s, want %s", step, got, want)
 		}
-		if _, n, size := c.recent.Contents(); size > 300 || n > 5 {
+		if _, n, size := c.recent.contents(); size > 300 || n > 5 {
 			t.Fatalf("step %d: the cache exceeds its limits with %d entries of %d bytes", step, n, size)
 		}
 	}
@@ -530,5 +528,39 @@ func TestStepsCopyNoEntries(t *testing.T) {
 	}
 	if follower.step(rpc, s.now); !sameBytes(follower.log.recent(own.Index, own.Index, 1, 1)[0].Data, own.Data) {
 		t.Error("the follower's step has copied the entry")
+	}
+}
+
+// After any additions and drops, the ring holds consecutive entries and stays within its limits on entries and bytes.
+func TestRing(t *testing.T) {
+	const unit = 1000
+	r := newEntryRing(3, 10*unit)
+	add := func(index uint64, size int) func() {
+		return func() { r.add(index, &Log{Data: make([]byte, size*unit-logSize(&Log{}))}) }
+	}
+	for _, step := range []struct {
+		name     string
+		do       func()
+		first, n uint64
+		bytes    int
+	}{
+		{"the first entry", add(5, 1), 5, 1, 1},
+		{"the next entry", add(6, 2), 5, 2, 3},
+		{"the last free slot", add(7, 3), 5, 3, 6},
+		{"an entry beyond the capacity", add(8, 1), 6, 3, 6},
+		{"an entry beyond the byte limit", add(9, 8), 8, 2, 9},
+		{"dropping a suffix", func() { r.drop(9, 20) }, 8, 1, 1},
+		{"an entry after a gap", add(12, 2), 12, 1, 2},
+		{"the entry after that", add(13, 3), 12, 2, 5},
+		{"dropping a prefix", func() { r.drop(1, 12) }, 13, 1, 3},
+	} {
+		step.do()
+		first, n, bytes := r.contents()
+		if first != step.first || n != step.n || bytes != step.bytes*unit {
+			t.Fatalf("after %s: %d entries from %d with %d bytes, want %d from %d with %d", step.name, n, first, bytes, step.n, step.first, step.bytes*unit)
+		}
+		if r.get(first-1) != nil || r.get(first) == nil || r.get(first+n) != nil {
+			t.Fatalf("after %s: get does not return exactly the %d entries from %d", step.name, n, first)
+		}
 	}
 }

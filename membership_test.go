@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/landmark"
+	"github.com/hashicorp/raft/internal/protocol/landmark"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 

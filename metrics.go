@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/health"
-	"github.com/hashicorp/raft/internal/metrics"
-	"github.com/hashicorp/raft/internal/ondemand"
+	"github.com/hashicorp/raft/internal/node/ondemand"
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
 // This file emits the metrics that belong to no single event of the protocol; note.go has the others.

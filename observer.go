@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/notify"
+	"github.com/hashicorp/raft/internal/node/notify"
 )
 
 // This file delivers a node's events to the user: through observers, LeaderCh, Config.NotifyCh and WatchLeader.

@@ -11,7 +11,7 @@ import (
 	"time"
 	"weak"
 
-	"github.com/hashicorp/raft/internal/notify"
+	"github.com/hashicorp/raft/internal/node/notify"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft/internal/budget"
+	"github.com/hashicorp/raft/internal/node/budget"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 

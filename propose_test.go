@@ -8,7 +8,7 @@ import (
 	"testing"
 	"weak"
 
-	"github.com/hashicorp/raft/internal/undecided"
+	"github.com/hashicorp/raft/internal/protocol/undecided"
 )
 
 // awaitedEntries determines the outcome of a forwarded command from the command's index and term. Each test case is a

@@ -8,9 +8,9 @@ import (
 	"math/rand/v2"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/clusterid"
-	"github.com/hashicorp/raft/internal/serverlist"
-	"github.com/hashicorp/raft/internal/stablekeys"
+	"github.com/hashicorp/raft/internal/codec/serverlist"
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
 // This file forces a configuration on a stopped server, to recover a cluster that has lost its majority.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/notify"
-	"github.com/hashicorp/raft/internal/progress"
+	"github.com/hashicorp/raft/internal/node/notify"
+	"github.com/hashicorp/raft/internal/protocol/progress"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 

@@ -329,7 +329,7 @@ func (s *stage) wait(args []string) {
 	const pace = 50 * time.Millisecond
 	for _, n := range s.nodes { // The script decides which timers fire, so an overdue one is no stall.
 		if n.raft != nil && n.raft.leading != nil {
-			n.raft.leading.stalls.Close()
+			n.raft.leading.stalls.close()
 		}
 	}
 	end := s.now.Add(s.duration(args[0]))

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/clusterid"
-	"github.com/hashicorp/raft/internal/stablekeys"
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
 // plainStable is a StableStore without SetAll that fails after a given number of writes.

@@ -4,8 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/mailbox"
-	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/node/mailbox"
+	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
 // This file decides which goroutine runs a node's next step, that is, handles its next event. Steps never overlap,

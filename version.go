@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/stablekeys"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
 // This file keeps commands away from servers whose state machines are too old to understand them.

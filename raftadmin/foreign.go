@@ -13,8 +13,8 @@ import (
 
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"github.com/hashicorp/raft/internal/hashiwal"
-	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/storage/hashiwal"
+	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 

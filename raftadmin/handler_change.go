@@ -9,7 +9,7 @@ import (
 	"net/url"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/printable"
+	"github.com/hashicorp/raft/internal/codec/printable"
 )
 
 // This file serves the routes that change the members or the leader.

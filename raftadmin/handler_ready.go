@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // readyTimeout limits a readiness check. It is short because most readiness probes give up after one second.

@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 )
 

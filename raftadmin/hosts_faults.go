@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/hashicorp/raft/internal/printable"
+	"github.com/hashicorp/raft/internal/codec/printable"
 	"github.com/hashicorp/raft/raftgroups"
 )
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/hashicorp/raft/internal/layout"
-	"github.com/hashicorp/raft/internal/sharedlog"
+	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/storage/sharedlog"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/health"
-	"github.com/hashicorp/raft/internal/hostcall"
-	"github.com/hashicorp/raft/internal/printable"
+	"github.com/hashicorp/raft/internal/codec/printable"
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
 // This file formats the report on hosts as text, and builds its advice.

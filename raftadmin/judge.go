@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
-	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // This file turns the servers' answers into a Report. The verdict, the advice and the exit status of raftctl and

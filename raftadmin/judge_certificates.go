@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
-	"github.com/hashicorp/raft/internal/health"
-	"github.com/hashicorp/raft/internal/pemfile"
+	"github.com/hashicorp/raft/internal/codec/pemfile"
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // This file checks the servers' TLS certificates. An expired certificate does not break open connections, so it causes

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // This file finds the conditions of one member, from its own status and from its leader's. Package
-// internal/health says which abilities they take away.
+// internal/protocol/health says which abilities they take away.
 
 const (
 	// farBehind is the number of waiting entries above which a server of an earlier release counts as

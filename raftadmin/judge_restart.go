@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // This file decides whether a member may be restarted now.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/health"
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // This file evaluates the results of comparing the servers' state machines. A server whose state has diverged still takes

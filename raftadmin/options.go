@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
-	"github.com/hashicorp/raft/internal/handwritten"
+	"github.com/hashicorp/raft/internal/codec/handwritten"
 	"github.com/hashicorp/raft/raftnode"
 )
 

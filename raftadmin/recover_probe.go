@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
 // This file probes the members of a cluster, so that raftctl recover can refuse to proceed while any member is still

@@ -11,9 +11,9 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/layout"
-	"github.com/hashicorp/raft/internal/salvage"
-	"github.com/hashicorp/raft/internal/wal"
+	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/storage/salvage"
+	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
 )

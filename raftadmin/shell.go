@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/hashicorp/raft/internal/printable"
+	"github.com/hashicorp/raft/internal/codec/printable"
 )
 
 // This file quotes the arguments of the commands that raftctl suggests.

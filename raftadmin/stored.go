@@ -11,17 +11,17 @@ import (
 	"strings"
 	"time"
 
-	"go.etcd.io/bbolt"
-	bolterrors "go.etcd.io/bbolt/errors"
-
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hashiwal"
-	"github.com/hashicorp/raft/internal/layout"
 	"github.com/hashicorp/raft/internal/lmdbhook"
-	"github.com/hashicorp/raft/internal/sharedlog"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/storage/hashiwal"
+	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/storage/sharedlog"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
+	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 )
 
 // This file locates and opens a server's files. It recognizes them by content, because services choose the names.
@@ -165,7 +165,7 @@ func (s *stored) readLog() (logStore, error) {
 	case s.kind == layout.Bolt:
 		return s.readBolt(s.log)
 	}
-	store, err := vfs.OpenLog(vfs.ReadOnly{}, s.log)
+	store, err := private.OpenLog(vfs.ReadOnly{}, s.log)
 	if err != nil {
 		return nil, err
 	}
@@ -216,7 +216,7 @@ func (s *stored) readSnapshots() (raft.SnapshotStore, error) {
 	if s.snapshots == "" {
 		return raft.NewDiscardSnapshotStore(), nil
 	}
-	store, err := vfs.OpenSnapshots(vfs.ReadOnly{}, s.snapshots, 1)
+	store, err := private.OpenSnapshots(vfs.ReadOnly{}, s.snapshots, 1)
 	if err != nil {
 		return nil, err
 	}

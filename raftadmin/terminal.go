@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/hashicorp/raft/internal/printable"
+	"github.com/hashicorp/raft/internal/codec/printable"
 )
 
 // This file escapes raftctl's output. Server IDs, group names and errors may contain any character, and must not be able

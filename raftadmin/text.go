@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/hashicorp/raft/internal/printable"
+	"github.com/hashicorp/raft/internal/codec/printable"
 )
 
 // Write writes the report as human-readable text, with control characters escaped.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/storage/layout"
 )
 
 var lossWords = regexp.MustCompile(`(?i)damaged|\blost\b|\bempty\b|salvage`)

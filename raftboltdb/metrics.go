@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/telemetry/metrics"
 	"go.etcd.io/bbolt"
 )
 

@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/budget"
+	"github.com/hashicorp/raft/internal/node/budget"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -60,7 +61,7 @@ func TestCallersThatGiveUpFreeTheBudget(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.start("a")
 		node := c.open("a", "leaderless", abc...)
-		used := func() int { return budget.Of(c.hosts["a"].coordinator).InUse().Proposals }
+		used := func() int { return private.BudgetOfCoordinator(c.hosts["a"].coordinator).InUse().Proposals }
 		var callers sync.WaitGroup
 		for _, patience := range []time.Duration{time.Minute, time.Second, time.Second} {
 			callers.Go(func() {
@@ -184,7 +185,7 @@ func TestSaturatedHostsGoOn(t *testing.T) {
 // peakUse samples the use of a host's memory budget until the returned function is called. That function returns the
 // highest value that each field of budget.Use has reached.
 func (c *cluster) peakUse(id string) func() budget.Use {
-	of, stop, result := budget.Of(c.hosts[id].coordinator), make(chan struct{}), make(chan budget.Use)
+	of, stop, result := private.BudgetOfCoordinator(c.hosts[id].coordinator), make(chan struct{}), make(chan budget.Use)
 	go func() {
 		var peak budget.Use
 		// A read from the disk reserves a whole request for an instant. The odd interval keeps samples off those instants.
@@ -224,7 +225,7 @@ func TestEntriesForASlowHostStayWithinTheBudget(t *testing.T) {
 		if u := peak(); u.Cache > size/8+slack || u.Current > size/4+3*entry || u.CatchUp > size/8+slack || u.CatchUp == 0 {
 			t.Errorf("the leader has held %+v", u)
 		}
-		c.await("the whole budget", time.Minute, func() bool { return budget.Of(c.hosts["a"].coordinator).InUse() == budget.Use{} })
+		c.await("the whole budget", time.Minute, func() bool { return private.BudgetOfCoordinator(c.hosts["a"].coordinator).InUse() == budget.Use{} })
 	})
 }
 

@@ -9,13 +9,14 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
-	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
 // This file answers and sends the requests that concern a whole host.
 
 func init() {
-	hostcall.CallerOf = func(host any) hostcall.Caller { return host.(*Host).hostCalls.call }
+	private.CallerOf = func(host any) any { return hostcall.Caller(host.(*Host).hostCalls.call) }
 }
 
 // hostCalls sends and answers the requests that concern a whole host rather than one group. Package hostcall defines

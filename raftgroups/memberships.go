@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
 // Memberships asks other hosts which groups list this host's ID as a member. It returns a map from the name of each such

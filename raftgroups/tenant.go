@@ -6,9 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft/internal/again"
-	"github.com/hashicorp/raft/internal/sharedlog"
-	"github.com/hashicorp/raft/internal/snapdir"
+	"github.com/hashicorp/raft/internal/node/again"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/storage/sharedlog"
+	"github.com/hashicorp/raft/internal/storage/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -52,7 +53,7 @@ type tenant struct {
 // newTenant returns the tenant for a group's stores, and makes the group's node use the host's measurements of the
 // disk.
 func (k *spaceKeeper) newTenant(store *sharedlog.Store, snapshots any) *tenant {
-	t := &tenant{keeper: k, store: store, snapshots: snapdir.Of(snapshots)}
+	t := &tenant{keeper: k, store: store, snapshots: private.SnapshotFilesOf(snapshots)}
 	t.snapshots.Watch = vfs.SpaceWatch{Measure: k.host.measure, LimitsLog: true, Shared: t}
 	return t
 }
@@ -193,7 +194,7 @@ func (k *spaceKeeper) giveTurn(t *tenant, held sharedlog.Holding) {
 	go func() { // this goroutine ends at the latest when the node stops
 		defer close(done)
 		defer t.isBusy.Store(false)
-		vfs.CompactLog(t.node.Raft)
+		private.CompactLog(t.node.Raft)
 		if s := t.node.Status(); s.SnapshotIndex+1 < (held.First+held.Next+1)/2 && s.AppliedIndex > s.SnapshotIndex {
 			_ = t.node.Snapshot().Error() // if the snapshot fails, the node logs the error
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/storage/layout"
 )
 
 // This file keeps a server from starting with a new, empty log while its real log is in the same directory in another

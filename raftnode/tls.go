@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/pemfile"
+	"github.com/hashicorp/raft/internal/codec/pemfile"
 )
 
 // TLSFiles returns a server's TLS settings, read from two PEM files. The first file holds the server's key and its

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/hashicorp/raft/internal/refusals"
+	"github.com/hashicorp/raft/internal/private"
 )
 
 // This file has the functions that the FSM calls. docs/formats.md describes the records.
@@ -79,7 +79,7 @@ func Do(s Store, t Ticket, index uint64, apply func() ([]byte, error)) (Result, 
 }
 
 func refuse(reason error) Result {
-	refusals.Count.Add(1)
+	private.RefusedTickets.Add(1)
 	return Result{Refusal: reason}
 }
 

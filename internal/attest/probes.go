@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/failurelog"
+	"github.com/hashicorp/raft/internal/telemetry/failurelog"
 )
 
 // This file tests whether this server and its peers would accept each other's certificates on a new

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft/internal/metrics"
+	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
 // This file keeps a server informed about its own certificate. Open connections keep working after a certificate

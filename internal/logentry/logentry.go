@@ -5,7 +5,7 @@ import (
 	"bufio"
 	"time"
 
-	"github.com/hashicorp/raft/internal/msgpack"
+	"github.com/hashicorp/raft/internal/codec/msgpack"
 )
 
 // Entry has the same fields as raft.Log, in the same order, so that a *raft.Log can be converted to an

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"hash/crc32"
 
-	"github.com/hashicorp/raft/internal/msgpack"
+	"github.com/hashicorp/raft/internal/codec/msgpack"
 )
 
 // This file defines the form of an entry in a database: its wire encoding, followed by a checksum.

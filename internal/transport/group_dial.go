@@ -5,7 +5,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/hashicorp/raft/internal/frames"
+	"github.com/hashicorp/raft/internal/transport/frames"
 )
 
 // This file dials the connections that groups share. Such a dial may take longer than the transport's timeout, because a

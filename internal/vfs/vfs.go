@@ -44,14 +44,6 @@ type FS interface {
 	Reload(name string) error
 }
 
-// OpenSnapshots opens a *raft.FileSnapshotStore on the given file system. Package raft sets it, for tests of
-// other packages and for package raftadmin, which inspects servers' files through [ReadOnly].
-var OpenSnapshots func(fsys FS, base string, retain int) (any, error)
-
-// OpenLog opens a *raftwal.Store on the given file system. Package raftwal sets it, for the same callers as
-// OpenSnapshots.
-var OpenLog func(fsys FS, dir string) (any, error)
-
 // File is an open file.
 type File interface {
 	io.ReadWriteSeeker

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/halt"
+	"github.com/hashicorp/raft/internal/node/halt"
 	"github.com/hashicorp/raft/raftstate"
 	"github.com/hashicorp/raft/raftstate/internal/inside"
 	"github.com/hashicorp/raft/testing/rafttest"

@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/blackhole"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/vfs"
@@ -118,7 +118,7 @@ func (c *Child) sharedLog() (opener, error) {
 	if c.MayFill {
 		disk = fillableDisk{vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, c.Dir, &c.isFull}
 	}
-	host, err := hostcall.OpenHost(raftgroups.Config{
+	host, err := private.OpenHost(raftgroups.Config{
 		ID: c.ID, Dir: c.Dir, Stream: c.network, Silence: c.Silence, MemoryBudget: c.Budget,
 		Tune: func(_ string, conf *raft.Config) { conf.SnapshotThreshold, conf.TrailingLogs = 64, 0 },
 	}, disk)

@@ -30,7 +30,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft/internal/budget"
+	"github.com/hashicorp/raft/internal/node/budget"
 )
 
 // options are the settings of a run.

@@ -82,7 +82,7 @@ func (l *lab) stages(m mutant) (all []stage) {
 	}
 	if own := path.Dir(m.file); own != "." {
 		switch own { // these internal packages are covered by the tests of a package that uses them
-		case "internal/wal":
+		case "internal/storage/wal":
 			own = "raftwal"
 		case "testing/internal/sim":
 			own = "testing/rafttest"

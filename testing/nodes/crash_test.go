@@ -14,11 +14,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/race"
-	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -99,7 +98,7 @@ func (w *watched) read() crashtest.Image {
 
 // openSnapshots opens the snapshots on a disk in memory.
 func openSnapshots(disk *crashtest.Disk) (raft.SnapshotStore, error) {
-	s, err := vfs.OpenSnapshots(disk, "/data/node", 2)
+	s, err := private.OpenSnapshots(disk, "/data/node", 2)
 	return s.(raft.SnapshotStore), err
 }
 

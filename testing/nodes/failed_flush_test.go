@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/race"
-	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -29,7 +29,7 @@ func startOnDisk(t *testing.T, disk *crashtest.Disk, acked []string) *onDisk {
 	if err != nil {
 		t.Fatal(err)
 	}
-	log, err := vfs.OpenLog(disk, "/data/log")
+	log, err := private.OpenLog(disk, "/data/log")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/pipenet"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -129,7 +129,7 @@ func startLarge(t *testing.T, id raft.ServerID, size int64, files vfs.FS, stream
 	conf.LocalID, conf.TrailingLogs = id, 0
 	conf.Logger = hclog.New(&hclog.LoggerOptions{Name: string(id), Output: t.Output(), Level: hclog.Info})
 	store := raft.NewInmemStore()
-	snaps, err := vfs.OpenSnapshots(files, t.TempDir(), 1)
+	snaps, err := private.OpenSnapshots(files, t.TempDir(), 1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/batches"
+	"github.com/hashicorp/raft/internal/node/batches"
 )
 
 // CheckStableStore tests an implementation of [raft.StableStore], including the optional interface

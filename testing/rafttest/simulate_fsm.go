@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/halt"
+	"github.com/hashicorp/raft/internal/node/halt"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/health"
-	"github.com/hashicorp/raft/internal/layout"
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/storage/layout"
 )
 
 // partCases are the conditions that a transport or a host finds, and not the node.

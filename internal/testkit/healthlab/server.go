@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/internal/vfs"
@@ -122,7 +122,7 @@ func (s *Server) openSingle(p *process) error {
 	if err != nil {
 		return err
 	}
-	vfs.WatchSpace(snapshots, vfs.SpaceWatch{Measure: s.space, LimitsLog: true})
+	private.WatchSpace(snapshots, vfs.SpaceWatch{Measure: s.space, LimitsLog: true})
 	conf := raft.DefaultConfig()
 	s.tune(conf)
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
@@ -143,7 +143,7 @@ func (s *Server) openHost(p *process) error {
 	if s.hangsWrites.Load() {
 		return errors.New("the start would hang in the first sync of the shared log")
 	}
-	host, err := hostcall.OpenHost(raftgroups.Config{
+	host, err := private.OpenHost(raftgroups.Config{
 		ID: s.ID, Dir: hostDir, Stream: line{p.port, s}, TLS: s.lab.tlsOf(s.certificate.Load), Logger: s.lab.Logger.With("server", s.ID),
 		Silence: time.Second + s.extraSilence, BalanceDisabled: true, Tune: func(_ string, c *raft.Config) { s.tune(c) },
 	}, newHostDisk(s.files, &s.Faults, p.ended))

@@ -3,7 +3,7 @@ package sim
 import (
 	"fmt"
 
-	"github.com/hashicorp/raft/internal/refusals"
+	"github.com/hashicorp/raft/internal/private"
 )
 
 // AllRefused is the value of Violation.Property if raftonce has refused every command.
@@ -16,9 +16,9 @@ type Tickets struct{ commands, refused int }
 // Watch calls apply, which must apply one command. A refusal in a parallel test may be taken for
 // this command's, but Err is wrong only if that happens for every command.
 func (t *Tickets) Watch(apply func()) {
-	before := refusals.Count.Load()
+	before := private.RefusedTickets.Load()
 	apply()
-	if t.commands++; refusals.Count.Load() != before {
+	if t.commands++; private.RefusedTickets.Load() != before {
 		t.refused++
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/budget"
-	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/node/budget"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/testing/internal/sim"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -148,7 +148,7 @@ func (m *machine) checkStatus() error {
 func (m *machine) checkResources() error {
 	const garbage = 16 * hostSegment // a generous allowance: the log keeps four segments, and each may exceed its size limit by one batch
 	p := m.running()
-	if held := hostcall.BudgetOf(p.Host).InUse(); held != (budget.Use{}) {
+	if held := private.BudgetOfHost(p.Host).InUse(); held != (budget.Use{}) {
 		return fmt.Errorf("%s is idle, but still uses %+v of its memory budget", m, held)
 	}
 	if d := p.Status().Disk; d.LogBytes > 2*d.LiveBytes+garbage {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/hostcall"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/raftgroups"
@@ -91,7 +91,7 @@ func (m *machine) start() {
 	p := &process{port: port, wasFull: m.taken > 0}
 	p.disk = newHostDisk(m.files, f.opts.DiskSize, f.rng, func() { port.Close() })
 	p.disk.setTaken(m.taken)
-	host, err := hostcall.OpenHost(m.config(p), p.disk)
+	host, err := private.OpenHost(m.config(p), p.disk)
 	switch {
 	case err == nil:
 		p.Host, m.files, m.isFlipped = host.(*raftgroups.Host), nil, false

@@ -1,0 +1,126 @@
+package founding
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
+)
+
+// Introduction is a server's report about itself to another server that wants to found or join a cluster.
+type Introduction struct {
+	ID       string
+	Leader   string   // the ID of the leader that the server follows; empty if it has none
+	Number   uint64   // the random number that identifies the server's disk; 0 without JoinCluster
+	List     uint64   // a hash of the server's address list
+	Founders []uint64 // the disk numbers of the cluster's founders, if the server knows them
+	HasLog   bool
+	Tag      clusterid.Tag
+	Former   clusterid.ID // the cluster ID that a recovery of the server has replaced; 0 if none
+	Err      error        // not nil if the server did not respond
+}
+
+// Step is the next action of a server that is not in a cluster yet: found one, join one, or wait. Exactly one field is set.
+type Step struct {
+	Found bool     // bootstrap a cluster in which all listed servers are voters
+	Enter []uint64 // take part as a founder of the existing cluster; the values are the disk numbers of its founders
+	Ask   string   // request admission through the member at this address
+	Wait  string   // keep waiting; the text says for what, and is logged after the words "waits for"
+}
+
+// NextStep decides whether a server without a log founds a cluster, joins one or waits. The arguments before and now hold
+// the listed servers' responses to the previous and the current poll. Both are in the order of the address list, and include
+// this server's own response. round counts the polls, so that each request for admission goes to another member.
+func (a *Admission) NextStep(self string, before, now []Introduction, round int) Step {
+	var own clusterid.Tag
+	if i := slices.Index(a.Servers, self); i >= 0 {
+		own = now[i].Tag
+	}
+	// The cluster that admitted this server may have changed its cluster ID since. This server would then reject the cluster's
+	// messages, so it must be admitted again.
+	isSuccessor := func(s Introduction) bool { return s.HasLog && own.Refuses(s.Tag, false) }
+	for _, s := range now {
+		if slices.Contains(s.Founders, a.Number) && (!a.isFounder() || isSuccessor(s) && s.Former == 0) {
+			return Step{Enter: s.Founders}
+		}
+	}
+	anyHasLog, led := slices.ContainsFunc(now, func(s Introduction) bool { return s.HasLog }), followersOfOneLeader(now)
+	switch {
+	case len(led) > 0 && (!a.IsAdmitted() || isSuccessor(now[led[0]])):
+		return Step{Ask: a.Servers[led[round%len(led)]]}
+	case a.Since > 0 || a.isFounder() && (anyHasLog || a.Servers[0] != self):
+		return Step{Wait: "the leader"}
+	case anyHasLog:
+		return Step{Wait: "most of the servers that have a log to follow one leader; if this lasts, the list contains servers of several clusters"}
+	}
+	if obstacle := a.obstacle(now); obstacle != "" {
+		return Step{Wait: obstacle}
+	}
+	if a.Servers[0] != self {
+		return Step{Wait: fmt.Sprintf("%s, the first server on the join list, to found the cluster", a.Servers[0])}
+	}
+	if !slices.EqualFunc(before, now, func(b, n Introduction) bool { return b.Err == nil && !b.HasLog && b.Number == n.Number }) {
+		return Step{Wait: "all servers to confirm in a second round that they have no log"}
+	}
+	return Step{Found: true}
+}
+
+// followersOfOneLeader looks for a leader that is followed by a majority of the servers that have a log. It returns the
+// positions, in the slice now, of that leader's followers. Requiring a majority guards against a listed address that has
+// come to belong to another cluster. A server is not counted if another server's recovery has replaced its cluster ID.
+func followersOfOneLeader(now []Introduction) (members []int) {
+	var counted []int
+	for i, s := range now {
+		if s.HasLog && !slices.ContainsFunc(now, func(r Introduction) bool { return r.Former != 0 && r.Former == s.Tag.ID() }) {
+			counted = append(counted, i)
+		}
+	}
+	for _, i := range counted {
+		s, followers := now[i], 0
+		for _, k := range counted {
+			if now[k].Leader == s.Leader && !s.Tag.Refuses(now[k].Tag, false) {
+				followers++
+			}
+		}
+		if s.Leader != "" && 2*followers > len(counted) {
+			members = append(members, i)
+		}
+	}
+	return members
+}
+
+// ClusterID returns the ID of the cluster that was founded with the given disk numbers, or 0 if no server reports a
+// final ID for that cluster. The answer of a server with a log is preferred: a founder that crashed before writing its
+// first entry may have founded the cluster a second time.
+func ClusterID(now []Introduction, founders []uint64) (id clusterid.ID) {
+	for _, s := range now {
+		if slices.Equal(s.Founders, founders) && s.Tag.Bound() != 0 && (s.HasLog || id == 0) {
+			id = s.Tag.Bound()
+		}
+	}
+	return id
+}
+
+// obstacle returns the reasons why the cluster cannot be founded yet, or "" if there are none.
+func (a *Admission) obstacle(now []Introduction) string {
+	var found []string
+	note := func(format string, args ...any) { found = append(found, fmt.Sprintf(format, args...)) }
+	at := map[string]string{}
+	for i, s := range now {
+		addr := a.Servers[i]
+		switch other, twice := at[s.ID]; {
+		case s.Err != nil:
+			note("an answer from %v", s.Err)
+			continue
+		case twice:
+			note("another ID for one of %s and %s, which both have the ID %s", other, addr, s.ID)
+		case s.Number == 0:
+			note("%s, which was started without the list of servers, or only to join", addr)
+		case s.List != listSum(a.Servers):
+			note("%s, which was started with another list of servers than this one, %q", addr, a.Servers)
+		}
+		at[s.ID] = addr
+	}
+	return strings.Join(found, "; ")
+}

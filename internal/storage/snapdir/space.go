@@ -1,0 +1,142 @@
+package snapdir
+
+import (
+	"errors"
+	"io"
+	"slices"
+
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file frees disk space for snapshots, and prevents snapshots from using the space that the log needs (R35).
+
+// SetBase tells the store the ID of the base snapshot, which the log's entries follow. Snapshots older than the base may
+// be deleted to free space.
+func (s *Store) SetBase(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.base = id
+}
+
+// freeSpace tries to free n bytes of disk space, and reports whether it freed anything. It first tries to shrink the
+// reserve file. Failing that, it deletes the oldest snapshot, if that is older than the snapshot set by SetBase. The
+// caller holds s.mu.
+func (s *Store) freeSpace(n int) bool {
+	if s.Reserve != nil && s.Reserve.GiveSome(int64(max(n, minFreed))) {
+		return true
+	}
+	all, err := s.List()
+	at := slices.IndexFunc(all, func(meta *Meta) bool { return meta.ID == s.base })
+	if err != nil || at < 0 || at == len(all)-1 {
+		return false
+	}
+	return errors.Join(s.hide(all[len(all)-1].ID), s.removeLeftovers(nil)) == nil
+}
+
+// refillReserve restores the reserve file to its full size, if the disk has enough free space. The reserve lets a later
+// snapshot be written on a full disk.
+func (s *Store) refillReserve() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.Reserve != nil {
+		_ = s.Reserve.Keep() // on failure, the next snapshot tries again
+	}
+}
+
+// create creates a file of a snapshot, freeing disk space if necessary.
+func (s *Store) create(name string) (vfs.File, error) {
+	f, err := s.fs.Create(name)
+	for vfs.IsFull(err) && s.lockAndFreeSpace(minFreed) {
+		f, err = s.fs.Create(name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return spaceFreeingFile{f, s}, nil
+}
+
+func (s *Store) lockAndFreeSpace(n int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.freeSpace(n)
+}
+
+// spaceFreeingFile is a snapshot file whose Write frees space and retries when the disk is full. Sync is never
+// retried, because a failed sync has lost the written data.
+type spaceFreeingFile struct {
+	vfs.File
+	store *Store
+}
+
+func (f spaceFreeingFile) Write(p []byte) (n int, err error) {
+	for !f.store.staysAboveFloor(len(p)) {
+		if !f.store.lockAndFreeSpace(len(p)) {
+			return 0, ErrTooLarge
+		}
+	}
+	for {
+		written, err := f.File.Write(p[n:])
+		n += written
+		if !vfs.IsFull(err) || !f.store.lockAndFreeSpace(len(p)-n) {
+			return n, err
+		}
+	}
+}
+
+var ErrTooLarge = errors.New("the snapshot does not fit on the disk beside the log: free some space")
+
+// staysAboveFloor reports whether the disk would still have the free space that the log needs (s.Floor) after a write of n
+// bytes.
+func (s *Store) staysAboveFloor(n int) bool {
+	floor := s.Floor.Load()
+	if floor == 0 {
+		return true
+	}
+	space := s.Watch.Measure()
+	return space.Total == 0 || space.Free-int64(n) >= floor
+}
+
+// SizeOf returns the size of a snapshot's state, or 0 if its metadata cannot be read.
+func (s *Store) SizeOf(id string) int64 {
+	meta, err := s.readMeta(id)
+	if err != nil {
+		return 0
+	}
+	return meta.Size
+}
+
+// RemoveOlderThan deletes the snapshots that are older than the snapshot with the ID base. It returns true if it has
+// attempted a deletion. It verifies the base snapshot first, because the older snapshots are the fallback if the base is
+// damaged. Verifying is expensive, so a repeated call with the same base does nothing.
+func (s *Store) RemoveOlderThan(base string, stopping <-chan struct{}) bool {
+	s.mu.Lock()
+	isDone := s.pruned == base
+	s.pruned = base
+	s.mu.Unlock()
+	if isDone {
+		return false
+	}
+	all, _ := s.List() // List and Remove log their own failures
+	at := slices.IndexFunc(all, func(meta *Meta) bool { return meta.ID == base })
+	if at < 0 || at == len(all)-1 || !s.isIntact(base, stopping) {
+		return false
+	}
+	for _, old := range all[at+1:] {
+		_ = s.Remove(old.ID)
+	}
+	s.refillReserve()
+	return true
+}
+
+// isIntact reads a snapshot and reports whether its checksum is right. It returns false early once stopping is
+// closed.
+func (s *Store) isIntact(id string, stopping <-chan struct{}) bool {
+	_, state, err := s.OpenStream(id)
+	if err != nil {
+		return false
+	}
+	defer state.Close() // nothing was written, so the error does not matter
+	EndWith(state, stopping, errStopped)
+	_, err = io.Copy(io.Discard, state)
+	return err == nil
+}

@@ -1,0 +1,442 @@
+package snapdir
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft/internal/storage/crc64"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file writes and reads the state in a snapshot.
+//
+// Writing happens in the background. Checksumming and disk I/O take about as long as receiving a snapshot or
+// encoding an FSM's state, so they run concurrently with the producer.
+
+const (
+	// stateBuffer is the size in bytes of each buffer through which a snapshot's state file is written.
+	stateBuffer = 128 << 10
+
+	// stateBuffers is the number of buffers through which a snapshot is written: one being filled, one being
+	// written, and spares that absorb delays on either side.
+	stateBuffers = 4
+
+	// stateFlush is how many bytes of a snapshot are written between background syncs, which keep the final
+	// sync short.
+	stateFlush = 32 << 20
+
+	// pacedFlush replaces stateFlush for a snapshot that is written beside the log. A sync of the log
+	// waits for the disk to finish the sync of a snapshot, so that sync must be short.
+	pacedFlush = 8 << 20
+)
+
+// stop makes reads or writes fail with an error once a channel is closed. The zero value never makes them fail.
+type stop struct {
+	stopping <-chan struct{}
+	err      error
+}
+
+func (s stop) check() error {
+	select {
+	case <-s.stopping:
+		return s.err
+	default:
+		return nil
+	}
+}
+
+// errStopped interrupts a read or write of the store whose result is no longer needed.
+var errStopped = errors.New("stopped")
+
+// stateWriter writes a file through buffers and computes its checksum. It is not safe for concurrent use. When the first
+// buffer is full, it starts two goroutines: one writes the file and one syncs it. The method end stops both.
+type stateWriter struct {
+	f      vfs.File
+	buffer int   // size of each buffer
+	flush  int64 // bytes between syncs
+
+	// isPaced makes writes wait while a sync is running and the next one is due. Otherwise they fill
+	// the page cache much faster than the disk empties it, and that sync has to store all of it.
+	isPaced bool
+
+	stop stop // makes writes fail once the node shuts down, so that the snapshot cannot be completed
+
+	buf    []byte // the buffer that is being filled
+	full   chan []byte
+	free   chan []byte
+	failed atomic.Pointer[error] // the first failure in the background
+
+	// Owned by the writing goroutine while it runs.
+	crc   crc64.Digest
+	dirty int64         // bytes written since the last sync began
+	sync  chan struct{} // requests a sync; capacity 1, or 0 if isPaced
+	ended chan struct{} // closed after both goroutines' last access to f
+}
+
+func newStateWriter(f vfs.File, buffer int, flush int64) *stateWriter {
+	return &stateWriter{f: f, buffer: buffer, flush: flush}
+}
+
+// Pace keeps the snapshot from holding up other writes to its disk, at some cost in speed. It must be
+// called before the first write.
+func (s *Sink) Pace() { s.w.pace() }
+
+func (w *stateWriter) pace() { w.isPaced, w.flush = true, min(w.flush, pacedFlush) }
+
+// Write copies p into buffers that are written to the file in the background. It may return the error of an
+// earlier background write.
+func (w *stateWriter) Write(p []byte) (int, error) {
+	n := 0
+	for n < len(p) {
+		if err := w.ensureBuffer(); err != nil {
+			return n, err
+		}
+		free := w.buf[len(w.buf):cap(w.buf)]
+		copied := copy(free, p[n:])
+		w.buf = w.buf[:len(w.buf)+copied]
+		n += copied
+	}
+	return n, nil
+}
+
+// ReadFrom writes the contents of r up to EOF. It reads directly into the buffers, which saves a copy.
+func (w *stateWriter) ReadFrom(r io.Reader) (n int64, err error) {
+	for err == nil {
+		if err = w.ensureBuffer(); err != nil {
+			break
+		}
+		var m int
+		m, err = r.Read(w.buf[len(w.buf):cap(w.buf)])
+		w.buf = w.buf[:len(w.buf)+m]
+		n += int64(m)
+	}
+	if err == io.EOF {
+		err = nil
+	}
+	return n, err
+}
+
+// ensureBuffer ensures that w.buf has free capacity, passing a full buffer to the writing goroutine.
+func (w *stateWriter) ensureBuffer() error {
+	w.fail(w.stop.check())
+	if err := w.err(); err != nil {
+		return err
+	}
+	switch {
+	case w.buf == nil:
+		w.buf = make([]byte, 0, w.buffer)
+		return nil
+	case len(w.buf) < cap(w.buf):
+		return nil
+	case w.full == nil:
+		w.start()
+	}
+	w.full <- w.buf // never blocks: the channel can hold every buffer
+	w.buf = <-w.free
+	return nil
+}
+
+func (w *stateWriter) start() {
+	w.full, w.free = make(chan []byte, stateBuffers), make(chan []byte, stateBuffers)
+	for range stateBuffers - 1 {
+		w.free <- make([]byte, 0, w.buffer)
+	}
+	w.sync, w.ended = make(chan struct{}, 1), make(chan struct{})
+	if w.isPaced {
+		w.sync = make(chan struct{})
+	}
+	synced := make(chan struct{})
+	go func() {
+		defer close(synced)
+		w.runSync()
+	}()
+	go func() {
+		defer close(w.ended)
+		w.run()
+		close(w.sync)
+		<-synced
+	}()
+}
+
+// run writes the full buffers to the file. After a failure it discards them.
+func (w *stateWriter) run() {
+	for b := range w.full {
+		if w.err() == nil {
+			w.fail(w.put(b))
+			w.wantSync(len(b))
+		}
+		w.free <- b[:0] // never blocks: the channel can hold every buffer
+	}
+}
+
+func (w *stateWriter) put(b []byte) error {
+	_, _ = w.crc.Write(b) // a hash never fails
+	_, err := w.f.Write(b)
+	return err
+}
+
+// wantSync counts n written bytes, and requests a background sync once w.flush bytes have accumulated.
+func (w *stateWriter) wantSync(n int) {
+	if w.dirty += int64(n); w.dirty < w.flush {
+		return
+	}
+	if w.isPaced {
+		w.sync <- struct{}{}
+		w.dirty = 0
+		return
+	}
+	select {
+	case w.sync <- struct{}{}:
+		w.dirty = 0
+	default: // a sync is already pending
+	}
+}
+
+func (w *stateWriter) runSync() {
+	for range w.sync {
+		w.fail(w.f.Sync())
+	}
+}
+
+// fail records the first non-nil error. All later writes of the snapshot fail with that error. The error is never cleared,
+// because a later sync can succeed even though a failed sync has lost data.
+func (w *stateWriter) fail(err error) {
+	if err != nil {
+		w.failed.CompareAndSwap(nil, &err)
+	}
+}
+
+func (w *stateWriter) err() error {
+	if err := w.failed.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// finish writes the remaining buffered bytes, syncs the file and returns the checksum of its contents.
+func (w *stateWriter) finish() ([]byte, error) {
+	w.end()
+	if err := w.err(); err != nil {
+		return nil, err
+	}
+	if err := w.put(w.buf); err != nil {
+		return nil, err
+	}
+	return w.crc.Sum(), w.f.Sync()
+}
+
+// cancel discards the unwritten buffers and stops the goroutines.
+func (w *stateWriter) cancel() {
+	w.fail(errStopped)
+	w.end()
+}
+
+// end waits for the background goroutines that write and sync the file to exit.
+func (w *stateWriter) end() {
+	if w.full == nil {
+		return
+	}
+	close(w.full)
+	<-w.ended
+	w.full = nil
+}
+
+// Store.Open reads a snapshot's state file twice: once to verify it, and once for the caller. To send a snapshot to a
+// follower, or to restore one that was just received, the library uses OpenStream, which verifies during a single read.
+
+// streamHold is the minimum number of bytes at the end of a snapshot that are withheld from its reader until
+// the checksum is verified.
+const streamHold = 64 << 10
+
+// OpenStream opens a snapshot whose checksum is verified while it is read. If the snapshot is damaged, Read returns an
+// error instead of the final bytes. Later calls of OpenStream then verify that snapshot before returning it, as Open does.
+func (s *Store) OpenStream(id string) (*Meta, io.ReadCloser, error) {
+	if s.isSuspect(id) {
+		return s.Open(id)
+	}
+	meta, f, err := s.openState(id)
+	if err != nil {
+		return nil, nil, err
+	}
+	return &meta.Meta, &Stream{store: s, meta: meta, f: f, left: meta.Size}, nil
+}
+
+// Verify returns an error if a snapshot from OpenStream is damaged. The stream checks the checksum only when it reaches
+// the end of the snapshot. So if the caller has stopped reading earlier, Verify reads the whole snapshot again.
+func Verify(stream io.Reader) error {
+	s, ok := stream.(*Stream)
+	if !ok || s.whole {
+		return nil
+	}
+	if s.err != nil && !errors.Is(s.err, fs.ErrClosed) {
+		return s.err // the caller must have mistaken this read error for the end of the state
+	}
+	_, rc, err := s.store.Open(s.meta.ID)
+	if err != nil {
+		return err
+	}
+	return rc.Close()
+}
+
+// FoundDamaged reports whether a snapshot from OpenStream turned out to be corrupt or unreadable while it was read. This
+// happens at most once per snapshot, because later calls of OpenStream verify that snapshot before returning it.
+func FoundDamaged(stream io.Reader) bool {
+	s, ok := stream.(*Stream)
+	return ok && s.store.isSuspect(s.meta.ID)
+}
+
+// EndWith lets a shutdown interrupt the reading of a snapshot from OpenStream: reads fail with err
+// once stopping is closed.
+func EndWith(stream io.Reader, stopping <-chan struct{}, err error) {
+	if s, ok := stream.(*Stream); ok {
+		s.stop = stop{stopping, err}
+	}
+}
+
+// WasEnded reports whether a shutdown interrupted the reading of a snapshot (see EndWith). The check is needed because the
+// code that read the snapshot may have mistaken the error for the end of the data.
+func WasEnded(stream io.Reader) bool {
+	s, ok := stream.(*Stream)
+	return ok && s.err != nil && s.err == s.stop.err
+}
+
+// Stream reads a snapshot's state and verifies it while reading.
+type Stream struct {
+	store *Store
+	meta  *metaFile
+	f     vfs.File
+	crc   crc64.Digest
+	left  int64       // bytes of f still to be read, according to the metadata
+	marks []stateMark // offsets with checksums to which the stream can rewind, in ascending order
+
+	stop stop // interrupts the reading at a shutdown
+
+	buf   []byte
+	ready []byte // the part of buf not yet returned by Read
+	whole bool   // the entire state has been read and verified
+	err   error  // the error for all reads once the buffered bytes are consumed
+}
+
+func (s *Stream) Read(p []byte) (int, error) {
+	if s.err == nil {
+		s.err = s.stop.check()
+	}
+	if ahead := min(int64(len(p)), s.left-streamHold); ahead >= streamHold && len(s.ready) == 0 && s.err == nil {
+		return s.take(p[:ahead])
+	}
+	if len(s.ready) == 0 && s.err == nil {
+		s.ready, s.err = s.fill()
+	}
+	if len(s.ready) == 0 {
+		return 0, s.err
+	}
+	n := copy(p, s.ready)
+	s.ready = s.ready[n:]
+	return n, nil
+}
+
+// fill reads the next chunk of the state into s.buf, from which small reads are served. The last chunk has at least
+// streamHold bytes, unless the entire state is smaller. fill returns the last chunk, together with io.EOF, only if the
+// checksum is correct.
+func (s *Stream) fill() ([]byte, error) {
+	if s.buf == nil {
+		s.buf = make([]byte, max(0, min(s.left, 2*streamHold)))
+	}
+	if s.left > int64(len(s.buf)) {
+		n, err := s.take(s.buf[:streamHold])
+		return s.buf[:n], err
+	}
+	n, err := s.take(s.buf[:max(0, s.left)])
+	if err == nil {
+		err = s.finish()
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.whole = true
+	return s.buf[:n], io.EOF
+}
+
+// take fills p from the file and updates the checksum.
+func (s *Stream) take(p []byte) (int, error) {
+	if _, err := io.ReadFull(s.f, p); err == io.EOF || err == io.ErrUnexpectedEOF {
+		return 0, s.fail(fmt.Errorf("%w: the state is shorter than its metadata says", errCRCMismatch))
+	} else if err != nil {
+		return 0, s.fail(err)
+	}
+	_, _ = s.crc.Write(p) // a hash never fails
+	s.left -= int64(len(p))
+	if at := s.meta.Size - s.left; at-s.lastMark().at >= markInterval {
+		s.marks = append(s.marks, stateMark{at, s.crc})
+	}
+	return len(p), nil
+}
+
+// stateMark is a point to which the reading of a snapshot can rewind: a byte offset, with the checksum of all
+// preceding bytes.
+type stateMark struct {
+	at  int64
+	crc crc64.Digest
+}
+
+// markInterval is the number of bytes between checksum checkpoints in a snapshot stream, which bounds how much a
+// rewind must reread.
+const markInterval = 4 << 20
+
+// lastMark returns the stream's latest checksum checkpoint, or the start of the stream if there is none.
+func (s *Stream) lastMark() stateMark {
+	if len(s.marks) == 0 {
+		return stateMark{}
+	}
+	return s.marks[len(s.marks)-1]
+}
+
+// GoBack rewinds the stream to an offset that it has already read. The final checksum still covers the entire
+// state.
+func (s *Stream) GoBack(to int64) error {
+	if s.err != nil && s.err != io.EOF {
+		return s.err
+	}
+	if to < 0 || to > s.meta.Size-s.left {
+		return fmt.Errorf("cannot go back to byte %d of the snapshot: that byte has not been read yet", to)
+	}
+	for s.lastMark().at > to {
+		s.marks = s.marks[:len(s.marks)-1]
+	}
+	from := s.lastMark()
+	if _, err := s.f.Seek(from.at, io.SeekStart); err != nil {
+		return s.fail(err)
+	}
+	s.crc, s.left = from.crc, s.meta.Size-from.at
+	s.buf, s.ready, s.whole, s.err = nil, nil, false, nil
+	_, err := io.CopyN(io.Discard, s, to-from.at)
+	return err
+}
+
+// finish verifies the checksum, and that the file has no trailing bytes.
+func (s *Stream) finish() error {
+	rest, err := io.Copy(&s.crc, s.f)
+	if err == nil {
+		err = s.meta.check(s.crc, s.meta.Size-s.left+rest)
+	}
+	if err != nil {
+		return s.fail(err)
+	}
+	return nil
+}
+
+// fail ends the stream with err and, unless the file was merely closed, marks the snapshot to be verified before
+// it is read again.
+func (s *Stream) fail(err error) error {
+	s.err = err
+	if !errors.Is(err, fs.ErrClosed) { // a closed file does not indicate damage
+		s.store.logger.Error("failed to read state of snapshot", "id", s.meta.ID, "error", err)
+		s.store.suspect(s.meta.ID)
+	}
+	return err
+}
+
+func (s *Stream) Close() error { return s.f.Close() }
